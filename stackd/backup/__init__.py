@@ -1,1 +1,1 @@
-"""Contents of volumes in repositories of restic. Knows neither tasks nor nodes."""
+"""Volume backups in restic repositories. This package knows nothing about tasks or nodes."""

@@ -1,5 +1,4 @@
-"""Where backups are kept, and what opens it: as people say it, and as managers hand it to nodes, which have it in memory
-alone."""
+"""Location and credentials of a backup repository. Managers send them to nodes, which keep them only in memory."""
 
 from __future__ import annotations
 
@@ -12,10 +11,10 @@ from stackd.base.records import Pairs, Record
 PASSWORD = "RESTIC_PASSWORD"
 KEY_ID, KEY, REGION = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION"
 VARIABLES = frozenset({KEY_ID, KEY, REGION, "AWS_SESSION_TOKEN"})
-"""Of S3, by the names that restic and others read."""
+"""Allowed S3 environment variables, under the names that restic and other tools read."""
 
 MAX_BYTES = 64 * 1024
-"""Of each part."""
+"""Maximum size of each credential (password, SSH key, known hosts, CA certificate), in bytes."""
 
 _WHO = r"(?:\w[\w.-]*@)?\w[\w.-]*"
 _SFTP = re.compile(rf"sftp:(?://(?P<who>{_WHO})(?::(?P<port>\d{{1,5}}))?/\S+|(?P<short>{_WHO}):\S+)")
@@ -24,8 +23,11 @@ _KINDS = "a directory (/mnt/nas/backups), sftp:ann@host:/backups or s3:https://h
 
 
 class Repository(Record):
-    """A repository of restic. `variables` and `authority` (a root certificate, PEM) are for S3; the key and the server's host
-    keys for sftp, where "" are those of the node. Its repr shows nothing."""
+    """A restic repository and its credentials, which `repr` omits.
+
+    `variables` and `authority` (a PEM CA certificate) apply to S3. `ssh_key` and `known_hosts` apply to SFTP; if they are
+    empty, the node's own are used.
+    """
 
     location: str
     password: str = ""
@@ -39,52 +41,56 @@ class Repository(Record):
 
     @property
     def parts(self) -> tuple[str, ...]:
-        """What opens it, in words for people."""
+        """Return the display names of the credentials that are set."""
         named = {"password": self.password, "S3 key": self.variables, "ssh key": self.ssh_key, "CA certificate": self.authority}
         return tuple(name for name, value in named.items() if value)
 
     @property
     def is_directory(self) -> bool:
-        """Whether each node looks for it on its own disks."""
+        """Return True if the repository is a local directory on each node."""
         return self.location.startswith("/")
 
 
 class SftpPlace(NamedTuple):
-    """Whom ssh connects to. `port` "" is the usual one."""
+    """SSH destination of an SFTP repository. An empty `port` means the default port."""
 
     who: str
     port: str
 
 
 def sftp_place(location: str) -> SftpPlace | None:
-    """None for what is reached otherwise."""
+    """Return the SSH destination of a repository location, or None if the location is not SFTP."""
     found = _SFTP.fullmatch(location)
     return SftpPlace(found["who"] or found["short"], found["port"] or "") if found else None
 
 
 def check_repository(repository: Repository) -> None:
-    """Raise StackdError `backup.target.*` for what can't be a repository."""
+    """Validate a repository's location and credentials. Raises StackdError `backup.target.*`."""
     location = repository.location
     is_sftp, is_s3 = sftp_place(location) is not None, bool(_S3.fullmatch(location))
     if not (is_sftp or is_s3 or (repository.is_directory and location.isprintable())):
-        raise StackdError("backup.target.location", f'backups can\'t be kept at "{location}"', hint=f"name {_KINDS}")
+        raise StackdError("backup.target.location", f'invalid backup location "{location}"', hint=f"specify {_KINDS}")
     if not repository.password or not repository.password.isprintable():
-        raise _bad("the password has to be one line", "choose one, and keep a copy of it outside of the cluster")
+        raise _bad("the password must be a single non-empty line", "choose a password, and keep a copy outside the cluster")
     given = dict(repository.variables)
     if unknown := sorted(given.keys() - VARIABLES):
-        raise _bad(f"{unknown[0]} says nothing here", f"known are {PASSWORD}, {', '.join(sorted(VARIABLES))}")
+        raise _bad(f"unsupported variable {unknown[0]}", f"use only {PASSWORD}, {', '.join(sorted(VARIABLES))}")
     if is_s3 and not (given.get(KEY_ID) and given.get(KEY)):
-        raise _bad("S3 needs an access key", f"give {KEY_ID} and {KEY}")
+        raise _bad("S3 needs an access key", f"set {KEY_ID} and {KEY}")
     if not is_s3 and (given or repository.authority):
-        raise _bad("keys and certificates of S3 open nothing there", "leave them out")
+        raise _bad("S3 keys and CA certificates apply only to S3 locations", "omit the S3 key and the CA certificate")
     if bool(repository.ssh_key) != bool(repository.known_hosts) or (repository.ssh_key and not is_sftp):
-        raise _bad("an ssh key is for sftp, and needs the server's host key beside it", "`ssh-keyscan HOST > FILE` gets that")
+        raise _bad(
+            "an ssh key requires an sftp location and the server's host key",
+            "run `ssh-keyscan HOST > FILE` to get the host key",
+        )
     sizes = [len(part) for part in (repository.password, repository.ssh_key, repository.known_hosts, repository.authority)]
     if max(sizes) > MAX_BYTES or not all(value.isprintable() for value in given.values()):
         raise _bad(
-            f"a part has more than {MAX_BYTES >> 10} KiB, or a key more than one line", "name the file that holds just it"
+            f"a credential exceeds {MAX_BYTES >> 10} KiB, or an S3 key has more than one line",
+            "specify a file that contains only the credential",
         )
 
 
 def _bad(message: str, hint: str) -> StackdError:
-    return StackdError("backup.target.bad", f"this opens no repository: {message}", hint=hint)
+    return StackdError("backup.target.bad", f"invalid repository credentials: {message}", hint=hint)

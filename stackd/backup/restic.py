@@ -1,7 +1,7 @@
-"""The one door to restic: runs the program for one repository and turns what it says into records and errors.
+"""Adapter for restic: runs the program for one repository and converts its output to records and errors.
 
-Passwords are in its environment, which only its user can read; keys and certificates are files in memory. It ends with the
-daemon that has started it: a snapshot must not come to its end after the service that was held for it goes on.
+Passwords are passed in restic's environment, which only its user can read; keys and certificates are passed as in-memory files.
+restic exits with the daemon, because a snapshot must not complete after the service that was paused for it has resumed.
 """
 
 from __future__ import annotations
@@ -29,42 +29,47 @@ from stackd.base.time import SECOND, Instant
 
 RESTIC = "restic"
 _BOUND = ("setpriv", "--pdeathsig", "INT", "--")
-"""Ends a program with the one that has started it. restic takes its lock away at this signal."""
+"""Command prefix that sends SIGINT to a program when its parent exits. restic releases its lock on SIGINT."""
 
 _GENTLE = ("nice", "-n", "10")
 _MODEST = {"GOMAXPROCS": "1", "GOGC": "20"}
-"""Half the memory, for a little more time: what runs on the node comes first."""
+"""Go runtime settings that halve restic's memory use at a small cost in time, to favour the node's workloads."""
 
 _LINE_BYTES = 64 * 1024**2
-"""restic lists all snapshots in one line."""
+"""Maximum length of a line of restic output. restic lists all snapshots on one line."""
 
 _WORDS_BYTES = 64 * 1024
 _END_SECONDS = 5.0
 
 OPEN_SECONDS = 30.0
-"""How long a repository may take to answer before anything is read or written; restic itself tries for a quarter of an hour."""
+"""Timeout for the first response from a repository. restic itself would retry for 15 minutes."""
 
 STALLED_SECONDS = 1800.0
-"""A backup that gets no further for so long is given up. A server that is away restic gives up before; one that takes requests
-and answers none it would wait for without end."""
+"""Time without progress after which a backup is aborted. restic gives up on an unreachable server sooner, but would wait
+forever for a server that accepts requests and never responds.
+"""
 
 LOCKED_SECONDS = 120.0
 LOOK_AGAIN_SECONDS = 1.0
-"""So long one waits for others who have the repository for themselves: to forget snapshots takes a moment, to free their room
-longer."""
+"""Timeout and retry interval when another process holds the repository's exclusive lock. `restic forget` holds it briefly, and
+`restic prune` for longer.
+"""
 
 _IMPATIENT = ("forget", "prune")
 
 _UNREADABLE = 3
-"""restic's exit code if files could not be read; the snapshot has the others. While a volume is in use, some go meanwhile."""
+"""restic's exit code when some files could not be read; the snapshot contains the rest. This is expected while a volume is in
+use, because files may be deleted during the backup.
+"""
 
 _UNKNOWN = "no matching ID"
-"""What is said of a parent that somebody has removed."""
+"""Text of restic's error when the parent snapshot has been removed."""
 
 
 class Made(Record):
-    """A snapshot that was just made: the size of the volume, and how much of it was new to the repository. `changed`: it
-    differs from the parent that was named, or none was."""
+    """Result of a backup: the snapshot ID, the volume's size and the bytes added to the repository. `changed` is True if the
+    snapshot differs from its parent or has no parent.
+    """
 
     snapshot: str
     size_bytes: int
@@ -73,13 +78,15 @@ class Made(Record):
 
 
 def is_installed() -> bool:
-    """Whether this host can make backups."""
+    """Return True if restic and setpriv are installed on this host."""
     return all(map(shutil.which, (RESTIC, _BOUND[0])))
 
 
 class Restic:
-    """restic with one repository, within a `with` block. `cache` is a folder for what it remembers of repositories, None for
-    none. All methods raise StackdError `backup.repository.*`."""
+    """Context manager that runs restic commands on one repository.
+
+    `cache` is restic's cache directory, or None to disable caching. All methods raise StackdError `backup.repository.*`.
+    """
 
     def __init__(self, repository: Repository, cache: Path | None) -> None:
         self._repository = repository
@@ -104,15 +111,15 @@ class Restic:
         self._files.close()
 
     def _file(self, text: str) -> str:
-        """The path of a file in memory, which only this user can open, and only as long as the daemon runs."""
+        """Write `text` to a memfd and return its path. Only this user can open the file, and only while the daemon runs."""
         descriptor = os.memfd_create("stackd")
         self._files.callback(os.close, descriptor)
-        os.fchmod(descriptor, 0o600)  # else ssh refuses a key
+        os.fchmod(descriptor, 0o600)  # ssh rejects a key file that others can read
         os.write(descriptor, text.encode())
         return f"/proc/{os.getpid()}/fd/{descriptor}"
 
     async def open(self) -> None:
-        """Find the repository, or make it."""
+        """Open the repository, and initialize it if it doesn't exist."""
         try:
             await self._ask("cat", "config", "--no-lock")
         except StackdError as error:
@@ -121,12 +128,12 @@ class Restic:
             await self._ask("init")
 
     async def _ask(self, *words: str) -> None:
-        """Run a command that takes no time if somebody answers."""
+        """Run a quick restic command, and fail if the repository doesn't respond within `OPEN_SECONDS`."""
         try:
             async with asyncio.timeout(OPEN_SECONDS):
                 await self._try(*words)
         except TimeoutError:
-            raise _failure(f"{self._repository.location} doesn't answer within {OPEN_SECONDS:.0f} s") from None
+            raise _failure(f"{self._repository.location} did not respond within {OPEN_SECONDS:.0f} s") from None
         self._has_answered = True
 
     async def back_up(
@@ -139,10 +146,12 @@ class Restic:
         gently: bool = False,
         heed: Callable[[float], None] = lambda _share: None,
     ) -> Made:
-        """Make a snapshot of a folder with all that is in it, under the folder's own name; `label` says whose it is. `heed` is
-        told how much of it is done."""
-        if not folder.is_dir():  # restic 0.14 makes no snapshot and is content
-            raise StackdError("backup.volume.missing", f"there is no folder {folder}")
+        """Create a snapshot of a directory, stored under the directory's own name.
+
+        `label` identifies the volume (restic's `--host`). `on_progress` receives the completed fraction.
+        """
+        if not folder.is_dir():  # restic 0.14 would report success without creating a snapshot
+            raise StackdError("backup.volume.missing", f"volume directory {folder} does not exist")
         words = ["backup", folder.name, "--host", label, *(word for tag in tags for word in ("--tag", tag))]
         try:
             given = (*words, "--parent", parent) if parent else words
@@ -153,7 +162,7 @@ class Restic:
             said, parent = await self._make(*words, folder=folder.parent, gently=gently, heed=heed), ""
         summary = next((one for one in reversed(said) if one.get("message_type") == "summary"), None)
         if summary is None:
-            raise _failure("it made no snapshot")
+            raise _failure("no snapshot was created")
         return Made(
             snapshot=summary["snapshot_id"],
             size_bytes=summary["total_bytes_processed"],
@@ -162,7 +171,7 @@ class Restic:
         )
 
     async def _make(self, *words: str, folder: Path, gently: bool, heed: Callable[[float], None]) -> list[dict[str, Any]]:
-        """Run a backup as long as it gets on."""
+        """Run a backup, and abort it if it makes no progress for `STALLED_SECONDS`."""
         loop, done = asyncio.get_running_loop(), 0.0
 
         def hear(share: float) -> None:
@@ -176,10 +185,12 @@ class Restic:
             async with asyncio.timeout(STALLED_SECONDS) as patience:
                 return await self._run(*words, folder=folder, gently=gently, heed=hear)
         except TimeoutError:
-            raise _failure(f"{self._repository.location} has taken nothing for {STALLED_SECONDS / 60:.0f} minutes") from None
+            raise _failure(
+                f"backup to {self._repository.location} made no progress for {STALLED_SECONDS / 60:.0f} minutes"
+            ) from None
 
     async def snapshots(self, label: str) -> tuple[Snapshot, ...]:
-        """All that have this label."""
+        """Return all snapshots with the given label."""
         said = await self._run("snapshots", "--no-lock", "--host", label)
         return tuple(
             Snapshot(id=one["short_id"], at=_instant(one["time"]), tree=one["tree"], tags=tuple(one.get("tags") or ()))
@@ -187,15 +198,15 @@ class Restic:
         )
 
     async def restore(self, snapshot: str, target: Path) -> None:
-        """Lay out a snapshot in a new folder."""
+        """Restore a snapshot into a new directory."""
         await self._run("restore", snapshot, "--target", str(target))
 
     async def forget(self, *snapshots: str) -> None:
-        """Have these no longer. Waits for nobody: it fails while others use the repository."""
+        """Remove the given snapshots. Fails without waiting if the repository is locked."""
         await self._run("forget", *snapshots)
 
     async def prune(self) -> None:
-        """Free the room of what no snapshot has any more. That takes a while, and nobody else can use the repository."""
+        """Delete data that no snapshot references. This is slow and locks the repository exclusively."""
         await self._run("prune", gently=True)
 
     async def _run(
@@ -205,7 +216,9 @@ class Restic:
         gently: bool = False,
         heed: Callable[[float], None] = lambda _share: None,
     ) -> list[dict[str, Any]]:
-        """Run a command; what it says as JSON, but for news of its progress. A server is asked first whether it is there."""
+        """Run a restic command and return its JSON messages, except progress updates. Check first that a remote repository
+        responds.
+        """
         if not self._has_answered:
             await self._ask("cat", "config", "--no-lock")
         return await self._try(*words, folder=folder, gently=gently, heed=heed)
@@ -217,8 +230,10 @@ class Restic:
         gently: bool = False,
         heed: Callable[[float], None] = lambda _share: None,
     ) -> list[dict[str, Any]]:
-        """Wait for others who have the repository for themselves. A lock that a host has left behind which went down is no
-        hindrance: restic knows those of others that still run."""
+        """Run a restic command, and retry while the repository is locked.
+
+        Stale locks from crashed hosts are removed first. `restic unlock` keeps the locks of running processes.
+        """
         loop = asyncio.get_running_loop()
         patient_until = loop.time() + (0 if words[0] in _IMPATIENT else LOCKED_SECONDS)
         for attempt in count():
@@ -238,7 +253,9 @@ class Restic:
         heed: Callable[[float], None] = lambda _share: None,
     ) -> list[dict[str, Any]]:
         if not is_installed():
-            raise StackdError("backup.restic.missing", "restic is not installed on the node", hint="`apt install restic` there")
+            raise StackdError(
+                "backup.restic.missing", "restic is not installed on the node", hint="run `apt install restic` on the node"
+            )
         options = ("--json", *(() if self._cache else ("--no-cache",)), *self._options)
         command = (*_BOUND, *(_GENTLE if gently else ()), RESTIC, *options, *words)
         process = await asyncio.create_subprocess_exec(
@@ -284,7 +301,7 @@ class Restic:
 
 
 async def _end_of(stream: asyncio.StreamReader) -> str:
-    """The last that was written to it."""
+    """Read a stream to EOF and return its last `_STDERR_TAIL_BYTES` as text."""
     text = b""
     while data := await stream.read(_WORDS_BYTES):
         text = (text + data)[-_WORDS_BYTES:]
@@ -292,7 +309,7 @@ async def _end_of(stream: asyncio.StreamReader) -> str:
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:
-    """End it if it still runs: it gets a moment to take its lock away."""
+    """Stop restic if it is still running: send SIGINT so that it can release its lock, then SIGKILL."""
     for number in (signal.SIGINT, signal.SIGKILL):
         if process.returncode is not None:
             return
@@ -305,7 +322,7 @@ async def _end(process: asyncio.subprocess.Process) -> None:
 
 
 def _read(line: bytes) -> list[dict[str, Any]]:
-    """The records in a line; some commands say other things as well."""
+    """Return the JSON objects in a line of restic output. Lines that are not JSON are ignored."""
     try:
         found = msgspec.json.decode(line)
     except msgspec.DecodeError:
@@ -318,28 +335,29 @@ def _instant(text: str) -> Instant:
 
 
 _MISSING = ("no such file or directory", "does not exist", "file does not exist", "not exist")
-"""What is said where there is no repository yet; a server that doesn't answer says something else. S3 says the same of unknown
-keys."""
+"""Error texts that mean the repository doesn't exist yet, as opposed to an unreachable server. S3 uses the same text for an
+unknown access key.
+"""
 
 
 def _error(code: int, text: str) -> StackdError:
-    """What restic's last words mean; until 0.17 all failures have the code 1."""
+    """Convert restic's exit code and stderr to a StackdError. Before restic 0.17, every failure has exit code 1."""
     words = _fatal_words(text)
     if code == 12 or "wrong password" in words:
-        return StackdError("backup.repository.password", "the password doesn't open the repository")
+        return StackdError("backup.repository.password", "wrong password for the backup repository")
     locked = next((line for line in text.splitlines() if "already locked" in line), "")
     if code == 11 or locked:
-        return StackdError("backup.repository.locked", f"others use the repository: {locked or words}", retry=Retry.LATER)
+        return StackdError("backup.repository.locked", f"the backup repository is locked: {locked or words}", retry=Retry.LATER)
     if code == 10 or ("config file" in words and "Access Key" not in words and any(sign in words for sign in _MISSING)):
-        hint = "if it lies on a disk that isn't mounted, mount it; `stackd backup target add` makes a new one"
-        return StackdError("backup.repository.missing", "there is no repository of restic", hint=hint)
+        hint = "mount the repository's disk if it isn't mounted, or run `stackd backup target add` to create a repository"
+        return StackdError("backup.repository.missing", "no restic repository found", hint=hint)
     if code == _UNREADABLE:
         return _failure(f"some files could not be read: {words}")
-    return _failure(words or f"it ended with code {code}")
+    return _failure(words or f"exited with code {code}")
 
 
 def _fatal_words(text: str) -> str:
-    """What restic ended with, without its advice."""
+    """Extract the fatal error message from restic's stderr, without the advice that follows it."""
     lines = [line for line in text.splitlines() if line.strip()]
     fatal = next((place for place, line in enumerate(lines) if line.startswith("Fatal:")), None)
     if fatal is not None:

@@ -1,8 +1,8 @@
-"""The snapshots of one volume, and which of them count. Pure.
+"""Consistency and retention of a volume's snapshots. No I/O.
 
-A backup reads a volume once while it is in use, and again while it is held, when little is left to read. Only the second
-snapshot is sure to be whole. The first one counts all the same if it has the same content as one that is whole: then nothing
-was written since, and nobody had to be held.
+A backup reads a volume twice: first while it is in use, then while its tasks are paused, when little is left to read. Only the
+second snapshot is guaranteed to be consistent. The first is also restorable if it has the same content as a consistent
+snapshot: nothing was written in between, so no task had to be paused.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from stackd.base.time import HOUR, SECOND, Instant
 from stackd.spec.stack import Keep
 
 WHOLE = "whole"
-"""The tag of snapshots that were made while nobody wrote."""
+"""Tag of consistent snapshots, which were taken while no task wrote to the volume."""
 
 NODE = "node:"
-"""Begins the tag that names the node."""
+"""Prefix of the snapshot tag that holds the node name."""
 
 
 class Snapshot(Record):
-    """One as restic lists it; equal content has an equal `tree`."""
+    """A snapshot as listed by restic. Snapshots with equal content have the same `tree`."""
 
     id: str
     at: Instant
@@ -31,23 +31,25 @@ class Snapshot(Record):
 
     @property
     def node(self) -> str:
-        """Where it was made."""
+        """Return the name of the node that created the snapshot."""
         return next((tag.removeprefix(NODE) for tag in self.tags if tag.startswith(NODE)), "")
 
 
 def whole_ones(snapshots: Iterable[Snapshot]) -> list[Snapshot]:
-    """Those that can be restored, the latest first."""
+    """Return the snapshots that are safe to restore, newest first."""
     found = list(snapshots)
     contents = {one.tree for one in found if WHOLE in one.tags}
     return sorted((one for one in found if one.tree in contents), key=lambda one: one.at, reverse=True)
 
 
 UNDER_WAY_NS = 24 * HOUR
-"""A snapshot that doesn't count may belong to a backup that goes on, if it is no older."""
+"""Age up to which an inconsistent snapshot is kept, because it may belong to a running backup."""
 
 
 def to_forget(snapshots: Iterable[Snapshot], keep: Keep, now: Instant, zone: tzinfo = UTC) -> list[str]:
-    """The ids of those that may go: what was begun and broken off, and what `keep` doesn't name. Days end in `zone`."""
+    """Return the IDs of snapshots to remove: those of aborted backups, and those outside the `keep` policy. Day boundaries use
+    `zone`.
+    """
     found = list(snapshots)
     whole = whole_ones(found)
     kept = set() if keep != Keep() else {one.id for one in whole}
@@ -56,7 +58,7 @@ def to_forget(snapshots: Iterable[Snapshot], keep: Keep, now: Instant, zone: tzi
         for one in whole:
             latest.setdefault(period(one), one.id)
         kept.update(list(latest.values())[:number])
-    for tree in {one.tree for one in whole if one.id in kept}:  # one that was read in use counts beside one that wasn't
+    for tree in {one.tree for one in whole if one.id in kept}:  # a live snapshot is valid only with its consistent twin
         same = [one for one in whole if one.tree == tree and WHOLE in one.tags]
         if not any(one.id in kept for one in same):
             kept.add(same[0].id)

@@ -1,12 +1,13 @@
-"""HTTP/1.1 for whatever the daemon offers by it: one server, and a table of routes for each listener.
+"""HTTP/1.1 server for all of the daemon's listeners, and a minimal client.
 
-messages       requests and answers as handlers see them
-routes         which handler a request is for
-conversation   the requests of one connection, as bytes; the door to h11
-tls            TLS as bytes
-stream         one connection: asyncio's transport
-splice         from one connection to another, by the kernel
-server         listeners, and the life of a connection
+  messages       request and response types for handlers
+  routes         dispatch by method and path
+  connection     sans-I/O state of one connection; the adapter for h11
+  tls            sans-I/O TLS
+  stream         one client connection, as an asyncio protocol
+  splice         socket-to-socket copying in the kernel
+  server         listeners and the connection lifecycle
+  client         minimal asynchronous HTTP client
 
-It knows nothing of what is served, nor who may ask for it.
+This package knows nothing about the content served or about authorization.
 """

@@ -1,7 +1,7 @@
-"""The requests of one connection, one after the other, as bytes: h11, and what a server needs around it.
+"""Sans-I/O HTTP/1.1 state of one server connection, built on h11.
 
-Nothing here waits or sends. Each request has an `h11.Connection` of its own, made when its head is whole: a connection that is
-silent holds next to nothing, and who takes one over gets exactly what was not read.
+Each request gets its own `h11.Connection`, created once its head is complete. An idle connection therefore uses almost no
+memory, and a handler that hijacks the connection gets exactly the unread bytes.
 """
 
 from __future__ import annotations
@@ -16,51 +16,57 @@ from stackd.http.messages import Head, HttpError, Response
 _HEAD_END = re.compile(rb"\n\r?\n")
 _HOST = re.compile(rb"\nhost:", re.IGNORECASE)
 _AUTHORITY = re.compile(r"^https?://[^/?]*", re.IGNORECASE)
-"""Before the path where a client asks as it would ask a proxy (RFC 9112, section 3.2.2)."""
+"""Scheme and host of an absolute-form request target, as sent to proxies (RFC 9112, section 3.2.2)."""
 
 _LEAST_BYTE = 0x21
-"""No request begins with less: it is TLS, or nothing that we know."""
+"""Lowest valid first byte of an HTTP request. Lower values indicate TLS or an unknown protocol."""
 
 _BODILESS = (204, 304)
 
 
 class Conversation:
-    """For each request: `receive` until there is a `head`, read its `body`, `begin` an answer, and see if it `goes_on`."""
+    """Parser and serializer for the requests and responses of one connection.
+
+    For each request, call `receive` until `head` returns it, read its `body`, `begin` the response, then call
+    `start_next_request`.
+    """
 
     def __init__(self, head_bytes: int) -> None:
         self._head_bytes = head_bytes
         self._unread = bytearray()
         self._searched = 0
-        """Up to here there is no end of a head in it."""
+        """Offset up to which the buffer is known not to contain the end of a request head."""
         self._present: h11.Connection | None = None
         self.has_body = True
-        """Whether the answer is sent with its body: not to HEAD."""
+        """True if the response body is sent; False for HEAD requests."""
 
     @property
     def _http(self) -> h11.Connection:
-        """Of the present request; of none, if what came was no request but is answered."""
+        """Return the h11 connection of the current request. Create one if needed, so that malformed input can get a
+        response.
+        """
         if self._present is None:
             self._present = h11.Connection(h11.SERVER)
         return self._present
 
     def receive(self, data: bytes) -> None:
-        """b"" says that the client has ended its input."""
+        """Buffer data from the client. Empty data signals EOF."""
         if self._present is None:
             self._unread += data
         else:
             self._present.receive_data(data)
 
     def head(self) -> Head | None:
-        """The next request; None until its head is whole. Raises HttpError: 400, or 431 for a head that is too long."""
+        """Return the next request head, or None if it is incomplete. Raises HttpError: 400, or 431 if the head is too long."""
         self.has_body = True
         if not self._searched:
             self._unread = self._unread.lstrip(b"\r\n")  # RFC 9112, section 2.2
         end = _HEAD_END.search(self._unread, self._searched)
         size = end.end() if end else len(self._unread)
         if size > self._head_bytes:
-            raise HttpError(431, f"the head of the request has more than {self._head_bytes} bytes")
+            raise HttpError(431, f"request headers exceed {self._head_bytes} bytes")
         if self._unread and self._unread[0] < _LEAST_BYTE:
-            raise HttpError(400, "this is no HTTP request")
+            raise HttpError(400, "not an HTTP request")
         if end is None:
             self._searched = max(0, size - 2)
             return None
@@ -73,7 +79,7 @@ class Conversation:
         return _head_of(request, raw)
 
     def body(self) -> bytes | None:
-        """The next piece of the request's body: b"" at its end, None until more has come. Raises HttpError(400)."""
+        """Return the next chunk of the request body: b"" at the end, or None if more data is needed. Raises HttpError(400)."""
         while self._http.their_state in (h11.SEND_BODY, h11.ERROR):
             event = self._next()
             if event is h11.NEED_DATA:
@@ -83,19 +89,22 @@ class Conversation:
         return b""
 
     def encouragement(self) -> bytes:
-        """For a client that waits to be told before it sends the body (`Expect: 100-continue`); b"" for others."""
+        """Return a `100 Continue` response if the client is waiting for one (`Expect: 100-continue`), else b""."""
         if not self._http.they_are_waiting_for_100_continue:
             return b""
         return self._send(h11.InformationalResponse(status_code=100, headers=[], reason=b"Continue"))
 
     def unread(self) -> bytes:
-        """What has come behind that which was read of the request."""
+        """Return the received bytes that have not been parsed yet."""
         data: bytes = self._http.trailing_data[0]
         return data
 
     def begin(self, response: Response, *, is_last: bool = False) -> bytes:
-        """The answer, or only its head if the body is a generator. The client is told that the connection ends with it, if it
-        `is_last` or some of the request was not read. Raises ValueError if the headers can't be sent; others can."""
+        """Serialize a response, or only its head if the body is a generator.
+
+        Adds `Connection: close` if `is_last` is set or the request was not fully read. Raises ValueError for invalid headers;
+        the caller can then send a different response.
+        """
         headers = dict(response.headers)
         if is_last or not self._is_read():
             headers["Connection"] = "close"
@@ -106,15 +115,15 @@ class Conversation:
         return data if body is None else data + self.piece(body) + self.end()
 
     def piece(self, data: bytes) -> bytes:
-        """A piece of the answer's body, as it is sent."""
+        """Serialize one chunk of the response body."""
         return self._send(h11.Data(data=data)) if data and self.has_body else b""
 
     def end(self) -> bytes:
-        """What is sent behind the last piece."""
+        """Return the bytes that terminate the response body."""
         return self._send(h11.EndOfMessage())
 
     def goes_on(self) -> bool:
-        """After an answer: whether the connection is good for another request."""
+        """Prepare for the next request after a response. Return False if the connection cannot be reused."""
         if not (self._http.our_state is self._http.their_state is h11.DONE):
             return False
         self._unread, self._present = bytearray(self.unread()), None
@@ -140,7 +149,7 @@ class Conversation:
 
 
 def _with_host(head: bytes) -> bytes:
-    """Health checks of load balancers leave `Host` out, which h11 doesn't let pass; who goes by it finds it empty."""
+    """Add an empty `Host` header if there is none. Load balancer health checks omit it, and h11 rejects such requests."""
     if _HOST.search(head):
         return head
     line, _, rest = head.partition(b"\n")

@@ -1,4 +1,4 @@
-"""Requests and answers as handlers see them."""
+"""HTTP request and response types for handlers."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ TEXT = "text/plain; charset=utf-8"
 
 
 class HttpError(Exception):
-    """The request can't be answered as asked: `text` is for the client."""
+    """Error that is sent to the client as an HTTP status with `text` as the body."""
 
     def __init__(self, status: int, text: str, headers: Mapping[str, str] | None = None) -> None:
         super().__init__(text)
@@ -29,8 +29,11 @@ class HttpError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """A request without its body. `path` and `query`, before and behind the question mark, are still escaped. `headers` have
-    names in lower case; the values of one that came several times are joined by commas. `raw` is what the client wrote."""
+    """Request line and headers of an HTTP request.
+
+    `path` and `query` are still percent-encoded. Header names are lower case, and repeated headers are joined with commas.
+    `raw` holds the bytes that the client sent.
+    """
 
     method: str
     path: str
@@ -40,17 +43,18 @@ class Head:
 
     @property
     def parameters(self) -> dict[str, str]:
-        """What the query says."""
+        """Return the decoded query parameters."""
         return dict(parse_qsl(self.query, keep_blank_values=True))
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A request that is being answered. If its client goes, the handler is cancelled.
+    """An HTTP request in progress. The handler is cancelled if the client disconnects.
 
-    `address` is the client's, "" on a unix socket. `certificate` is what it has shown, in DER form: verified, b"" if the
-    listener asks for none. `read` gives the next piece of the body, b"" at its end, as long as the handler hasn't answered; it
-    raises HttpError."""
+    `address` is the client's IP address, or "" on a Unix socket. `certificate` is the verified client certificate (DER), or b""
+    if the listener doesn't request one. `read` returns the next body chunk, or b"" at the end; it is valid until the handler
+    returns, and raises HttpError.
+    """
 
     head: Head
     address: str
@@ -58,7 +62,7 @@ class Request:
     read: Callable[[], Awaitable[bytes]]
 
     async def body(self, limit: int) -> bytes:
-        """All of the body. Raises HttpError: 413 for one of more than `limit` bytes."""
+        """Read the whole request body. Raises HttpError(413) if it exceeds `limit` bytes."""
         pieces: list[bytes] = []
         size = 0
         while max(size, int(self.head.headers.get("content-length", 0))) <= limit:
@@ -66,12 +70,14 @@ class Request:
                 return b"".join(pieces)
             pieces.append(piece)
             size += len(piece)
-        raise HttpError(413, f"the body has more than {limit} bytes")
+        raise HttpError(413, f"request body exceeds {limit} bytes")
 
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """A generator as `body` is sent piece by piece as it comes, the head at once; it is closed when the client goes."""
+    """An HTTP response. If `body` is a generator, the head is sent immediately, chunks are streamed as they are produced, and
+    the generator is closed when the client disconnects.
+    """
 
     status: int = 200
     body: bytes | AsyncGenerator[bytes, None] = b""
@@ -80,11 +86,14 @@ class Response:
 
 @dataclass(frozen=True, slots=True)
 class Takeover:
-    """`carry` has the connection until it returns: what it writes goes out as it is, a head of its own included. It reads on
-    where the handler has stopped: behind the head, or behind the body if that was read."""
+    """Handler result that hijacks the connection until `run` returns.
+
+    `run` writes raw bytes, including its own response head. It continues reading where the handler stopped: after the request
+    head, or after the body if the handler read it.
+    """
 
     carry: Callable[[Stream], Awaitable[None]]
 
 
 Answer = Callable[[Request], Awaitable[Response | Takeover]]
-"""What a listener does with a request. Raises HttpError; of anything else the client learns only that it happened."""
+"""Request handler of a listener. It may raise HttpError; any other exception becomes a generic 500 response."""

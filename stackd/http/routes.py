@@ -1,4 +1,4 @@
-"""Which handler a request is for: a table of methods and paths, one for each listener."""
+"""Routing of HTTP requests to handlers by method and path. Each listener has its own table."""
 
 from __future__ import annotations
 
@@ -11,15 +11,16 @@ from stackd.http.messages import HttpError, Request, Response, Takeover
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """`path` is `/hooks/{name}`: a part in braces is any one, and an argument of that name for the handler. A route for GET
-    answers HEAD as well."""
+    """An HTTP route. In a `path` such as `/hooks/{name}`, a segment in braces matches any segment and is passed to the handler
+    as a keyword argument. A GET route also serves HEAD.
+    """
 
     method: str
     path: str
     handler: Callable[..., Awaitable[Response | Takeover]]
 
     def arguments(self, parts: list[str]) -> dict[str, str] | None:
-        """Those that a path in `parts` has for the handler; None if it is another path."""
+        """Return the handler's arguments from the given path segments, or None if the path doesn't match."""
         own = self.path.split("/")
         if len(own) != len(parts):
             return None
@@ -33,14 +34,14 @@ class Route:
 
 
 class Routes:
-    """An `Answer` that asks the first route that fits. `elsewhere` is said to who asks for a path that isn't there."""
+    """Request handler that dispatches to the first matching route. `not_found_message` is the body of 404 responses."""
 
-    def __init__(self, *routes: Route, elsewhere: str = "there is nothing at this path") -> None:
+    def __init__(self, *routes: Route, elsewhere: str = "path not found") -> None:
         self._routes = routes
         self._elsewhere = elsewhere
 
     async def __call__(self, request: Request) -> Response | Takeover:
-        """Raises HttpError: 404, or 405 with the methods that the path has."""
+        """Dispatch a request. Raises HttpError: 404, or 405 with the path's allowed methods."""
         method, parts = request.head.method, request.head.path.split("/")
         allowed: list[str] = []
         for route in self._routes:
@@ -52,5 +53,5 @@ class Routes:
             allowed += answered
         if allowed:
             methods = ", ".join(allowed)
-            raise HttpError(405, f"only {methods}", {"Allow": methods})
+            raise HttpError(405, f"method not allowed; use {methods}", {"Allow": methods})
         raise HttpError(404, self._elsewhere)

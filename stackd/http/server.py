@@ -1,7 +1,6 @@
-"""Listeners, and the life of a connection: one request after the other, each answered by the listener's `Answer`.
+"""HTTP listeners and the connection lifecycle. Requests on a connection are passed to the listener's handler in order.
 
-Everything that a client can make us hold or wait for has a limit. Where there are too many connections, the one that has been
-silent longest makes room.
+Every buffer and wait that a client controls is limited. At the connection limit, the longest-idle connection is closed.
 """
 
 from __future__ import annotations
@@ -25,31 +24,34 @@ from stackd.http.stream import Stream
 log = logging.getLogger(__name__)
 
 STOP_SECONDS = 1.0
-"""How long answers under way may take when the listener ends; those that follow something never would end."""
+"""Grace period for in-flight responses at shutdown. Streaming responses would otherwise never finish."""
 
 PARTING_SECONDS = 2.0
-"""How long a client may take to end its side after ours. If we left before, what it still sends would make its host throw away
-the last answer."""
+"""Time to wait for the client to close its side after the server has. Closing earlier could reset the connection, and the
+client's host would discard the last response.
+"""
 
 _PIECE_BYTES = 256 * 1024
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """What the clients of a listener may ask of it."""
+    """Resource limits and timeouts of an HTTP listener."""
 
     connections: int = 4096
-    """Open at once."""
+    """Maximum number of concurrent connections."""
     requests: int = 1_000_000
-    """On one connection; 1 closes it after each answer."""
+    """Maximum number of requests per connection; 1 disables keep-alive."""
     head_bytes: int = 64 * 1024
-    """Docker's clients send credentials in the head."""
+    """Maximum size of a request head. Docker clients send registry credentials in headers."""
     head_seconds: float = 10.0
-    """For a request's head, once it has begun; for TLS and the first head of a connection."""
+    """Timeout for completing a request head. On a new connection, it also limits the TLS handshake and the wait for the first
+    byte.
+    """
     silent_seconds: float = 300.0
-    """Between an answer and the next request: longer than anybody's scrape interval."""
+    """Idle timeout between a response and the next request. It is longer than any usual metrics scrape interval."""
     stalled_seconds: float = 30.0
-    """In which something of a body has to come, or of an answer to be taken."""
+    """Timeout without progress while reading a request body or writing a response."""
 
 
 DEFAULT = Limits()
@@ -64,22 +66,26 @@ async def serve_tcp(
     tls: ssl.SSLContext | Callable[[], ssl.SSLContext] | None = None,
     limits: Limits = DEFAULT,
 ) -> AsyncIterator[int]:
-    """Serve inside the block; yields the port. A function as `tls` is asked at each connection. Raises
-    Refused("api.listen.failed")."""
+    """Serve HTTP on a TCP port within the context, and yield the port.
+
+    If `tls` is a function, it is called for each connection. Raises Refused("api.listen.failed").
+    """
     listener = _Listener(answer, limits)
     try:
         server = await asyncio.get_running_loop().create_server(
             lambda: Stream(listener.serve, tls() if callable(tls) else tls), host, port, backlog=limits.connections
         )
     except OSError as exc:
-        raise Refused("api.listen.failed", f"can't listen on {host}:{port}: {exc}", hint="is another daemon there?") from exc
+        raise Refused(
+            "api.listen.failed", f"can't listen on {host}:{port}: {exc}", hint="check whether another daemon is using the port"
+        ) from exc
     async with listener.serving(server):
         yield int(server.sockets[0].getsockname()[1])
 
 
 @asynccontextmanager
 async def serve_unix(path: Path, answer: Answer, *, limits: Limits = DEFAULT) -> AsyncIterator[None]:
-    """The same on a unix socket, for its owner alone. One that a dead daemon has left is replaced."""
+    """Serve HTTP on a Unix socket that only its owner can access. A stale socket file is replaced."""
     listener = _Listener(answer, limits)
     endpoint = _bound(path)
     server = await asyncio.get_running_loop().create_unix_server(
@@ -108,19 +114,19 @@ def _bound(path: Path) -> socket.socket:
 
 
 class _Listener:
-    """The connections of one listener."""
+    """Serves and tracks the connections of one HTTP listener."""
 
     def __init__(self, answer: Answer, limits: Limits) -> None:
         self._answer = answer
         self._limits = limits
         self._open: set[Stream] = set()
         self._silent: dict[Stream, None] = {}
-        """Those without a request that is being answered, the one that was silent longest first."""
+        """Connections without a request in progress, longest idle first."""
         self._is_ending = False
 
     @asynccontextmanager
     async def serving(self, server: asyncio.Server) -> AsyncIterator[None]:
-        """Ends with the connections: the silent ones at once, answers under way after a moment."""
+        """On exit, stop the server, close idle connections, and give in-flight responses `STOP_SECONDS` to finish."""
         try:
             yield
         finally:
@@ -136,7 +142,7 @@ class _Listener:
                 await asyncio.gather(*late, return_exceptions=True)
 
     async def serve(self, stream: Stream) -> None:
-        """All requests of one connection."""
+        """Serve all requests on one connection."""
         self._open.add(stream)
         try:
             if len(self._open) > self._limits.connections:
@@ -147,7 +153,7 @@ class _Listener:
                 while await stream.read():
                     pass
         except OSError:
-            pass  # it has gone, or says nothing any more (TimeoutError)
+            pass  # the client disconnected or timed out (TimeoutError)
         except Exception:
             log.exception("connection failed: address=%s", stream.address)
         finally:
@@ -179,7 +185,9 @@ class _Listener:
             seconds = self._limits.silent_seconds
 
     async def _next_head(self, stream: Stream, conversation: Conversation, seconds: float) -> Head | None:
-        """None if the client has ended its input. `seconds` are those until it begins. Raises HttpError, TimeoutError."""
+        """Read the next request head, or return None at EOF. `seconds` limits the wait for its first byte. Raises HttpError or
+        TimeoutError.
+        """
         has_begun = False
         async with asyncio.timeout(seconds) as limit:
             while (head := conversation.head()) is None:
@@ -192,7 +200,7 @@ class _Listener:
         return head
 
     async def _respond(self, stream: Stream, conversation: Conversation, head: Head) -> Response | Takeover:
-        """The handler's answer, or what the client is told in place of it."""
+        """Call the handler and return its response, or an error response if it raises."""
 
         async def read() -> bytes:
             while (piece := conversation.body()) is None:
@@ -202,7 +210,7 @@ class _Listener:
                     async with asyncio.timeout(self._limits.stalled_seconds):
                         conversation.receive(await stream.read())
                 except TimeoutError:
-                    raise HttpError(408, "the rest of the body didn't come") from None
+                    raise HttpError(408, "timed out reading the request body") from None
             return piece
 
         try:
@@ -214,12 +222,12 @@ class _Listener:
             return _INTERNAL
 
     async def _send(self, stream: Stream, conversation: Conversation, response: Response, *, is_last: bool) -> None:
-        """Raises TimeoutError if the client doesn't take it."""
+        """Send a response. Raises TimeoutError if the client stops reading."""
         response = replace(response, headers={"Date": formatdate(usegmt=True), **response.headers})
         try:
             begin = conversation.begin(response, is_last=is_last)
         except ValueError:
-            log.exception("answer can't be sent")
+            log.exception("failed to encode response headers")
             begin, response = conversation.begin(_INTERNAL, is_last=is_last), _INTERNAL
         await self._write(stream, begin)
         if isinstance(response.body, bytes):
@@ -229,8 +237,8 @@ class _Listener:
                 try:
                     piece = await anext(pieces, None)
                 except Exception:
-                    log.exception("answer broken off")
-                    return  # without its end, from which the client knows
+                    log.exception("failed to stream response body")
+                    return  # omit the final chunk, so that the client detects the truncation
                 if piece is None:
                     break
                 await self._write(stream, conversation.piece(piece))

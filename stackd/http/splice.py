@@ -1,7 +1,7 @@
-"""Bytes from one socket to another without their passing through this program: the kernel moves them (splice(2)).
+"""Socket-to-socket copying with splice(2), which keeps the data in the kernel.
 
-Most connections say little, and wait in the event loop. One that goes on and on gets a thread for as long as it does: that
-takes a third of the processor's time.
+Most connections carry little data and wait in the event loop. A busy connection gets a thread while it stays busy, which cuts
+its CPU time to a third.
 """
 
 from __future__ import annotations
@@ -17,19 +17,21 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 _PIPE_BYTES = 1 << 20
-"""What is under way between the two; the kernel may allow less."""
+"""Requested size of the pipe between the two sockets. The kernel may grant less."""
 
 _MANY_BYTES = 4 << 20
-"""After which a connection gets a thread."""
+"""Number of bytes after which a connection is moved to a thread."""
 
 _THREADS = 8
-"""Connections beyond these stay in the event loop."""
+"""Maximum number of splice threads. Further connections stay in the event loop."""
 
 _SILENT_MS = 50
-"""After which one gives its thread back."""
+"""Idle time after which a connection releases its thread."""
 
 _FEW_BYTES, _GATHER_SECONDS = 128 << 10, 0.0002
-"""After so few the thread waits for more to gather: waking it and the client for each small write costs a tenth of the rate."""
+"""After a transfer smaller than this size, the thread sleeps briefly to batch data. Waking the thread and the client for every
+small write would cost 10% of the throughput.
+"""
 
 _MOVE = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
 
@@ -38,7 +40,10 @@ _free = threading.Semaphore(_THREADS)
 
 
 async def splice(source: socket.socket, target: int) -> None:
-    """Return when the source has ended, or raise OSError. Both don't block; `target` is a descriptor that is ours alone."""
+    """Copy from `source` to `target` until EOF. Raises OSError.
+
+    Both must be non-blocking, and nothing else may use the descriptor `target`.
+    """
     reader, writer = _pipe()
     total = 0
     try:
@@ -50,7 +55,7 @@ async def splice(source: socket.socket, target: int) -> None:
                 total = 0
                 if await _in_thread(source.fileno(), target):
                     return
-            await asyncio.sleep(0)  # where both sides are always ready, nobody else would have a turn
+            await asyncio.sleep(0)  # don't starve other tasks when both sockets are always ready
     finally:
         os.close(reader)
         os.close(writer)
@@ -90,15 +95,17 @@ async def _ready(descriptor: int, *, is_source: bool) -> None:
 
 
 async def _in_thread(source: int, target: int) -> bool:
-    """Whether the source has ended; else it is silent. Raises OSError. Whoever is cancelled leaves at once: the thread has
-    descriptors of its own, and follows."""
+    """Copy in a thread. Return True at EOF, or False when the source goes idle. Raises OSError.
+
+    Cancellation returns immediately: the thread has duplicates of the descriptors and exits shortly afterwards.
+    """
     leave, own = threading.Event(), (os.dup(source), os.dup(target))
     moving = _threads.submit(_move_on, *own, leave)
     try:
         return await asyncio.wrap_future(moving)
     finally:
         leave.set()
-        if moving.cancel():  # before it has begun
+        if moving.cancel():  # the thread had not started yet
             _give_back(*own)
 
 

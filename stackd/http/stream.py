@@ -1,6 +1,6 @@
-"""One connection of a client: bytes in both directions, each with an end of its own, plain or under TLS.
+"""A client connection as a bidirectional byte stream, plain or TLS, with support for half-close.
 
-It lives in one task, from its first moment. When the client has gone, that task is cancelled, whatever it does.
+Each connection is served by one task from the start. That task is cancelled when the client disconnects.
 """
 
 from __future__ import annotations
@@ -20,19 +20,20 @@ from stackd.http.tls import Tls
 log = logging.getLogger(__name__)
 
 INBOX_BYTES = 256 * 1024
-"""So much may wait to be read; the client's host keeps the rest."""
+"""Size of the receive buffer at which reading pauses, so that TCP flow control holds back the client."""
 
 LISTENS_SECONDS = 5.0
-"""How long a client that has ended its input may wait until it is sent something: only then does TCP tell if it has gone, or
-listens."""
+"""Time after which a half-closed connection is dropped if the server sends nothing. Without sending, TCP cannot tell whether
+the client has gone or is still reading.
+"""
 
 
 class Stream(asyncio.Protocol):
-    """`serve` is given the stream, and has it until it returns."""
+    """A client connection. `serve` is called with the stream and owns it until it returns."""
 
     def __init__(self, serve: Callable[[Stream], Coroutine[Any, Any, None]], context: ssl.SSLContext | None) -> None:
         self.address = ""
-        """The client's, "" on a unix socket."""
+        """IP address of the client, or "" on a Unix socket."""
         self.task: asyncio.Task[None] | None = None
         self._serve = serve
         self._tls = Tls(context) if context is not None else None
@@ -49,11 +50,11 @@ class Stream(asyncio.Protocol):
 
     @property
     def certificate(self) -> bytes:
-        """What the client has shown, in DER form."""
+        """Return the client's TLS certificate in DER form, or b"" if there is none."""
         return self._tls.certificate if self._tls is not None else b""
 
     async def read(self) -> bytes:
-        """What has come, at least a byte; b"" once the client has ended its input."""
+        """Wait for data and return at least one byte, or b"" at EOF."""
         while not self._inbox and not self._is_ended:
             self._arrival = self._loop.create_future()
             await self._arrival
@@ -62,11 +63,13 @@ class Stream(asyncio.Protocol):
         return data
 
     def unread(self, data: bytes) -> None:
-        """The next `read` begins with it."""
+        """Push `data` back, so that the next `read` returns it first."""
         self._inbox = data + self._inbox
 
     async def write(self, data: bytes) -> None:
-        """Returns when the kernel has taken all of it. Raises ConnectionResetError if the client has gone."""
+        """Write `data` and wait until the kernel has accepted all of it. Raises ConnectionResetError if the client
+        disconnected.
+        """
         self._expect_to_send()
         if self._tls is not None:
             self._tls.send(data)
@@ -75,22 +78,22 @@ class Stream(asyncio.Protocol):
         if self._room is not None:
             await asyncio.shield(self._room)
         if self._is_lost:
-            raise ConnectionResetError("the client has gone")
+            raise ConnectionResetError("client disconnected")
 
     async def pour(self, source: socket.socket) -> None:
-        """Write all that comes from another socket, which doesn't block. Raises OSError if one of the two breaks."""
+        """Copy a non-blocking socket to the client until EOF. Raises OSError if either connection fails."""
         if self._tls is not None:
             while data := await self._loop.sock_recv(source, INBOX_BYTES):
                 await self.write(data)
             return
-        own = os.dup(self._transport.get_extra_info("socket").fileno())  # the other one is asyncio's
+        own = os.dup(self._transport.get_extra_info("socket").fileno())  # asyncio owns the original descriptor
         try:
             await splice(source, own)
         finally:
             os.close(own)
 
     def end(self) -> None:
-        """Nothing more will be written; the client may go on."""
+        """Close the write side of the connection. The client may continue sending."""
         if self._is_lost:
             return
         if self._tls is None:
@@ -100,15 +103,15 @@ class Stream(asyncio.Protocol):
             self._transport.write(self._tls.to_send())
 
     def keep_listener(self) -> None:
-        """From now on a client that has ended its input may listen for as long as it likes."""
+        """Disable the half-close timeout, so that a client can keep reading indefinitely after sending EOF."""
         self._listens_seconds = None
         self._expect_to_send()
 
     def close(self) -> None:
-        """At once. What was written is on its way."""
+        """Close the connection immediately. The kernel still delivers data that was already written."""
         self._transport.abort()
 
-    # -- asyncio's side
+    # -- asyncio.Protocol callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -126,8 +129,8 @@ class Stream(asyncio.Protocol):
         try:
             plain, is_end = self._tls.receive(data)
         except ssl.SSLError as exc:
-            log.info("client cut off: address=%s reason=%s", self.address, exc.reason or exc)
-            self._transport.write(self._tls.to_send())  # it may say why
+            log.info("TLS error, closing connection: address=%s reason=%s", self.address, exc.reason or exc)
+            self._transport.write(self._tls.to_send())  # send the TLS alert, if any
             self._transport.close()
             return
         if answer := self._tls.to_send():
@@ -137,12 +140,12 @@ class Stream(asyncio.Protocol):
             self._end_input()
 
     def eof_received(self) -> bool:
-        """asyncio looks at the connection no more, so we do: a client that only listens may leave without another word."""
+        """Handle EOF, and watch the socket with epoll. asyncio stops polling it after EOF and would miss a later disconnect."""
         self._end_input()
         self._parting = select.epoll()
-        self._parting.register(self._transport.get_extra_info("socket").fileno(), 0)  # only its end, which is always told
+        self._parting.register(self._transport.get_extra_info("socket").fileno(), 0)  # epoll always reports hangups
         self._loop.add_reader(self._parting.fileno(), self.close)
-        return True  # else the other direction would end as well
+        return True  # keep the write side open
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._is_lost = self._is_ended = True
@@ -177,7 +180,7 @@ class Stream(asyncio.Protocol):
         self._wake()
 
     def _expect_to_send(self) -> None:
-        """From now on a client that only listens waits for `_listens_seconds`; not while it takes what was sent."""
+        """Restart the half-close timer. The timer doesn't run while a write is waiting for the client to read."""
         if self._farewell is not None:
             self._farewell.cancel()
             self._farewell = None
@@ -190,7 +193,7 @@ class Stream(asyncio.Protocol):
 
 
 def _watch_over(connection: socket.socket) -> None:
-    """The kernel finds out within two minutes that the client's host has gone, however quiet it is."""
+    """Enable TCP keepalive, so that the kernel detects a dead client host within two minutes."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 60)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 15)

@@ -1,7 +1,7 @@
-"""The server's side of TLS, as bytes that go in and out.
+"""Sans-I/O server-side TLS with support for half-close.
 
-asyncio's own TLS answers the end of a client's input by closing the whole connection, and the answer is lost. Here each
-direction has an end of its own, as RFC 8446 (section 6.1) has it.
+asyncio's TLS closes the whole connection when the client sends close_notify, which loses the response. Here each direction
+closes independently, as RFC 8446 (section 6.1) specifies.
 """
 
 from __future__ import annotations
@@ -12,7 +12,9 @@ _RECORD_BYTES = 16 * 1024
 
 
 class Tls:
-    """`certificate` is what the client has shown, in DER form, once `receive` has given anything."""
+    """Server side of a TLS session. `certificate` is the client certificate (DER), available once `receive` has returned
+    data.
+    """
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self.certificate = b""
@@ -21,8 +23,10 @@ class Tls:
         self._is_open = False
 
     def receive(self, data: bytes) -> tuple[bytes, bool]:
-        """What was in it, and whether the client has ended its input. There may be something `to_send`, also after an error.
-        Raises ssl.SSLError."""
+        """Decrypt received data. Return the plaintext and a flag that is True if the client sent close_notify.
+
+        Call `take_outgoing` afterwards, even after an error. Raises ssl.SSLError.
+        """
         self._arrived.write(data)
         pieces: list[bytes] = []
         try:
@@ -39,15 +43,15 @@ class Tls:
         return b"".join(pieces), True
 
     def send(self, data: bytes) -> None:
-        """Seal it: then it is `to_send`."""
+        """Encrypt `data`; `take_outgoing` returns the result."""
         self._tls.write(data)
 
     def end(self) -> None:
-        """Say that nothing more will be sent."""
+        """Queue a TLS close_notify alert."""
         try:
             self._tls.unwrap()
         except ssl.SSLError:
-            pass  # it has been said; the client's own end may come later
+            pass  # close_notify is queued; the client's may arrive later
 
     def to_send(self) -> bytes:
         return self._sealed.read()

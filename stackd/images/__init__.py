@@ -1,1 +1,3 @@
-"""Images on the disk of a node: read from archives and registries, kept as a tree per layer. Nothing here runs them."""
+"""A node's local image store. Images are read from archives and registries, and unpacked into one directory per layer. This
+package doesn't run them.
+"""

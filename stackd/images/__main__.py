@@ -1,4 +1,4 @@
-"""Entry: `python -I -S .../images/__main__.py FOLDER DIGEST yes|no < LAYER`; see unpack.py."""
+"""Entry point of the layer unpacker: `python -I -S .../images/__main__.py FOLDER DIGEST yes|no < LAYER`. See unpack.py."""
 
 import os
 import sys
@@ -8,4 +8,4 @@ if __name__ == "__main__":
     from stackd.images.unpack import unpack
 
     print(unpack(*sys.argv[1:]).replace("\n", " "), flush=True)
-    os._exit(0)  # without the interpreter's farewell: its library lies outside of the new root
+    os._exit(0)  # skip interpreter shutdown: the standard library is outside the chroot

@@ -1,4 +1,4 @@
-"""Images in a tar file: what `docker save` has written, in its older and newer form, or an OCI layout."""
+"""Reading images from tar archives: the legacy and current `docker save` formats, and OCI layouts."""
 
 from __future__ import annotations
 
@@ -24,18 +24,20 @@ from stackd.images.room import Room
 from stackd.images.store import ImageStore, Offer, Tell
 
 _ENTRIES_LIMIT = 100_000
-"""An archive has a handful of files for each layer."""
+"""Maximum number of files in an image archive. A normal archive has only a few per layer."""
 
 _GZIP = b"\x1f\x8b"
 _CHUNK = 1 << 20
 
 _NAME = "io.containerd.image.name"
 _REFERENCE = "org.opencontainers.image.ref.name"
-"""The first is a whole name; the second is one, or only a tag, depending on who wrote it."""
+"""Annotations that name an image. containerd's holds a full name; OCI's holds a full name or only a tag, depending on the
+tool.
+"""
 
 
 class _Saved(msgspec.Struct, frozen=True, rename="pascal"):
-    """An image in the table of contents of `docker save`."""
+    """An entry in the manifest.json of a `docker save` archive."""
 
     config: str
     layers: tuple[str, ...] = ()
@@ -45,8 +47,12 @@ class _Saved(msgspec.Struct, frozen=True, rename="pascal"):
 def load(
     store: ImageStore, file: BinaryIO, platform: Platform, name: str, tell: Tell, *, lasting: bool = True
 ) -> tuple[Image, ...]:
-    """Keep what an archive holds. `name` is for an image that has none there, `lasting` says that nobody could bring it again.
-    Raises StackdError with image.archive.bad or image.archive.nameless; what `offer_of` and `ImageStore.add` raise."""
+    """Add the images in an archive to the store.
+
+    `name`, if given, overrides the name in the archive. `persistent` marks the images as impossible to fetch again, which
+    protects them from pruning. Raises StackdError with image.archive.bad or image.archive.nameless, and the errors of
+    `resolve_image` and `ImageStore.add`.
+    """
     with store.scratch(str(stored_name(name)) if name else "the archive") as scratch, opened(file, scratch) as archive:
         offers = tuple(archive.offers(platform, name))
         return tuple(
@@ -56,8 +62,11 @@ def load(
 
 @contextmanager
 def opened(file: BinaryIO, scratch: Path) -> Iterator[Archive]:
-    """The images in an archive, for the time of the block. `scratch` is a folder for what can't be read in any order, as it is
-    compressed or comes through a pipe. Raises StackdError("image.archive.bad"), also within the block."""
+    """Open an image archive as a context manager.
+
+    A compressed or piped archive is first copied to the directory `scratch`, to allow random access. Raises
+    StackdError("image.archive.bad"), also for read errors within the block.
+    """
     with ExitStack() as open_files:
         try:
             room = Room(str(scratch))
@@ -79,12 +88,12 @@ def _write_plain(file: BinaryIO, plain: BinaryIO, room: Room) -> None:
 
 
 def _begins(file: BinaryIO) -> bytes:
-    """Its first two bytes, which stay there to be read."""
-    return file.peek(2)[:2]  # type: ignore[attr-defined, no-any-return]  # what `open` gives for reading has it
+    """Return the first two bytes of a file without consuming them."""
+    return file.peek(2)[:2]  # type: ignore[attr-defined, no-any-return]  # buffered readers have peek()
 
 
 class Archive:
-    """The images of an open archive."""
+    """An open image archive."""
 
     def __init__(self, tar: tarfile.TarFile, room: Room) -> None:
         self._tar = tar
@@ -92,35 +101,35 @@ class Archive:
         self._members = self._listed()
 
     def offers(self, platform: Platform, name: str = "") -> Iterator[Offer]:
-        """The images in it; see `load`."""
+        """Yield the images in the archive. See `load`."""
         if "index.json" in self._members:
             top = parsed(self._read("index.json"), Manifest, "the archive's index")
             for one in top.manifests:
                 yield self._laid_out(one, platform, stored_name(name or _name_of(one)))
         elif "manifest.json" in self._members:
-            for saved in parsed(self._read("manifest.json"), tuple[_Saved, ...], "the archive's table of contents"):
+            for saved in parsed(self._read("manifest.json"), tuple[_Saved, ...], "the archive's manifest.json"):
                 for said in (name,) if name else saved.repo_tags or (_nameless(),):
                     yield self._saved(saved, platform, stored_name(said))
         else:
-            raise _no_archive("it has neither index.json nor manifest.json")
+            raise _no_archive("index.json and manifest.json are both missing")
 
     def names(self, name: str = "") -> Iterator[tuple[str, tuple[str, ...]]]:
-        """What the images in it are called, with the ids of each for all its platforms; `name` as for `load`."""
+        """Yield each image's name with its image IDs for all platforms. `name` overrides the name in the archive."""
         if "index.json" in self._members:
             for one in parsed(self._read("index.json"), Manifest, "the archive's index").manifests:
                 yield stored_name(name or _name_of(one)), tuple(self._ids(one))
         elif "manifest.json" in self._members:
-            for saved in parsed(self._read("manifest.json"), tuple[_Saved, ...], "the archive's table of contents"):
+            for saved in parsed(self._read("manifest.json"), tuple[_Saved, ...], "the archive's manifest.json"):
                 id = hashlib.sha256(self._read(saved.config)).hexdigest()
                 for said in (name,) if name else saved.repo_tags or (_nameless(),):
                     yield stored_name(said), (id,)
         else:
-            raise _no_archive("it has neither index.json nor manifest.json")
+            raise _no_archive("index.json and manifest.json are both missing")
 
     def _ids(self, top: Descriptor) -> Iterator[str]:
-        manifest = parsed(self._read(_blob(top)), Manifest, "the manifest of an image")
-        forms = [one for one in manifest.manifests if _blob(one) in self._members]  # `docker save` leaves others out
-        for one in (manifest, *(parsed(self._read(_blob(form)), Manifest, "the manifest of an image") for form in forms)):
+        manifest = parsed(self._read(_blob(top)), Manifest, "the image manifest")
+        forms = [one for one in manifest.manifests if _blob(one) in self._members]  # `docker save` omits the rest
+        for one in (manifest, *(parsed(self._read(_blob(form)), Manifest, "the image manifest") for form in forms)):
             if one.config is not None:
                 yield one.config.digest.removeprefix("sha256:")
 
@@ -136,11 +145,13 @@ class Archive:
         return Offer(msgspec.structs.replace(offer.image, is_loaded=True), offer.fetch)
 
     def _saved(self, saved: _Saved, platform: Platform, name: str) -> Offer:
-        """Its layers have no digests as they are there; what they hold has, and that is checked when they are unpacked."""
+        """Return an image from a legacy `docker save` archive. Its layer files have no digests, so their diff IDs are verified
+        during unpacking.
+        """
         said = self._read(saved.config)
         image = image_of(name, said, platform, is_loaded=True)
         if len(saved.layers) != len(image.layers):
-            raise _no_archive(f"{name} has {len(saved.layers)} layers, and settings for {len(image.layers)}")
+            raise _no_archive(f"{name} has {len(saved.layers)} layers, but its config lists {len(image.layers)}")
 
         def fetch(number: int, file: BinaryIO) -> None:
             with self._open(saved.layers[number]) as layer:
@@ -155,7 +166,7 @@ class Archive:
         for member in self._tar:
             found[os.path.normpath(member.name)] = member
             if len(found) > _ENTRIES_LIMIT:
-                raise _no_archive("it has too many files")
+                raise _no_archive("too many files")
         return found
 
     def _read(self, name: str) -> bytes:
@@ -170,10 +181,10 @@ class Archive:
         try:
             file = self._tar.extractfile(member) if member is not None else None
         except (KeyError, RecursionError):
-            file = None  # a link to what isn't there, or to itself
+            file = None  # dangling or circular link
         if file is None:
             raise _no_archive(f"{name} is missing")
-        return file  # type: ignore[return-value]  # it reads like any other
+        return file  # type: ignore[return-value]  # a readable binary file
 
 
 def _blob(wanted: Descriptor) -> str:
@@ -187,10 +198,10 @@ def _name_of(top: Descriptor) -> str:
 
 
 def _nameless() -> str:
-    hint = "say how to call it: `stackd image load FILE --name NAME:TAG`"
-    raise StackdError("image.archive.nameless", "the archive doesn't say what its image is called", hint=hint)
+    hint = "specify a name with `stackd image load FILE --name NAME:TAG`"
+    raise StackdError("image.archive.nameless", "the archive does not contain an image name", hint=hint)
 
 
 def _no_archive(why: str) -> StackdError:
-    hint = "make one with `docker save NAME -o FILE`, or `skopeo copy ... oci-archive:FILE:NAME`"
-    return StackdError("image.archive.bad", f"the file is no archive of images: {why}", hint=hint)
+    hint = "create an archive with `docker save NAME -o FILE` or `skopeo copy ... oci-archive:FILE:NAME`"
+    return StackdError("image.archive.bad", f"invalid image archive: {why}", hint=hint)

@@ -1,7 +1,6 @@
-"""How this node proves itself to registries, and them to it: by the cluster's login, else by what `docker login` and Docker's
-own settings have left on it.
+"""Registry credentials and TLS trust: the cluster's login if there is one, otherwise the node's Docker configuration.
 
-Files are read anew at each pull, so that a password that was changed counts at once.
+Files are read again for each pull, so a changed password takes effect immediately.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from stackd.images.logins import RegistryLogin, registry_named
 from stackd.images.reference import EVERYBODYS
 
 _OLD_ADDRESS = f"https://index.{EVERYBODYS}/v1/"
-"""Under which `docker login` remembers who somebody is in everybody's registry."""
+"""Address under which `docker login` stores Docker Hub credentials."""
 
 _TOKEN_USER = "<token>"
 _HELPER = re.compile(r"[\w.-]+")
@@ -31,8 +30,9 @@ _SYSTEM_CERTIFICATES = Path("/etc/docker/certs.d")
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """Who to be in a registry: a user with a secret, or whoever a token stands for. `trouble` is why that couldn't be found
-    out; much can be pulled by anybody."""
+    """Registry credentials: a user and password, or an identity token. `error` says why the lookup failed; the pull is then
+    tried anonymously.
+    """
 
     user: str = ""
     secret: str = ""
@@ -41,7 +41,7 @@ class Login:
 
     @property
     def basic(self) -> str:
-        """The header for it; "" for nobody."""
+        """Return the Basic `Authorization` header value, or "" if there is no user."""
         return "Basic " + base64.b64encode(f"{self.user}:{self.secret}".encode()).decode() if self.user else ""
 
 
@@ -59,19 +59,21 @@ class _Config(msgspec.Struct, rename="camel"):
 
 
 class _Told(msgspec.Struct, rename="pascal"):
-    """A helper's answer."""
+    """Output of a Docker credential helper."""
 
     username: str = ""
     secret: str = ""
 
 
 def config_folder() -> Path:
-    """Where `docker login` of this process's user writes."""
+    """Return the Docker configuration directory of the current user."""
     return Path(os.environ.get("DOCKER_CONFIG") or Path.home() / ".docker")
 
 
 def login_for(registry: str, folder: Path, given: RegistryLogin | None = None) -> Login:
-    """The cluster's login if it has `given` one, else what the folder's config.json says, or the program that it names."""
+    """Return the credentials for a registry: the cluster's login if given, otherwise those from config.json or its credential
+    helper.
+    """
     if given is not None and (given.user or given.token):
         return Login(given.user, given.password, given.token)
     try:
@@ -83,15 +85,15 @@ def login_for(registry: str, folder: Path, given: RegistryLogin | None = None) -
         user, _, secret = base64.b64decode(entry.auth).decode().partition(":")
     except FileNotFoundError:
         return Login()
-    except (OSError, ValueError, subprocess.TimeoutExpired) as error:  # a file or an answer that isn't what it should be
+    except (OSError, ValueError, subprocess.TimeoutExpired) as error:  # unreadable config or bad helper output
         return Login(trouble=f"no credentials for {registry}: {error}")
     return Login(user or entry.username, secret or entry.password, entry.identitytoken)
 
 
 def _ask(helper: str, registry: str) -> Login | None:
-    """What a program that keeps secrets says; None if it knows none for the registry."""
+    """Query a Docker credential helper. Return None if it has no credentials for the registry."""
     if not _HELPER.fullmatch(helper):
-        raise ValueError(f"{helper} can't be the name of a helper")
+        raise ValueError(f"invalid credential helper name: {helper}")
     address = _OLD_ADDRESS if registry == EVERYBODYS else registry
     command = [f"docker-credential-{helper}", "get"]
     try:
@@ -105,9 +107,11 @@ def _ask(helper: str, registry: str) -> Login | None:
 
 
 def trust_for(registry: str, folder: Path, authority: str = "") -> ssl.SSLContext:
-    """The authorities that the system trusts, the one that the cluster's login names, and those that Docker's folder of the
-    registry adds (`certs.d/HOST:PORT/ca.crt`); a certificate of this node's own where one lies there. Raises
-    StackdError("image.registry.certificate")."""
+    """Return the TLS context for a registry.
+
+    It trusts the system CAs, the CA of the cluster's login and Docker's `certs.d/HOST:PORT/*.crt`, and uses any client
+    certificate in that directory. Raises StackdError("image.registry.certificate").
+    """
     trust = ssl.create_default_context()
     if authority:
         trust.load_verify_locations(cadata=authority)
@@ -120,6 +124,6 @@ def trust_for(registry: str, folder: Path, authority: str = "") -> ssl.SSLContex
             for file in sorted(certificates.glob("*.cert")):
                 trust.load_cert_chain(file, file.with_suffix(".key"))
         except (OSError, ssl.SSLError) as error:
-            text = f"the certificates in {certificates} can't be used: {error}"
+            text = f"cannot load the certificates in {certificates}: {error}"
             raise StackdError("image.registry.certificate", text) from error
     return trust

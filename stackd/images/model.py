@@ -1,6 +1,6 @@
-"""What manifests and settings of images say (OCI image-spec, and Docker's forms of the same), and what is kept of an image.
+"""Image manifests and configs (OCI image-spec and Docker's equivalents), and the stored image record. No I/O.
 
-Pure. Whoever made an image is a stranger: a text that isn't what the formats allow is an error, never a guess.
+Images are untrusted input: a document that violates its format is rejected.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from stackd.base.time import Duration
 from stackd.spec.stack import Healthcheck
 
 LAYERS_LIMIT = 127
-"""As many as Docker takes."""
+"""Maximum number of layers in an image, the same as Docker's limit."""
 
 Digest = Annotated[str, msgspec.Meta(pattern=r"\Asha256:[0-9a-f]{64}\Z")]
 
@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class Platform(msgspec.Struct, frozen=True):
-    """`os/architecture[/variant]` in Go's words."""
+    """An image platform, `os/architecture[/variant]`, using Go's GOOS and GOARCH names."""
 
     os: str = "linux"
     architecture: str = ""
@@ -35,7 +35,7 @@ class Platform(msgspec.Struct, frozen=True):
 
 
 class Descriptor(msgspec.Struct, frozen=True, rename="camel"):
-    """Something that is found by its digest."""
+    """An OCI content descriptor: a reference to a blob by digest."""
 
     digest: Digest
     size: Annotated[int, msgspec.Meta(ge=0)] = 0
@@ -45,7 +45,7 @@ class Descriptor(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Manifest(msgspec.Struct, frozen=True, rename="camel"):
-    """One image, or (`manifests`) an index of several for as many platforms."""
+    """An image manifest, or a multi-platform index if `manifests` is set."""
 
     config: Descriptor | None = None
     layers: Annotated[tuple[Descriptor, ...], msgspec.Meta(max_length=LAYERS_LIMIT)] = ()
@@ -53,7 +53,7 @@ class Manifest(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class Check(msgspec.Struct, frozen=True, rename="pascal"):
-    """An image's health check; times in nanoseconds."""
+    """The health check in an image config. Durations are in nanoseconds."""
 
     test: tuple[str, ...] | None = None
     interval: int = 0
@@ -64,7 +64,7 @@ class Check(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class Defaults(msgspec.Struct, frozen=True, rename="pascal"):
-    """How containers of the image run where nobody says otherwise."""
+    """Default container settings in an image config."""
 
     entrypoint: tuple[str, ...] | None = None
     cmd: tuple[str, ...] | None = None
@@ -78,13 +78,13 @@ class Defaults(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class RootFiles(msgspec.Struct, frozen=True):
-    """The layers by the digests of their unpacked form, from the bottom up."""
+    """The `rootfs` section of an image config: digests of the uncompressed layers, bottom layer first."""
 
     diff_ids: Annotated[tuple[Digest, ...], msgspec.Meta(max_length=LAYERS_LIMIT)] = ()
 
 
 class Config(msgspec.Struct, frozen=True):
-    """An image's own file about itself."""
+    """An OCI image config document."""
 
     rootfs: RootFiles
     os: str = "linux"
@@ -98,7 +98,7 @@ class Config(msgspec.Struct, frozen=True):
 
 
 class Settings(Record):
-    """What an image says about how it runs, as far as an executor can follow it."""
+    """The runtime defaults of an image that executors support."""
 
     entrypoint: tuple[str, ...] = ()
     command: tuple[str, ...] = ()
@@ -111,9 +111,12 @@ class Settings(Record):
 
 
 class Image(Record):
-    """An image on this node. `name` is as Docker shows it, `digest` that of its manifest or index, "" if it was never in a
-    registry; `id` that of its settings. `layers` are digests without their `sha256:`, from the bottom up. `is_loaded`: it came
-    from a file, so nobody could pull it again."""
+    """An image in this node's store.
+
+    `name` is in Docker's display form. `digest` is the manifest or index digest, or "" if the image was never in a registry.
+    `id` is the config digest. `layers` are diff IDs without `sha256:`, bottom layer first. `is_loaded` means that the image
+    came from a file and cannot be pulled again.
+    """
 
     name: str
     id: str
@@ -125,15 +128,15 @@ class Image(Record):
 
 
 def parsed(data: bytes, kind: type[T], what: str) -> T:
-    """The JSON text of a stranger as `kind`. Raises StackdError("image.malformed")."""
+    """Decode untrusted JSON as `kind`. Raises StackdError("image.malformed")."""
     try:
         return msgspec.json.decode(data, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise StackdError("image.malformed", f"{what} isn't what it should be: {error}") from error
+        raise StackdError("image.malformed", f"{what} is malformed: {error}") from error
 
 
 def settings_of(config: Config) -> Settings:
-    """An image's settings in stackd's own form."""
+    """Convert an image config to stackd's image settings."""
     said = config.config or Defaults()
     return Settings(
         entrypoint=said.entrypoint or (),
@@ -170,11 +173,11 @@ _MACHINES = {
     "armv6l": Platform("linux", "arm", "v6"),
     "i686": Platform("linux", "386"),
 }
-"""The kernel's names of machines."""
+"""Image platforms by kernel machine name (`uname -m`)."""
 
 
 def platform_of(text: str, machine: str) -> Platform:
-    """`os/architecture[/variant]`; what it leaves out is as on the machine, which the kernel names."""
+    """Parse `os/architecture[/variant]`. Omitted parts default to those of `machine` (`uname -m`)."""
     here = _MACHINES.get(machine, Platform("linux", machine))
     system, _, rest = text.partition("/")
     word, _, variant = rest.partition("/")
@@ -183,8 +186,7 @@ def platform_of(text: str, machine: str) -> Platform:
 
 
 def chosen(manifests: Iterable[Descriptor], wanted: Platform, name: str) -> Descriptor:
-    """The manifest of an index for a platform: of the variants that run there the newest. Raises
-    StackdError("image.platform")."""
+    """Return the index entry for a platform, preferring the newest compatible variant. Raises StackdError("image.platform")."""
     known = [(one.platform, one) for one in manifests if one.platform is not None and one.platform.os != "unknown"]
     fitting = [
         (place.variant, one)
@@ -193,5 +195,5 @@ def chosen(manifests: Iterable[Descriptor], wanted: Platform, name: str) -> Desc
     ]
     if not fitting:
         there = ", ".join(sorted({str(place) for place, _ in known})) or "nothing"
-        raise StackdError("image.platform", f"{name} has no form for {wanted}, only for {there}")
+        raise StackdError("image.platform", f"{name} has no manifest for {wanted}, only for {there}")
     return max(fitting, key=lambda pair: pair[0])[1]

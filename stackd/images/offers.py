@@ -1,4 +1,4 @@
-"""From what somebody says he has to an image that can be kept: picking the platform, reading settings, checking digests."""
+"""Resolution of an untrusted manifest to a storable image: platform selection, config parsing and digest verification."""
 
 from __future__ import annotations
 
@@ -12,40 +12,43 @@ from stackd.images.room import Room
 from stackd.images.store import Offer
 
 TEXT_BYTES = 4 << 20
-"""The most that a manifest or an image's settings may have; registries take no larger ones."""
+"""Maximum size of a manifest or image config, in bytes. Registries reject larger ones."""
 
 Read = Callable[[Descriptor], bytes]
-"""A small blob: a manifest, an index, settings."""
+"""Function that returns a small blob: a manifest, an index or an image config."""
 
 Copy = Callable[[Descriptor, BinaryIO], None]
-"""Writes a layer to a file."""
+"""Function that writes a layer to a file."""
 
 
 def offer_of(name: str, top: Descriptor, platform: Platform, read: Read, copy: Copy) -> Offer:
-    """The image behind a manifest or an index, for one platform. Raises StackdError with image.malformed, image.platform or
-    image.damaged; what `read` raises."""
+    """Resolve a manifest or index to the image for one platform.
+
+    Raises StackdError with image.malformed, image.platform or image.damaged, and the errors of `read`.
+    """
     manifest = parsed(checked(read(top), top, name), Manifest, f"the manifest of {name}")
     if manifest.manifests:
         one = chosen(manifest.manifests, platform, name)
         manifest = parsed(checked(read(one), one, name), Manifest, f"the manifest of {name}")
     if manifest.config is None:
-        raise StackdError("image.malformed", f"{name} is no image: its manifest names no settings")
+        raise StackdError("image.malformed", f"{name} is not an image: its manifest has no config")
     said = checked(read(manifest.config), manifest.config, name)
     image = image_of(name, said, platform, top.digest)
     layers = manifest.layers
     if len(layers) != len(image.layers):
-        raise StackdError("image.malformed", f"{name} has {len(layers)} layers, and settings for {len(image.layers)}")
+        raise StackdError("image.malformed", f"{name} has {len(layers)} layers, but its config lists {len(image.layers)}")
     return Offer(image, lambda number, file: copy(layers[number], file))
 
 
 def image_of(name: str, said: bytes, platform: Platform, digest: str = "", *, is_loaded: bool = False) -> Image:
-    """An image by the text of its settings. Raises StackdError with image.malformed, or image.platform if it wouldn't run on
-    `platform`."""
-    config = parsed(said, Config, f"the settings of {name}")
+    """Build an image record from its config JSON. Raises StackdError with image.malformed, or image.platform if the image
+    cannot run on `platform`.
+    """
+    config = parsed(said, Config, f"the config of {name}")
     if (config.os, config.architecture or platform.architecture) != (platform.os, platform.architecture):
         raise StackdError("image.platform", f"{name} is for {config.platform}, and this node is {platform}")
     if not config.rootfs.diff_ids:
-        raise StackdError("image.malformed", f"{name} has no files")
+        raise StackdError("image.malformed", f"{name} has no layers")
     return Image(
         name=name,
         id=hashlib.sha256(said).hexdigest(),
@@ -58,14 +61,14 @@ def image_of(name: str, said: bytes, platform: Platform, digest: str = "", *, is
 
 
 def checked(data: bytes, wanted: Descriptor, name: str) -> bytes:
-    """`data` if it is what was asked for; raises StackdError("image.damaged")."""
+    """Return `data` if it matches the descriptor's digest. Raises StackdError("image.damaged") otherwise."""
     if f"sha256:{hashlib.sha256(data).hexdigest()}" != wanted.digest:
         raise damaged(name, wanted)
     return data
 
 
 def copy_checked(pieces: Iterable[bytes], file: BinaryIO, wanted: Descriptor, name: str, room: Room) -> None:
-    """Write what comes to a file; raises StackdError("image.damaged") if it isn't what was asked for."""
+    """Write chunks to a file. Raises StackdError("image.damaged") if their size or digest doesn't match the descriptor."""
     digest, left = hashlib.sha256(), wanted.size
     for piece in pieces:
         left -= len(piece)
@@ -79,5 +82,5 @@ def copy_checked(pieces: Iterable[bytes], file: BinaryIO, wanted: Descriptor, na
 
 
 def damaged(name: str, wanted: Descriptor) -> StackdError:
-    """The error for something that isn't what its digest says."""
-    return StackdError("image.damaged", f"{name} is damaged: what should be {wanted.digest[:19]} is something else")
+    """Return the error for a blob that doesn't match its digest."""
+    return StackdError("image.damaged", f"{name} is damaged: content does not match digest {wanted.digest[:19]}")

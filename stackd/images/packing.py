@@ -1,6 +1,6 @@
-"""The other way round of loading: an image of the store as an archive that `docker load` takes.
+"""Export of a stored image as an archive for `docker load`.
 
-The files are the same. Their archives aren't, byte by byte, so the image gets another id.
+The files are identical, but the repacked layers differ from the original tar files, so the image ID changes.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from stackd.images.model import Image
 from stackd.images.store import ImageStore, Tell
 
 _OPAQUE = ("trusted.overlay.opaque", "user.overlay.opaque")
-"""The second is what a daemon without root leaves."""
+"""Extended attributes that mark an opaque overlayfs directory. A rootless daemon uses the `user.` form."""
 _CAPABILITY = "security.capability"
 
 
 def save(store: ImageStore, image: Image, file: BinaryIO, tell: Tell) -> None:
-    """Write the image to a file. Raises OSError."""
+    """Write an image to a file in `docker save` format. Raises OSError."""
     trees = store.trees(image)[::-1]
     names = [f"{number}/layer.tar" for number in range(len(trees))]
     with tarfile.open(fileobj=file, mode="w", format=tarfile.PAX_FORMAT) as archive:
@@ -51,11 +51,11 @@ def save(store: ImageStore, image: Image, file: BinaryIO, tell: Tell) -> None:
 
 def _digest(layer: BinaryIO) -> str:
     layer.seek(0)
-    return f"sha256:{hashlib.file_digest(layer, 'sha256').hexdigest()}"  # type: ignore[arg-type]  # it reads like any other
+    return f"sha256:{hashlib.file_digest(layer, 'sha256').hexdigest()}"  # type: ignore[arg-type]  # a readable binary file
 
 
 def _pack(tree: str, file: BinaryIO) -> None:
-    """A layer as images have it: marks of overlayfs become names."""
+    """Pack a layer directory as a tar file, converting overlayfs whiteouts to `.wh.` entries."""
     with tarfile.open(fileobj=file, mode="w", format=tarfile.PAX_FORMAT) as layer:
         for path, name in _entries(tree, ""):
             status = os.lstat(path)
@@ -64,7 +64,7 @@ def _pack(tree: str, file: BinaryIO) -> None:
                 layer.addfile(tarfile.TarInfo(f"{above}/.wh.{last}" if above else f".wh.{last}"))
                 continue
             if stat.S_ISSOCK(status.st_mode):
-                continue  # no archive can hold one
+                continue  # tar cannot store sockets
             entry = layer.gettarinfo(path, name)
             entry.uname = entry.gname = ""
             if label := _attribute(path, _CAPABILITY):
@@ -79,7 +79,7 @@ def _pack(tree: str, file: BinaryIO) -> None:
 
 
 def _entries(folder: str, above: str) -> Iterator[tuple[str, str]]:
-    """Everything in a folder, each folder before what is in it."""
+    """Yield the path and archive name of every entry under a directory, parents first."""
     for entry in sorted(os.scandir(folder), key=lambda entry: entry.name):
         name = f"{above}{entry.name}"
         yield entry.path, name

@@ -1,4 +1,4 @@
-"""Names of images: how they are kept, and in which registry they are. Pure."""
+"""Parsing and normalization of image references. No I/O."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from stackd.images.model import Image
 from stackd.spec.shorthand import image_with_tag
 
 EVERYBODYS = "docker.io"
-"""The registry of names that tell none."""
+"""Default registry for image names that don't specify one."""
 
 _OFFICIAL = "library/"
-"""Where its names without a slash are."""
+"""Docker Hub namespace of official images, whose names have no slash."""
 
 
 class Place(NamedTuple):
-    """Where an image is: `version` is a tag or a digest."""
+    """A parsed image reference. `version` is a tag or a digest."""
 
     registry: str
     repository: str
@@ -23,14 +23,15 @@ class Place(NamedTuple):
 
 
 def stored_name(text: str) -> str:
-    """A name in the one spelling under which it's kept: as Docker shows it, and a digest without the tag that it makes
-    superfluous. Raises StackdError("spec.image.bad")."""
+    """Normalize an image name to Docker's display form, dropping the tag if there is a digest. Raises
+    StackdError("spec.image.bad").
+    """
     name, at, digest = image_with_tag(text).partition("@")
     return f"{_without_tag(name)}@{digest}" if at else name
 
 
 def matches(text: str, image: Image) -> bool:
-    """Whether a name means an image that is kept under another one: by its digest, or by its id."""
+    """Return True if a reference matches a stored image by digest or by image ID."""
     name, at, digest = stored_name(text).partition("@")
     if at:
         return digest == image.digest and name == _without_tag(image.name.partition("@")[0])
@@ -38,7 +39,7 @@ def matches(text: str, image: Image) -> bool:
 
 
 def place_of(text: str) -> Place:
-    """Where to pull a name from."""
+    """Split an image name into registry, repository, and tag or digest."""
     name, _, digest = stored_name(text).partition("@")
     path = _without_tag(name)
     first, slash, rest = path.partition("/")

@@ -1,6 +1,6 @@
-"""Pulling images from a registry (OCI distribution-spec), with what the standard library has.
+"""Registry client for pulling images (OCI distribution-spec), built on the standard library.
 
-A connection that breaks in the middle of a layer is taken up where it broke. What comes is believed for its digest alone.
+Interrupted layer downloads are resumed. All content is verified against its digest.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from stackd.images.room import Room
 from stackd.images.store import ImageStore, Tell
 
 _ADDRESSES = {EVERYBODYS: f"registry-1.{EVERYBODYS}"}
-"""Registries that answer elsewhere than their name says."""
+"""API hosts of registries whose host differs from their name."""
 
 _KINDS = ", ".join(
     (
@@ -43,16 +43,16 @@ _KINDS = ", ".join(
 )
 
 SILENCE_SECONDS = 60.0
-"""How long a registry may say nothing."""
+"""Socket timeout for registry requests."""
 
 LOGIN_SECONDS = 15.0
-"""The same where somebody waits to hear whether a login is right."""
+"""Socket timeout for verifying a login, which is shorter because a user is waiting."""
 
 ATTEMPTS = 5
-"""How often a layer is taken up again before the pull has failed. As many as Docker makes."""
+"""Maximum number of download attempts per layer, the same as Docker's default."""
 
 LAYERS_AT_ONCE = 3
-"""As many as Docker gets."""
+"""Number of concurrent layer downloads, the same as Docker's default."""
 
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _DENIED = "image.registry.denied"
@@ -68,8 +68,11 @@ def pull(
     folder: Path | None = None,
     login: RegistryLogin | None = None,
 ) -> Image:
-    """Keep an image of a registry. `login` is the cluster's, `folder` is where this node's own credentials are, by default
-    those of this process's user. Raises StackdError with image.registry.*; what `offer_of` and `ImageStore.add` raise."""
+    """Pull an image from its registry into the store.
+
+    `login` is the cluster's login. `folder` is the node's Docker configuration directory, by default the current user's. Raises
+    StackdError with image.registry.*, and the errors of `resolve_image` and `ImageStore.add`.
+    """
     name, place = stored_name(name), place_of(name)
     folder = folder or config_folder()
     with store.scratch(name) as scratch:
@@ -80,26 +83,28 @@ def pull(
         def copy(layer: Descriptor, file: BinaryIO) -> None:
             copy_checked(registry.layer(layer, lambda text: tell(f"{name}: {text}")), file, layer, name, room)
 
-        tell(f"{name}: asking {place.registry}")
+        tell(f"{name}: contacting {place.registry}")
         return store.add(replace(offer_of(name, registry.top(), platform, registry.read, copy), at_once=LAYERS_AT_ONCE), tell)
 
 
 def digest_of(name: str, login: RegistryLogin | None = None, silence_seconds: float = SILENCE_SECONDS) -> str:
-    """What a name stands for at the moment, `sha256:...`. Nothing is pulled. Raises StackdError with image.registry.*."""
+    """Return the current digest (`sha256:...`) of an image name without pulling it. Raises StackdError with
+    image.registry.*.
+    """
     place, folder = place_of(stored_name(name)), config_folder()
     trust = trust_for(place.registry, folder, login.authority if login is not None else "")
     return Registry(place, login_for(place.registry, folder, login), trust, silence_seconds).digest()
 
 
 def try_login(login: RegistryLogin, folder: Path | None = None) -> None:
-    """Ask the registry whether it knows the login. Raises StackdError with image.registry.*."""
+    """Check that the registry accepts a login. Raises StackdError with image.registry.*."""
     trust = trust_for(login.registry, folder or config_folder(), login.authority)
     registry = Registry(Place(login.registry, "", ""), Login(login.user, login.password, login.token), trust, LOGIN_SECONDS)
     registry.greet()
 
 
 class Registry:
-    """One image's repository in a registry."""
+    """Client for one repository in an image registry."""
 
     def __init__(self, place: Place, login: Login, trust: ssl.SSLContext, silence_seconds: float = SILENCE_SECONDS) -> None:
         self._place = place
@@ -109,11 +114,11 @@ class Registry:
         self._known: dict[str, bytes] = {}
         self._is_near = _is_near(place.registry)
         self._scheme = "https"
-        proxies = [urllib.request.ProxyHandler({})] if self._is_near else []  # nobody means these by a proxy
+        proxies = [urllib.request.ProxyHandler({})] if self._is_near else []  # never proxy loopback
         self._opener = urllib.request.build_opener(*proxies, urllib.request.HTTPSHandler(context=trust), _Redirects())
 
     def greet(self) -> None:
-        """Be let in, where the registry asks who that is. Nobody in particular only finds out whether it is there."""
+        """Authenticate against `/v2/`. Without credentials, only check that the registry is reachable."""
         try:
             self._get("").close()
         except StackdError as error:
@@ -121,7 +126,7 @@ class Registry:
                 raise
 
     def top(self) -> Descriptor:
-        """What the name stands for at the moment."""
+        """Fetch the manifest or index that the reference currently points to, and return its descriptor."""
         with self._get(f"{self._place.repository}/manifests/{self._place.version}") as answer:
             data = answer.read(TEXT_BYTES + 1)
         digest = f"sha256:{hashlib.sha256(data).hexdigest()}"
@@ -130,13 +135,13 @@ class Registry:
         return Descriptor(digest=wanted) if wanted in self._known else self._refuse_digest(wanted)
 
     def digest(self) -> str:
-        """The digest of that. Registries don't count this as a pull."""
+        """Return the reference's current digest using a HEAD request, which registries don't count as a pull."""
         with self._get(f"{self._place.repository}/manifests/{self._place.version}", method="HEAD") as answer:
             told: str = answer.headers.get("Docker-Content-Digest", "")
         return told if _DIGEST.fullmatch(told) else self.top().digest
 
     def read(self, wanted: Descriptor) -> bytes:
-        """A manifest or an image's settings."""
+        """Fetch a manifest or an image config."""
         if wanted.digest in self._known:
             return self._known[wanted.digest]
         kind = "manifests" if "manifest" in wanted.media_type or "index" in wanted.media_type else "blobs"
@@ -145,7 +150,7 @@ class Registry:
         return data
 
     def layer(self, wanted: Descriptor, tell: Tell) -> Iterator[bytes]:
-        """A layer in pieces."""
+        """Download a layer in chunks, resuming after connection failures."""
         got = told = 0
         for attempt in range(1, ATTEMPTS + 1):
             try:
@@ -169,13 +174,15 @@ class Registry:
             time.sleep(min(attempt - 1, 3))
 
     def _refuse_digest(self, wanted: str) -> Descriptor:
-        text = f"{self._place.registry} gives something else for {wanted[:19]}"
+        text = f"{self._place.registry} returned content that does not match digest {wanted[:19]}"
         raise StackdError("image.damaged", text, retry=Retry.LATER)
 
     # HTTP
 
     def _get(self, path: str, start: int = 0, method: str = "GET") -> Any:
-        """The answer to a request, from the byte `start` on if the registry can do that."""
+        """Send a request, authenticating if challenged, and return the response. `start` is the first byte of a Range
+        request.
+        """
         try:
             return self._open(path, start, method)
         except urllib.error.HTTPError as refused:
@@ -184,7 +191,7 @@ class Registry:
             challenge = refused.headers.get("WWW-Authenticate", "")
         except OSError as error:
             raise self._unreachable(error) from error
-        self._authorization = self._authorize(challenge)  # the first time, or because a token has become too old
+        self._authorization = self._authorize(challenge)  # first request, or the token has expired
         try:
             return self._open(path, start, method)
         except urllib.error.HTTPError as refused:
@@ -197,7 +204,7 @@ class Registry:
         headers = {"Accept": _KINDS, "User-Agent": "stackd"} | ({"Range": f"bytes={start}-"} if start else {})
         request = urllib.request.Request(f"{self._scheme}://{host}/v2/{path}", headers=headers, method=method)
         if self._authorization:
-            request.add_unredirected_header("Authorization", self._authorization)  # not for the store that a blob may lie in
+            request.add_unredirected_header("Authorization", self._authorization)  # never forward credentials to blob storage
         try:
             return self._opener.open(request, timeout=self._silence_seconds)
         except urllib.error.URLError as error:
@@ -207,13 +214,15 @@ class Registry:
         return self._open(path, start, method)
 
     def _speaks_plainly(self, error: urllib.error.URLError) -> bool:
-        """Whether it is a registry on this machine that has no TLS; Docker, too, does without it there, and only there."""
+        """Return True if the error indicates a loopback registry without TLS. Like Docker, allow plain HTTP only on
+        loopback.
+        """
         reason = error.reason
         is_tls = isinstance(reason, ssl.SSLError) and not isinstance(reason, ssl.SSLCertVerificationError)
         return self._is_near and self._scheme == "https" and is_tls
 
     def _authorize(self, challenge: str) -> str:
-        """What the registry wants to see: name and password, or a token that another server gives for them."""
+        """Return the `Authorization` header for a challenge: Basic credentials, or a bearer token from the token server."""
         bearer = re.search(r"(?i)\bbearer\s+(.*)", challenge)
         if bearer is None:
             if not self._login.basic:
@@ -222,7 +231,7 @@ class Registry:
         said = dict(re.findall(r'(\w+)="([^"]*)"', bearer[1]))
         realm = said.get("realm", "")
         if not realm.startswith(f"{self._scheme}://") and not realm.startswith("https://"):
-            raise self._denied()  # a password isn't sent where everybody can read it
+            raise self._denied()  # never downgrade to plain HTTP to send a password
         asked = {"service": said.get("service", "")}
         if self._place.repository:
             asked["scope"] = said.get("scope") or f"repository:{self._place.repository}:pull"
@@ -254,16 +263,20 @@ class Registry:
         if refused.code in (http.client.UNAUTHORIZED, http.client.FORBIDDEN):
             return self._denied()
         if refused.code == http.client.NOT_FOUND:
-            return StackdError("image.registry.missing", f"{where} has no {self._place.version}", hint="check its name and tag")
-        text = f"{where} can't be had: {refused.code} {refused.reason}"
+            return StackdError(
+                "image.registry.missing",
+                f"{where} has no tag or digest {self._place.version}",
+                hint="check the image name and tag",
+            )
+        text = f"cannot pull {where}: {refused.code} {refused.reason}"
         return StackdError("image.registry.unreachable", text, retry=Retry.LATER)
 
     def _denied(self) -> StackdError:
         if not self._place.repository:
-            return StackdError(_DENIED, f"{self._place.registry} doesn't take this login", hint="check user name and password")
-        who = f"{self._login.user} may not" if self._login.user else "without a login nobody may"
-        hint = f"`stackd registry login {self._place.registry}` gives one to the cluster"
-        text = f"{who} pull {self._place.registry}/{self._place.repository}"
+            return StackdError(_DENIED, f"{self._place.registry} rejected the login", hint="check the user name and password")
+        who = f"for user {self._login.user}" if self._login.user else "without a login"
+        hint = f"run `stackd registry login {self._place.registry}` to store a login in the cluster"
+        text = f"pull access to {self._place.registry}/{self._place.repository} denied {who}"
         trouble = f" ({self._login.trouble})" if self._login.trouble else ""
         return StackdError(_DENIED, f"{text}{trouble}", hint=hint)
 
@@ -271,7 +284,7 @@ class Registry:
         reason = error.reason if isinstance(error, urllib.error.URLError) else error
         if isinstance(reason, ssl.SSLCertVerificationError):
             text = f"{self._place.registry} has a certificate that this node doesn't trust: {reason.verify_message}"
-            hint = f"`stackd registry login {self._place.registry} --ca FILE` names its authority's certificate"
+            hint = f"run `stackd registry login {self._place.registry} --ca FILE` to trust the registry's CA"
             return StackdError("image.registry.certificate", text, hint=hint)
         text = f"{self._place.registry} can't be reached: {reason}"
         return StackdError("image.registry.unreachable", text, retry=Retry.LATER)
@@ -287,13 +300,13 @@ class _Redirects(urllib.request.HTTPRedirectHandler):
 
 
 def _skip(answer: Any, size: int) -> None:
-    """Read what is there already from a registry that can't begin in the middle."""
+    """Discard the first `size` bytes of a response, for a registry that ignores Range requests."""
     while size and (piece := answer.read(min(size, _CHUNK))):
         size -= len(piece)
 
 
 def _is_near(registry: str) -> bool:
-    """Whether it is on this very machine."""
+    """Return True if the registry is at a loopback address."""
     host = urllib.parse.urlsplit(f"//{registry}").hostname or ""
     try:
         return ipaddress.ip_address(host).is_loopback

@@ -1,4 +1,4 @@
-"""Room on a disk: what a full one looks like, and leaving some of it to others."""
+"""Free-space checks that keep image downloads from filling the disk."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ import errno
 import os
 
 FULL = (errno.ENOSPC, errno.EDQUOT)
-"""What the kernel says when a disk is full, or what its owner may use of it."""
+"""Error numbers for a full disk and an exceeded quota."""
 
 _KEPT_FREE = 50
-"""The part of a disk that stays free for others: a fiftieth."""
+"""Divisor for the share of the disk that must stay free: 1/50, or 2%."""
 
 _LOOK_BYTES, _LOOK_ENTRIES = 16 << 20, 1024
-"""How much may be written between two looks at what is free."""
+"""Bytes and number of writes allowed between two free-space checks."""
 
 
 class Room:
-    """Sees to it that the disk of a folder doesn't get full."""
+    """Guard that stops writes before a directory's file system fills up."""
 
     def __init__(self, folder: str) -> None:
         self._folder = folder
@@ -24,7 +24,7 @@ class Room:
         self.take(_LOOK_BYTES)
 
     def take(self, size: int) -> None:
-        """To be called before something of this size is written. Raises OSError(ENOSPC)."""
+        """Check free space before writing `size` bytes. Raises OSError(ENOSPC)."""
         self._bytes += size
         self._entries += 1
         if self._bytes < _LOOK_BYTES and self._entries < _LOOK_ENTRIES:

@@ -1,11 +1,11 @@
-"""The images of a node on its disk. A layer is there as a whole or not at all, also after a power cut.
+"""A node's on-disk image store. Layers are added atomically, even across a power failure.
 
-layers/DIGEST/tree     the files of a layer, once for all images that have it; `bytes` beside it is how large they are
-names/DIGEST_OF_NAME   an image (`model.Image`); when it was last used is the file's time
-new/                   what is being fetched and unpacked; a layer leaves it by one rename
+  layers/DIGEST/tree     files of a layer, shared between images; `bytes` next to it holds their size
+  names/DIGEST_OF_NAME   an image record (`model.Image`); its mtime is the time of last use
+  new/                   downloads and unpacking in progress; a finished layer is moved out by one rename
 
-A task that uses an image has a claim on it: a file in the task's directory, so it goes when the task does. Whoever removes
-something, claims or names it holds the lock, which is never held for long.
+A task claims its image with a file in the task directory, so the claim disappears with the task. Removing, claiming and naming
+an image all take the store's lock, which is held only briefly.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ from stackd.images.reference import matches, stored_name
 from stackd.images.room import FULL
 
 CLAIM = "image"
-"""The name of a claim in a task's directory."""
+"""Name of the file in a task directory that records the task's image."""
 
 ENDED = "exit"
-"""What lies beside it once the task has ended."""
+"""Name of the file that exists in a task directory once the task has exited."""
 
 _NEEDS = "needs"
 _FULL = "image.no_room"
@@ -45,13 +45,16 @@ _OWN = f"{os.getpid()}-"
 _PROGRAM = str(Path(__file__).with_name("__main__.py"))
 
 Tell = Callable[[str], None]
-"""Is told how far something is, in a few words."""
+"""Callback that receives short progress messages."""
 
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """An image that is to be had. `fetch` writes the layer of this number to a file, packed as it comes, and may be called by
-    `at_once` threads at once; it raises StackdError and OSError."""
+    """An image that can be added to the store.
+
+    `fetch` writes the layer with the given index to a file, without decompressing it. Up to `concurrency` threads may call it
+    at once. It raises StackdError and OSError.
+    """
 
     image: Image
     fetch: Callable[[int, BinaryIO], None]
@@ -59,7 +62,7 @@ class Offer:
 
 
 class Claim(Record):
-    """What a task of this name needs."""
+    """Record that the named task uses an image, which protects the image's layers from removal."""
 
     image: Image
     task: str
@@ -67,8 +70,9 @@ class Claim(Record):
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """An image with what the store knows about it. `ended` are tasks that have used it and are still there: a rollback may
-    want it again."""
+    """A stored image with its size and usage. `exited_tasks` have exited but still exist, so a rollback may need the image
+    again.
+    """
 
     image: Image
     size_bytes: int
@@ -82,8 +86,10 @@ _decode_claim = decoder(Claim).decode
 
 
 class ImageStore:
-    """The store in `place`, which is made if missing. `tasks` is the directory that holds those of tasks. `has_users`: its
-    files may belong to others than ourselves, which takes root."""
+    """Image store in the directory `place`, which is created if missing.
+
+    `tasks` is the parent of the task directories. `has_users` preserves the file ownership of images, which requires root.
+    """
 
     def __init__(self, place: Path, tasks: Path, *, has_users: bool = True) -> None:
         self._place = place
@@ -94,22 +100,22 @@ class ImageStore:
             folder.mkdir(mode=0o700, exist_ok=True)
 
     def sweep(self) -> None:
-        """Take away what an earlier daemon left half done. What this one is doing goes on."""
+        """Remove incomplete downloads left by an earlier daemon process. Those of this process are kept."""
         for left in self._new.iterdir():
             if not left.name.startswith(_OWN):
                 shutil.rmtree(left)
 
-    # Looking
+    # Queries
 
     def find(self, name: str) -> Image | None:
-        """The image that a service means by this name: that of the name, or one with the digest in it."""
+        """Return the image with the given name, digest or ID, or None."""
         try:
             return _read(self._file(stored_name(name)))
         except FileNotFoundError:
             return next((image for image in self._images() if matches(name, image)), None)
 
     def kept(self) -> tuple[Kept, ...]:
-        """All there are, by name."""
+        """Return all stored images, sorted by name."""
         claims = sorted((claim.image.id, claim.task, (place / ENDED).exists()) for place, claim in self._claims())
         return tuple(
             Kept(
@@ -123,14 +129,19 @@ class ImageStore:
         )
 
     def trees(self, image: Image) -> tuple[str, ...]:
-        """The folders to lay over one another, the uppermost first. One that is there twice counts where it is higher."""
+        """Return an image's overlayfs lower directories, top layer first. A repeated layer appears only at its highest
+        position.
+        """
         return tuple(str(self._layers / layer / "tree") for layer in dict.fromkeys(reversed(image.layers)))
 
     # Adding
 
     def add(self, offer: Offer, tell: Tell) -> Image:
-        """Keep an image. Raises StackdError with image.layer.damaged or image.layer.refused, with Retry.LATER
-        image.no_room; what the offer's `fetch` raises."""
+        """Fetch an image's missing layers and store the image.
+
+        Raises StackdError with image.layer.damaged, image.layer.refused or image.no_room (Retry.LATER), and the errors of the
+        image's `fetch`.
+        """
         image = offer.image
         try:
             with self.scratch(image.name) as place:
@@ -141,14 +152,15 @@ class ImageStore:
                     _write_durably(self._file(image.name), encode(image))
         except StackdError as error:
             if error.code == _FULL:
-                self.collect()  # layers that came before the disk was full; after another error the next attempt finds them
+                self.collect()  # free the layers fetched so far; after other errors, keep them for the next attempt
             raise
         return image
 
     @contextmanager
     def scratch(self, name: str) -> Iterator[Path]:
-        """A folder for the time of the block, in which something is done for an image. Raises
-        StackdError("image.no_room", retry=Retry.LATER) if the disk gets full meanwhile."""
+        """Provide a temporary directory for work on an image. Raises StackdError("image.no_room", retry=Retry.LATER) if the
+        disk fills up within the block.
+        """
         place = Path(tempfile.mkdtemp(prefix=_OWN, dir=self._new))
         try:
             yield place
@@ -160,7 +172,7 @@ class ImageStore:
             shutil.rmtree(place)
 
     def _add_layers(self, offer: Offer, place: Path, tell: Tell) -> None:
-        """Those that aren't there yet. The first error ends it, once what is under way has ended too."""
+        """Fetch and unpack the missing layers. On the first error, wait for running downloads and raise it."""
         layers = offer.image.layers
         missing = [layers.index(layer) for layer in dict.fromkeys(layers) if not (self._layers / layer).exists()]
 
@@ -180,20 +192,21 @@ class ImageStore:
         layer = offer.image.layers[number]
         fresh = place / layer
         (fresh / "tree").mkdir(parents=True)
-        (fresh / "tree").chmod(0o755)  # the root of a task that may run as anybody
+        (fresh / "tree").chmod(0o755)  # the task's root directory, which any user must be able to enter
         with tempfile.TemporaryFile(dir=place) as packed:
             offer.fetch(number, packed)
             packed.seek(0)
             size = _unpack(packed, fresh / "tree", layer, offer.image.name, has_users=self._has_users)
         _write_durably(fresh / "bytes", str(size).encode())
         with self._locked():
-            if not (self._layers / layer).exists():  # else somebody was faster
+            if not (self._layers / layer).exists():  # a concurrent pull may have added it
                 fresh.rename(self._layers / layer)
                 _sync(self._layers)
 
     def claim(self, image: Image, directory: Path, task: str) -> None:
-        """Let a task use an image: nothing of it is removed as long as the task's directory is there. Raises
-        NotFound("image.unknown") if it has just been."""
+        """Protect an image from removal while the task's directory exists. Raises NotFound("image.unknown") if the image was
+        just removed.
+        """
         with self._locked():
             if not all((self._layers / layer).exists() for layer in image.layers):
                 raise _unknown(image.name)
@@ -202,15 +215,14 @@ class ImageStore:
                 os.utime(file)
 
     def claimed(self, directory: Path) -> Image | None:
-        """The image that a task uses."""
+        """Return the image claimed by the task in `directory`, or None."""
         claim = _claim_in(directory / CLAIM)
         return claim.image if claim else None
 
     # Removing
 
     def remove(self, name: str) -> Image:
-        """Forget an image, given by its name or the beginning of its id. Raises NotFound("image.unknown") and
-        Refused("image.in_use")."""
+        """Remove an image by name or ID prefix. Raises NotFound("image.unknown") or Refused("image.in_use")."""
         with self._locked():
             kept = self.kept()
             named = [one for one in kept if one.image.name == stored_name(name)]
@@ -219,14 +231,16 @@ class ImageStore:
                 raise _unknown(name)
             if found[0].used_by:
                 text = f"{found[0].image.name} is used by {', '.join(found[0].used_by)}"
-                raise Refused("image.in_use", text, hint="it can go once no task runs with it")
+                raise Refused("image.in_use", text, hint="stop the tasks that use the image first")
             self._file(found[0].image.name).unlink()
         self.collect()
         return found[0].image
 
     def prune(self, *, loaded: bool = False, unused_seconds: float = 0.0) -> tuple[tuple[Image, ...], int]:
-        """Forget the images that no task has used for so long, and those that were loaded from files only if asked to: nobody
-        could pull them again. They, and how many bytes that has freed."""
+        """Remove images that no task has used for `unused_seconds`. Return the removed images and the bytes freed.
+
+        Images loaded from files cannot be pulled again, so they are removed only if `loaded` is set.
+        """
         with self._locked():
             until = time.time() - unused_seconds
             gone = [
@@ -239,9 +253,9 @@ class ImageStore:
         return tuple(gone), self.collect()
 
     def collect(self) -> int:
-        """Remove the layers that nothing needs; how many bytes they had."""
+        """Remove unreferenced layers and return the number of bytes freed."""
         freed = 0
-        with self.scratch("what is removed") as doomed, self._locked():
+        with self.scratch("removing unused layers") as doomed, self._locked():
             needed = {layer for image in self._images() for layer in image.layers}
             needed |= {layer for _, claim in self._claims() for layer in claim.image.layers}
             needed |= {layer for file in self._new.glob(f"*/{_NEEDS}") for layer in file.read_text().split()}
@@ -251,7 +265,7 @@ class ImageStore:
                     layer.rename(doomed / layer.name)
         return freed
 
-    # On the disk
+    # On-disk layout
 
     def _images(self) -> Iterator[Image]:
         for file in self._names.iterdir():
@@ -259,7 +273,7 @@ class ImageStore:
                 yield _read(file)
 
     def _claims(self) -> Iterator[tuple[Path, Claim]]:
-        """Each with the directory of its task."""
+        """Yield the directory and image claim of each task."""
         for file in self._tasks.glob(f"*/{CLAIM}"):
             if (claim := _claim_in(file)) is not None:
                 yield file.parent, claim
@@ -278,7 +292,7 @@ class ImageStore:
 
 
 def _unpack(packed: BinaryIO, tree: Path, layer: str, name: str, *, has_users: bool) -> int:
-    """Unpack a layer by a program that sees nothing but the new folder; how large it is."""
+    """Unpack a layer in a chrooted subprocess and return its size in bytes."""
     command = [sys.executable, "-I", "-S", "-X", "utf8", _PROGRAM, str(tree), layer, "yes" if has_users else "no"]
     ended = subprocess.run(command, stdin=packed, capture_output=True, text=True, check=False)
     said, _, text = ended.stdout.strip().partition(" ")
@@ -288,28 +302,32 @@ def _unpack(packed: BinaryIO, tree: Path, layer: str, name: str, *, has_users: b
         case "no-room":
             raise _no_room(name)
         case "damaged":
-            raise StackdError("image.layer.damaged", f"a layer of {name} is damaged: {text}", hint="get the image anew")
+            raise StackdError(
+                "image.layer.damaged", f"a layer of {name} is damaged: {text}", hint="pull or load the image again"
+            )
         case "refused":
-            raise StackdError("image.layer.refused", f"a layer of {name} can't be used: {text}")
+            raise StackdError("image.layer.refused", f"a layer of {name} was rejected: {text}")
     reason = ended.stderr.strip().rpartition("\n")[2] or f"exit code {ended.returncode}"
     raise StackdError("image.layer.refused", f"a layer of {name} can't be unpacked: {reason}")
 
 
 def _no_room(name: str) -> StackdError:
-    hint = "`stackd image prune` removes what no task uses"
-    return StackdError(_FULL, f"the disk has no room for {name}", hint=hint, retry=Retry.LATER)
+    hint = "run `stackd image prune` to remove unused images"
+    return StackdError(_FULL, f"not enough disk space for {name}", hint=hint, retry=Retry.LATER)
 
 
 def _unknown(name: str) -> NotFound:
-    return NotFound("image.unknown", f'this node has no image "{name}"', hint="`stackd image ls` lists them")
+    return NotFound("image.unknown", f'this node has no image "{name}"', hint="run `stackd image ls` to list images")
 
 
 _FRESH = ".new"
-"""Ends the name of a file that isn't complete."""
+"""Suffix of the temporary files of `write_atomic`, which may be incomplete."""
 
 
 def _claim_in(file: Path) -> Claim | None:
-    """None also for what was being written when the power went: its task isn't there any more."""
+    """Read an image claim. Return None if it is missing or was truncated by a power failure, after which its task is gone
+    anyway.
+    """
     try:
         claim: Claim = _decode_claim(file.read_bytes())
     except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):

@@ -1,7 +1,7 @@
-"""Unpacks one layer of an image, as a program of its own (`__main__`) that costs no further import.
+"""Unpacks one image layer. Runs as a separate program (`__main__`) with minimal imports.
 
-The new folder becomes its root before it reads an entry, so no name and no link in the layer leads out of it. What tries to is
-refused, and so are device files. Marks of removed files become what overlayfs takes for such marks. Its one line of output is
+The program chroots into the target directory before reading any entry, so no path or link can escape it. Entries that try to
+escape are rejected, as are device files. Whiteout entries become overlayfs whiteouts. The output is one line:
 
     done BYTES | damaged TEXT | refused TEXT | no-room TEXT
 """
@@ -29,35 +29,37 @@ if TYPE_CHECKING:
     from typing import BinaryIO
 
 LAYER_BYTES = 64 << 30
-"""The most that a layer may hold: ten times what the largest in use do."""
+"""Maximum uncompressed size of a layer: ten times that of the largest layers in common use."""
 
 _CHUNK, _BLOCK = 1 << 20, 1 << 16
 _REMOVED, _OPAQUE, _AUFS = ".wh.", ".wh..wh..opq", ".wh..wh."
 _XATTR = "SCHILY.xattr."
 _KEPT_XATTRS = ("security.capability", "user.")
-"""The others belong to the kernel or to the host; those of overlayfs could lead anywhere."""
+"""Prefixes of the extended attributes to preserve. Others belong to the kernel or the host, and overlayfs attributes could
+redirect to any path.
+"""
 _NOT_KEPT_XATTRS = "user.overlay."
 
 _MOST_LINKS = 40
-"""As many as the kernel follows."""
+"""Maximum depth of symlinks to follow, the same as the kernel's limit."""
 
 _MEMORY_BYTES = 1 << 30
-"""What this program may take: a header can ask for any size."""
+"""Memory limit of the unpacker, because a tar header can declare any size."""
 
 _GZIP = b"\x1f\x8b"
 _PR_SET_PDEATHSIG = 1
 
 
 class Unfit(Exception):
-    """The layer holds what no image may have."""
+    """The layer contains an entry that images must not have."""
 
 
 class Spoilt(Exception):
-    """The layer isn't the one that was asked for."""
+    """The layer doesn't match its expected digest."""
 
 
 class Measured:
-    """A stream that knows how much it gave, and its digest."""
+    """Stream wrapper that counts and hashes the bytes read."""
 
     def __init__(self, stream: BinaryIO) -> None:
         self._stream = stream
@@ -69,28 +71,27 @@ class Measured:
         self._digest.update(data)
         self.bytes += len(data)
         if self.bytes > LAYER_BYTES:
-            raise Unfit(f"it holds more than {LAYER_BYTES >> 30} GiB")
+            raise Unfit(f"uncompressed size exceeds {LAYER_BYTES >> 30} GiB")
         return data
 
     def finish(self) -> str:
-        """The digest of all there is."""
+        """Read to the end and return the SHA-256 digest of the whole stream."""
         while self.read():
             pass
         return self._digest.hexdigest()
 
 
 def unpacked(packed: BinaryIO) -> BinaryIO:
-    """What a layer is when nothing compresses it."""
+    """Return a stream that decompresses a zstd, gzip or uncompressed layer."""
     start = packed.read(4)
     packed.seek(0)
     if start == zstd.MAGIC:
-        return zstd.ZstdReader(packed)  # type: ignore[return-value]  # it reads, and nobody asks for more
-    return gzip.open(packed) if start.startswith(_GZIP) else packed  # type: ignore[return-value]  # a reader as good as any
+        return zstd.ZstdReader(packed)  # type: ignore[return-value]  # only read() is used
+    return gzip.open(packed) if start.startswith(_GZIP) else packed  # type: ignore[return-value]  # a readable binary file
 
 
 class Tree:
-    """The layer's files, as far as they are there. Its root is that of this process. `has_users`: files may belong to others
-    than root."""
+    """Extracts a layer into the root directory of this chrooted process. `has_users` preserves file ownership."""
 
     def __init__(self, layer: tarfile.TarFile, *, has_users: bool) -> None:
         self._layer = layer
@@ -100,7 +101,7 @@ class Tree:
 
     def fill(self) -> None:
         for member in self._layer:
-            self._layer.members = []  # type: ignore[attr-defined]  # else it would keep all of them in memory
+            self._layer.members = []  # type: ignore[attr-defined]  # tarfile would keep every member in memory
             self._put(member)
         for path, time in reversed(self._times):
             os.utime(path, (time, time))
@@ -112,19 +113,19 @@ class Tree:
         if name == _OPAQUE:
             self._hide_below(folder)
         elif name.startswith(_AUFS):
-            pass  # what another file system once wrote down for itself
+            pass  # AUFS metadata
         elif name.startswith(_REMOVED):
             self._mark_removed(os.path.join(folder, name.removeprefix(_REMOVED)))
         elif not (member.ischr() or member.isblk()):
             self._room.take(member.size)
             self._make(member, path)
-        elif not path.startswith("/dev/"):  # a task has devices of its own there
+        elif not path.startswith("/dev/"):  # tasks get their own /dev
             raise Unfit(f"{member.name} is a device file")
 
     def _folder(self, path: str, links: int = 0) -> str:
-        """A folder where it really is, made if it's missing: a link on the way may lead to another place in the layer."""
+        """Resolve the symlinks in a directory path within the layer, create missing directories, and return the real path."""
         if links > _MOST_LINKS:
-            raise Unfit(f"{path} leads in a circle")
+            raise Unfit(f"{path} has a symlink loop")
         done = "/"
         for part in filter(None, path.split("/")):
             step = os.path.join(done, part)
@@ -136,7 +137,7 @@ class Tree:
         return done
 
     def _make(self, member: tarfile.TarInfo, path: str) -> None:
-        """One entry, in the place of what an earlier one has made there."""
+        """Create one tar entry, replacing any earlier entry at the same path."""
         if member.isdir():
             if os.path.islink(path) or not os.path.isdir(path):
                 self._make_folder(path)
@@ -145,7 +146,7 @@ class Tree:
             _clear(path)
         if member.islnk():
             self._link(member, path)
-            return  # owner and mode are those of the other name
+            return  # a hard link shares the owner and mode of its target
         if member.issym():
             os.symlink(member.linkname, path)
         elif member.isfifo():
@@ -153,7 +154,7 @@ class Tree:
         elif member.isreg():
             self._write(member, path)
         elif not member.isdir():
-            raise Unfit(f"{member.name} is of an unknown kind")
+            raise Unfit(f"{member.name} has an unsupported file type")
         if self._has_users:
             os.chown(path, member.uid, member.gid, follow_symlinks=False)
         if not member.issym():
@@ -167,7 +168,7 @@ class Tree:
         try:
             os.link(os.path.join(self._folder(folder), name), path, follow_symlinks=False)
         except FileNotFoundError:
-            raise Unfit(f"{member.name} is a link to {member.linkname}, which isn't there") from None
+            raise Unfit(f"{member.name} is a hard link to {member.linkname}, which does not exist") from None
 
     def _write(self, member: tarfile.TarInfo, path: str) -> None:
         content = self._layer.extractfile(member)
@@ -177,7 +178,7 @@ class Tree:
                 file.write(data)
 
     def _make_folder(self, path: str) -> None:
-        """A new folder. Where the layer has said that one of this name was removed, nothing of that one shows through."""
+        """Create a directory. If it replaces a whiteout, mark it opaque so that lower layers stay hidden."""
         was_removed = os.path.lexists(path) and stat.S_ISCHR(os.lstat(path).st_mode)
         _clear(path)
         os.mkdir(path, 0o755)
@@ -185,7 +186,7 @@ class Tree:
             self._hide_below(path)
 
     def _mark_removed(self, path: str) -> None:
-        """Hide what lower layers have there; this layer's own stays, whichever came first."""
+        """Apply a whiteout: hide `path` in lower layers, but keep this layer's own entry regardless of entry order."""
         if not os.path.lexists(path):
             os.mknod(path, stat.S_IFCHR, 0)
         elif os.path.isdir(path) and not os.path.islink(path):
@@ -210,22 +211,25 @@ def _label(member: tarfile.TarInfo, path: str) -> None:
         try:
             os.setxattr(path, name, value.encode("utf-8", "surrogateescape"))
         except OSError as error:
-            if error.errno not in (errno.EOPNOTSUPP, errno.EPERM):  # the second without root, for some capabilities
+            if error.errno not in (errno.EOPNOTSUPP, errno.EPERM):  # some capabilities give EPERM without root
                 raise
 
 
 def inside(name: str) -> str:
-    """A name in the layer as an absolute path. Raises Unfit for one that leads out."""
+    """Convert a tar entry name to an absolute path. Raises UnsafeLayerError if it escapes the root."""
     path = os.path.normpath(name.lstrip("/"))
     if path == ".." or path.startswith("../") or "\0" in path:
-        raise Unfit(f"{name} leads out of the image")
+        raise Unfit(f"{name} points outside the image")
     return "/" if path == "." else f"/{path}"
 
 
 def unpack(folder: str, digest: str, has_users: str = "yes") -> str:
-    """All of it; the line to say. `has_users` "no": in a namespace of our own, where all files are root's."""
+    """Unpack the layer on stdin into `folder` and return the result line.
+
+    If `has_users` is "no", run in a new user namespace in which root owns all files.
+    """
     libc = ctypes.CDLL(None, use_errno=True)
-    libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # nobody would take what it makes
+    libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # exit with the daemon, which alone uses the result
     resource.setrlimit(resource.RLIMIT_AS, (_MEMORY_BYTES, _MEMORY_BYTES))
     os.umask(0)
     place = os.open(folder, os.O_RDONLY)
@@ -235,16 +239,17 @@ def unpack(folder: str, digest: str, has_users: str = "yes") -> str:
         layer = Measured(unpacked(sys.stdin.buffer))
         os.chroot(folder)
         os.chdir("/")
-        with tarfile.open(fileobj=layer, mode="r|", bufsize=_BLOCK) as archive:  # type: ignore[call-overload]  # it only reads
+        # only read() is used
+        with tarfile.open(fileobj=layer, mode="r|", bufsize=_BLOCK) as archive:  # type: ignore[call-overload]
             Tree(archive, has_users=has_users == "yes").fill()
         if layer.finish() != digest:
-            raise Spoilt("its content has another digest than the image says")
-        if libc.syncfs(place):  # whoever finds the layer later, also after a power cut, finds all of it
+            raise Spoilt("the content does not match the digest in the image config")
+        if libc.syncfs(place):  # the layer must be complete even after a power failure
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     except Unfit as error:
         return f"refused {error}"
     except MemoryError:
-        return "refused it has a header that is too large"
+        return "refused a tar header is too large"
     except (Spoilt, tarfile.TarError, EOFError, ValueError, zlib.error, gzip.BadGzipFile) as error:
         return f"damaged {error}"
     except OSError as error:

@@ -1,7 +1,7 @@
-"""User namespaces: there a normal user is root over what is his, which is enough to unpack images and to run them.
+"""User namespaces, in which an unprivileged user is root over their own files. That is enough to unpack and run images.
 
-Only that one user exists in it, so all files of an image are root's, and nothing can run as anybody else. Used by programs of
-their own that cost no further import.
+Only one user is mapped, so root owns all of an image's files and no process can run as another user. Standalone helper programs
+use this module, so it has minimal imports.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWPID = 0x20000, 0x10000000, 0x20000000
 
 
 def enter(further: int = 0) -> None:
-    """Be root in a new user namespace, and with the same flags in further ones (unshare(2)). Raises OSError."""
+    """Become root in a new user namespace. `extra_flags` are additional unshare(2) flags. Raises OSError."""
     user, group = os.geteuid(), os.getegid()
     _call("unshare", ctypes.c_int(CLONE_NEWUSER | further), about="user namespaces")
     for name, text in (("setgroups", "deny"), ("uid_map", f"0 {user} 1"), ("gid_map", f"0 {group} 1")):
@@ -22,7 +22,7 @@ def enter(further: int = 0) -> None:
 
 
 def trial(folder: str) -> str:
-    """Why images can't run whose files are in this folder; "" if they can."""
+    """Test whether images stored in `folder` can run without root. Return the reason if they cannot, else ""."""
     try:
         place = f"{folder}/trial-{os.getpid()}"
         os.mkdir(place)
@@ -43,14 +43,14 @@ def trial(folder: str) -> str:
 
 _REASONS = {
     0: "",
-    1: "the kernel lets normal users make no user namespaces",
-    2: "the kernel can't lay the files of an image over one another without root (Linux 5.11 can)",
-    3: "the kernel shows no processes to namespaces in this container",
+    1: "the kernel does not allow unprivileged user namespaces",
+    2: "the kernel does not support overlayfs without root (requires Linux 5.11)",
+    3: "cannot mount /proc in a new namespace inside this container",
 }
 
 
 def _mounts_in(place: str) -> int:
-    """Do what a task with an image does, in namespaces of our own; which step fails."""
+    """Try a task's mounts in new namespaces. Return the number of the step that failed, or 0."""
     try:
         enter(CLONE_NEWNS | CLONE_NEWPID)
     except OSError:
@@ -62,7 +62,7 @@ def _mounts_in(place: str) -> int:
         _mount("overlay", f"{place}/merged", options)
     except OSError:
         return 2
-    child = os.fork()  # the first process of the new namespace
+    child = os.fork()  # PID 1 of the new namespace
     if child == 0:
         try:
             _mount("proc", f"{place}/merged", "")

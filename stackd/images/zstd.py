@@ -1,4 +1,6 @@
-"""Reading what zstd has compressed, by the library that Debian's own packages need (libzstd); Python has it from 3.14 on."""
+"""zstd decompression through libzstd, which Debian's base packages already require. Python has built-in support only from
+3.14.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ class _Buffer(ctypes.Structure):
 
 
 class ZstdReader:
-    """The plain content of a compressed stream. Raises OSError where there is no libzstd."""
+    """Reader that decompresses a zstd stream. Raises OSError if libzstd is not installed."""
 
     def __init__(self, packed: BinaryIO) -> None:
         self._packed = packed
@@ -32,12 +34,12 @@ class ZstdReader:
         self._input = _Buffer()
         self._data = b""
         self._awaits_more = False
-        """Whether it ended in the middle of a frame, if nothing came now."""
+        """True while a frame is incomplete, so that EOF would mean truncation."""
         self._has_more = False
-        """Whether it may have more to give without being given anything."""
+        """True if the decoder may produce more output without further input."""
 
     def read(self, size: int) -> bytes:
-        """Up to `size` bytes; b"" at the end. Raises EOFError if that comes too soon, ValueError for what is damaged."""
+        """Return up to `size` bytes, or b"" at the end. Raises EOFError for truncated data and ValueError for corrupt data."""
         plain = ctypes.create_string_buffer(size)
         output = _Buffer(ctypes.addressof(plain), size, 0)
         while not output.done:
@@ -45,11 +47,11 @@ class ZstdReader:
                 self._data = self._packed.read(_INPUT_BYTES)
                 if not self._data:
                     if self._awaits_more:
-                        raise EOFError("it ends too soon")
+                        raise EOFError("truncated zstd stream")
                     return b""
                 self._input = _Buffer(ctypes.cast(ctypes.c_char_p(self._data), ctypes.c_void_p).value, len(self._data), 0)
             left = self._library.ZSTD_decompressStream(self._stream, output, self._input)
             if self._library.ZSTD_isError(ctypes.c_size_t(left)):
-                raise ValueError("it isn't what zstd writes")
+                raise ValueError("invalid zstd data")
             self._awaits_more, self._has_more = left != 0, output.done == size
         return plain.raw[: output.done]

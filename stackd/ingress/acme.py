@@ -1,7 +1,7 @@
-"""A client of certificate authorities that speak ACME (RFC 8555).
+"""ACME client (RFC 8555).
 
-It keeps nothing: account, order and key are the caller's to store, so that another manager can go on with an order at any step.
-All calls block. Nobody is asked but the directory that is given, and the addresses that it names.
+The client persists nothing: the caller stores the account, order and key, so another manager can resume an order at any step.
+All calls block. Only the given directory and the URLs that it returns are contacted.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Instant
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
-"""Asked only by clusters that were given an address for it, and no directory."""
+"""Default ACME directory, used only by clusters that configure an email address but no directory."""
 
 CALL_SECONDS = 20.0
 MAX_ANSWER_BYTES = 1024 * 1024
@@ -38,8 +38,10 @@ _TRIES = 3
 
 
 class AcmeError(StackdError):
-    """The authority refuses, or can't be reached. `kind` is the word of RFC 8555, 6.7 ("" if there is none), `after_seconds`
-    when it may be asked again (0: it doesn't say)."""
+    """The ACME server rejected a request or is unreachable.
+
+    `kind` is the error type of RFC 8555, section 6.7, or "". `after_seconds` is the Retry-After delay, or 0 if none was sent.
+    """
 
     def __init__(self, message: str, kind: str = "", after_seconds: int = 0) -> None:
         super().__init__("entry.acme.refused" if kind else "entry.acme.silent", message)
@@ -49,7 +51,7 @@ class AcmeError(StackdError):
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """What an authority says of an order: pending, ready, processing, valid or invalid."""
+    """An ACME order. `status` is pending, ready, processing, valid or invalid."""
 
     url: str
     status: str
@@ -60,7 +62,9 @@ class Order:
 
 @dataclass(frozen=True, slots=True)
 class Challenge:
-    """The proof that is asked for; `ingress.acme_challenges` makes it of the `answer`. `trouble`: why it didn't count."""
+    """An ACME challenge. `ingress.acme_challenges` builds the proof from `key_authorization`. `error` says why validation
+    failed.
+    """
 
     url: str
     status: str
@@ -70,21 +74,21 @@ class Challenge:
 
 
 def new_key() -> bytes:
-    """A private key in PEM form, for an account or a certificate."""
+    """Generate a PEM private key for an ACME account or a certificate."""
     key = ec.generate_private_key(ec.SECP256R1())
     form = serialization.PrivateFormat.PKCS8
     return key.private_bytes(serialization.Encoding.PEM, form, serialization.NoEncryption())
 
 
 def life_of(chain: bytes) -> tuple[Instant, Instant]:
-    """From when to when the first certificate of a chain is good."""
+    """Return the start and end of the validity period of a chain's leaf certificate."""
     found = x509.load_pem_x509_certificates(chain)[0]
     begin, end = found.not_valid_before_utc, found.not_valid_after_utc
     return Instant(int(begin.timestamp()) * SECOND), Instant(int(end.timestamp()) * SECOND)
 
 
 def name_of(chain: bytes) -> str:
-    """What authorities call the first certificate of a chain (RFC 9773, 4.1); "" if it doesn't say whose it is."""
+    """Return the ARI identifier of a chain's leaf certificate (RFC 9773, 4.1), or "" if it has no authority key identifier."""
     found = x509.load_pem_x509_certificates(chain)[0]
     try:
         signer = found.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value.key_identifier
@@ -95,8 +99,9 @@ def name_of(chain: bytes) -> str:
 
 
 class AcmeClient:
-    """An account at an authority. `account` is its address, "" before `register`; `roots` (PEM) are trusted beside the
-    system's."""
+    """Client for one ACME account. `account` is the account URL, or "" before `register`. `roots` (PEM) are trusted in addition
+    to the system CAs.
+    """
 
     def __init__(self, directory: str, key_pem: bytes, account: str = "", roots: bytes = b"") -> None:
         self._directory_url = directory
@@ -109,14 +114,16 @@ class AcmeClient:
         self._nonce = ""
 
     def register(self, email: str) -> str:
-        """Make the account, or find the one that the key has; its address. Agrees to the authority's terms."""
+        """Create the ACME account, or find the key's existing account, and return its URL. Accepts the terms of service."""
         contact = {"contact": [f"mailto:{email}"]} if email else {}
         _, headers = self._post(self._place("newAccount"), {"termsOfServiceAgreed": True, **contact})
         self._account = headers["Location"]
         return self._account
 
     def order(self, host: str, former: bytes = b"") -> Order:
-        """Begin to ask for the certificate of a name. Many limits don't count for one that takes the place of a `former`."""
+        """Create a certificate order for a host name. An order that replaces the `previous_chain` is exempt from many rate
+        limits.
+        """
         wanted: dict[str, Any] = {"identifiers": [{"type": "dns", "value": host}]}
         replaces = {"replaces": name} if former and self._has(_SUGGESTS) and (name := name_of(former)) else {}
         try:
@@ -124,11 +131,11 @@ class AcmeClient:
         except AcmeError as error:
             if not replaces or error.kind in ("", LIMITED):
                 raise
-            body, headers = self._post(self._place("newOrder"), wanted)  # it knows no such one, or has replaced it already
+            body, headers = self._post(self._place("newOrder"), wanted)  # old certificate unknown or already replaced
         return _order(headers["Location"], body)
 
     def suggested(self, chain: bytes) -> tuple[Instant, Instant] | None:
-        """Within which time the authority wants a certificate to be renewed; None if it says nothing of that (RFC 9773)."""
+        """Return the ACME server's suggested renewal window for a certificate, or None if it offers none (RFC 9773)."""
         if not self._has(_SUGGESTS) or not (name := name_of(chain)):
             return None
         window = json.loads(self._send(f"{self._place(_SUGGESTS)}/{name}")[0])["suggestedWindow"]
@@ -136,11 +143,11 @@ class AcmeClient:
         return begin, max(begin, end)
 
     def look(self, url: str) -> Order:
-        """How an order is."""
+        """Fetch the current state of an ACME order."""
         return _order(url, self._post(url, None)[0])
 
     def challenge(self, order: Order, kind: str) -> Challenge:
-        """What has to be shown for it, by the `kind` of challenge. Raises AcmeError if the authority takes no such one."""
+        """Return the order's challenge of type `kind`. Raises AcmeError if the server doesn't offer that type."""
         authorization, _ = self._post(order.authorization, None)
         for one in authorization["challenges"]:
             if one["type"] == kind:
@@ -149,21 +156,21 @@ class AcmeClient:
                 answer = f"{one['token']}.{_encoded(self._thumbprint())}"
                 return Challenge(one["url"], status, one["token"], answer, _problem(error) if error else "")
         taken = ", ".join(one["type"] for one in authorization["challenges"])
-        raise AcmeError(f"the authority takes no {kind} for this name, but {taken}", "unsupported")
+        raise AcmeError(f"the ACME server does not offer {kind} for this name, only {taken}", "unsupported")
 
     def ready(self, challenge: Challenge) -> None:
-        """Say that the answer is in place."""
+        """Tell the ACME server that a challenge is ready for validation."""
         self._post(challenge.url, {})
 
     def finish(self, order: Order, host: str, key_pem: bytes) -> None:
-        """Have the certificate made for this key."""
+        """Finalize an order by submitting a CSR for the given key."""
         request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
         request = request.add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
         signed = request.sign(_load(key_pem), hashes.SHA256()).public_bytes(serialization.Encoding.DER)
         self._post(order.finalize, {"csr": _encoded(signed)})
 
     def fetch(self, order: Order) -> bytes:
-        """The certificate with its chain, in PEM form."""
+        """Download the order's certificate chain in PEM form."""
         return self._send(order.certificate, self._signed(order.certificate, None))[0]
 
     # Requests
@@ -180,7 +187,9 @@ class AcmeClient:
         return self._directory
 
     def _post(self, url: str, payload: dict[str, Any] | None) -> tuple[dict[str, Any], Any]:
-        """The answer to a signed request, and its headers; None asks without a payload (RFC 8555, 6.3)."""
+        """Send a signed request and return the response's JSON and headers. A None payload sends a POST-as-GET (RFC 8555,
+        6.3).
+        """
         for attempt in range(1, _TRIES + 1):
             try:
                 body, headers = self._send(url, self._signed(url, payload))
@@ -189,7 +198,7 @@ class AcmeClient:
                     raise
                 continue
             return json.loads(body or b"{}"), headers
-        raise AssertionError("a loop that ends by itself")
+        raise AssertionError("unreachable: the last attempt returns or raises")
 
     def _signed(self, url: str, payload: dict[str, Any] | None) -> bytes:
         if not self._nonce:
@@ -204,7 +213,7 @@ class AcmeClient:
 
     def _send(self, url: str, data: bytes | None = None, method: str | None = None) -> tuple[bytes, Any]:
         if not url.startswith("https://"):
-            raise AcmeError(f"{url} is no https address")
+            raise AcmeError(f"{url} is not an https URL")
         headers = {"User-Agent": f"stackd/{__version__}", "Content-Type": "application/jose+json"}
         request = urllib.request.Request(url, data, headers, method=method)
         try:
@@ -216,14 +225,14 @@ class AcmeClient:
             raise _refusal(error) from error
         except (OSError, ValueError) as error:
             reason = getattr(error, "reason", error)
-            raise AcmeError(f"the authority can't be reached: {reason}") from error
+            raise AcmeError(f"the ACME server can't be reached: {reason}") from error
 
     def _public(self) -> dict[str, str]:
         numbers = self._key.public_key().public_numbers()
         return {"crv": "P-256", "kty": "EC", "x": _encoded(numbers.x.to_bytes(32)), "y": _encoded(numbers.y.to_bytes(32))}
 
     def _thumbprint(self) -> bytes:
-        """Names the key (RFC 7638)."""
+        """Return the JWK thumbprint of the account key (RFC 7638)."""
         return hashlib.sha256(json.dumps(self._public(), separators=(",", ":"), sort_keys=True).encode()).digest()
 
 
@@ -248,14 +257,14 @@ def _refusal(error: urllib.error.HTTPError) -> AcmeError:
         said = {}
     kind = str(said.get("type", "")).rpartition(":")[2]
     return AcmeError(
-        _problem(said) if said else f"the authority answers {error.code}", kind, int(after) if after.isdecimal() else 0
+        _problem(said) if said else f"the ACME server returned HTTP {error.code}", kind, int(after) if after.isdecimal() else 0
     )
 
 
 def _problem(said: dict[str, Any]) -> str:
-    """A problem document (RFC 7807) in one line."""
+    """Format a problem document (RFC 7807) as one line."""
     kind = str(said.get("type", "")).rpartition(":")[2]
-    what = "a limit of the authority is reached" if kind == LIMITED else "the authority refused"
+    what = "the ACME server's rate limit was reached" if kind == LIMITED else "the ACME server rejected the request"
     return f'{what}: "{str(said.get("detail", "")).rstrip(".")[:300]}"{f" ({kind})" if kind else ""}'
 
 

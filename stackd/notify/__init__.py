@@ -1,1 +1,3 @@
-"""Telling people and forges what has become of a source: messages, the services that carry them, statuses of commits."""
+"""Notifications about sources: message formatting, delivery to webhooks and chat services, and commit statuses on git
+forges.
+"""

@@ -1,6 +1,6 @@
-"""The status of a commit as forges take it: what GitHub, GitLab, Gitea and Forgejo document. Pure.
+"""Commit status requests for the GitHub, GitLab, Gitea and Forgejo APIs. No I/O.
 
-It goes to the host of the repository and nowhere else, whatever the settings in it say.
+A status is sent only to the repository's own host, regardless of the settings in the repository.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from stackd.base.errors import StackdError
 from stackd.notify.http_post import Post
 
 MOST_CHARACTERS = 140
-"""What GitHub takes as a description; others take more."""
+"""Maximum length of a status description on GitHub. Other forges allow more."""
 
 
 class Forge(enum.StrEnum):
@@ -25,7 +25,7 @@ class Forge(enum.StrEnum):
 
 
 class Outcome(enum.StrEnum):
-    """How a commit stands."""
+    """Deployment state of a commit."""
 
     WAITING = "waiting"
     ROLLING = "rolling"
@@ -40,7 +40,7 @@ _WORDS = {
     Forge.GITEA: ("pending", "pending", "success", "failure", "warning"),
     Forge.FORGEJO: ("pending", "pending", "success", "failure", "warning"),
 }
-"""What each calls an `Outcome`, in their order."""
+"""Each forge's state names, in the order of the `Outcome` members."""
 
 _KNOWN = {
     "github.com": Forge.GITHUB,
@@ -58,17 +58,17 @@ class CommitStatus:
 
 
 def forge_of(location: str, said: str) -> Forge:
-    """What the host of a repository runs: what is `said`, else what is known of it. Raises StackdError("news.forge")."""
+    """Return the configured forge type, or else detect it from the repository's host. Raises StackdError("news.forge")."""
     if said:
         return Forge(said)
     if (known := _KNOWN.get(_address(location)[1])) is not None:
         return known
-    hint = "name it in the source's settings: commit_status: {forge: gitlab}"
-    raise StackdError("news.forge", "nobody knows which forge this host runs", hint=hint)
+    hint = "set the forge in the source's settings: commit_status: {forge: gitlab}"
+    raise StackdError("news.forge", "cannot detect the forge type of the repository's host", hint=hint)
 
 
 def status_post(forge: Forge, location: str, token: str, source: str, status: CommitStatus) -> Post:
-    """The request that sets a commit's status. `location` is the URL of the repository, as git has it."""
+    """Build the request that sets a commit's status. `location` is the repository's git URL."""
     base, host, path = _address(location)
     state = _WORDS[forge][list(Outcome).index(status.outcome)]
     name, description = f"stackd/{source}", status.description[:MOST_CHARACTERS]
@@ -80,7 +80,7 @@ def status_post(forge: Forge, location: str, token: str, source: str, status: Co
     place = f"repos/{quote(owner)}/{quote(repository)}/statuses/{status.commit}"
     body = {"state": state, "context": name, "description": description}
     if forge is not Forge.GITHUB:
-        root = f"{base}/{above}" if above else base  # it may stand in a folder of its host
+        root = f"{base}/{above}" if above else base  # the forge may be served under a subpath
         return Post(f"{root}/api/v1/{place}", body, {"Authorization": f"token {token}"})
     root = "https://api.github.com" if host == "github.com" else f"{base}/api/v3"
     headers = {
@@ -92,12 +92,12 @@ def status_post(forge: Forge, location: str, token: str, source: str, status: Co
 
 
 def is_known_already(refusal: StackdError) -> bool:
-    """Whether a forge refuses a status because the commit has it: GitLab does, where others take it twice."""
+    """Return True if the forge rejected a status because the commit already has it. Only GitLab does this."""
     return refusal.code == "news.refused" and "Cannot transition status" in refusal.message
 
 
 def _address(location: str) -> tuple[str, str, str]:
-    """The web address of the host, its name, and the repository's path there. Raises StackdError("news.forge")."""
+    """Split a git URL into the web base URL, host name and repository path. Raises StackdError("news.forge")."""
     if "://" in location:
         parts = urlsplit(location)
         host, path = parts.hostname or "", parts.path
@@ -107,5 +107,5 @@ def _address(location: str) -> tuple[str, str, str]:
         host = "" if place.startswith("/") else place.rpartition("@")[2]
         base = f"https://{host}"
     if not host:
-        raise StackdError("news.forge", "a repository on this host belongs to no forge")
+        raise StackdError("news.forge", "a local repository has no forge for commit statuses")
     return base, host, path.strip("/").removesuffix(".git")

@@ -1,7 +1,7 @@
-"""One small request over HTTP. Blocking, for a thread.
+"""Blocking HTTP POST of a small JSON body; call it from a thread.
 
-An address may be a secret, and so may be what is sent: neither is in any error. Redirects aren't followed, because whoever
-answers would decide who gets the token.
+The URL and the request may contain secrets, so errors include neither. Redirects are not followed, because the server could
+send the token to any host.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from stackd.base.errors import Retry, StackdError
 TIMEOUT_SECONDS = 10.0
 
 ANSWER_BYTES = 2000
-"""As much of a refusal as anybody reads."""
+"""Maximum number of bytes read from a response body."""
 
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
 @dataclass(frozen=True, slots=True)
 class Post:
-    """A body as JSON, and where it goes."""
+    """An HTTP POST request with a JSON body."""
 
     url: str = field(repr=False)
     body: Mapping[str, Any]
@@ -41,7 +41,7 @@ class _NoRedirects(urllib.request.HTTPRedirectHandler):
 
 
 def send(post: Post, authority: str = "") -> None:
-    """Send it, trusting also the certificate `authority`. Raises StackdError("news.refused"), or "news.unreachable"."""
+    """Send a request, also trusting the PEM certificate `ca_pem`. Raises StackdError with news.refused or news.unreachable."""
     host = urlsplit(post.url).hostname or ""
     trust = ssl.create_default_context()
     if authority:
@@ -56,8 +56,8 @@ def send(post: Post, authority: str = "") -> None:
     except urllib.error.HTTPError as refused:
         with refused:
             retry = Retry.LATER if refused.code >= http.client.INTERNAL_SERVER_ERROR or refused.code == 429 else Retry.NEVER
-            message = f"{host} answers {refused.code}{_reason(refused)}"
-        raise StackdError("news.refused", message, retry=retry) from None  # the original has the address
+            message = f"{host} returned HTTP {refused.code}{_reason(refused)}"
+        raise StackdError("news.refused", message, retry=retry) from None  # the original exception contains the URL
     except (OSError, http.client.HTTPException, ValueError) as error:
         why = getattr(error, "reason", None) or error
         text = why.strerror if isinstance(why, OSError) and why.strerror else type(why).__name__
@@ -65,7 +65,7 @@ def send(post: Post, authority: str = "") -> None:
 
 
 def _reason(refused: urllib.error.HTTPError) -> str:
-    """What the answer says about itself, as forges do it: a text under `message` or `error`."""
+    """Return ": " and the `message` or `error` field of a JSON error response, or "" if it has neither."""
     try:
         said = json.loads(refused.read(ANSWER_BYTES))
     except (OSError, ValueError, http.client.HTTPException):

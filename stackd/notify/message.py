@@ -1,4 +1,4 @@
-"""What people are told, as text and as JSON. Pure."""
+"""Formatting of notifications as text and JSON. No I/O."""
 
 from __future__ import annotations
 
@@ -9,13 +9,14 @@ from typing import Any
 COMMIT_DIGITS = 12
 
 MOST_LINES = 5
-"""Of what a task said last: a message is read on a telephone."""
+"""Maximum number of task log lines in a notification, which is often read on a phone."""
 
 
 @dataclass(frozen=True, slots=True)
 class News:
-    """One thing that has happened. `event` is problem | recovered | approval. `commit` is the revision that it is about, `next`
-    what to do."""
+    """One notification event. `event` is problem, recovered or approval. `commit` is the affected revision, and `next` the
+    suggested action.
+    """
 
     event: str
     subject: str
@@ -29,13 +30,13 @@ class News:
 
 
 def title(source: str, news: Sequence[News]) -> str:
-    """One line."""
+    """Return the one-line title of a notification."""
     first, others = news[0], len(news) - 1
     return f"[{source}] {first.what}" + (f", and {others} more" if others else "")
 
 
 def body(news: Sequence[News]) -> str:
-    """The rest, as plain text."""
+    """Return the plain-text body of a notification."""
     return "\n\n".join("\n".join(_lines(one, with_what=len(news) > 1)) for one in news)
 
 
@@ -49,7 +50,7 @@ def _lines(one: News, *, with_what: bool) -> list[str]:
 
 
 def document(source: str, news: Sequence[News]) -> dict[str, Any]:
-    """As JSON. `text` is what chats show that take JSON themselves."""
+    """Return the JSON payload of a webhook notification. Chat services that accept JSON display its `text` field."""
     return {
         "text": "\n".join(filter(None, (title(source, news), body(news)))),
         "source": source,

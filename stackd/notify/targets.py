@@ -1,6 +1,6 @@
-"""Where messages go: an address as `apprise` writes it, or one that takes JSON. The only door to that library.
+"""Delivery of notifications to Apprise URLs and JSON webhooks. Only this module imports `apprise`.
 
-An address holds what lets one write there, so nothing of it is in any error or log.
+A target URL contains credentials, so it never appears in errors or logs.
 """
 
 from __future__ import annotations
@@ -17,28 +17,28 @@ _WEB = ("https://", "http://")
 
 
 def deliver(address: str, source: str, news: Sequence[News]) -> None:
-    """Tell one target. Blocking, for a thread. Raises StackdError `news.*`."""
+    """Send a notification to one target. Blocks, so call it from a thread. Raises StackdError `news.*`."""
     service = _service(address)
     if service is None:
         send(Post(address, document(source, news)))
         return
     if not service.notify(title=title(source, news), body=body(news) or title(source, news)):
-        raise StackdError("news.refused", f"{service.service_name} didn't take the message", retry=Retry.LATER)
+        raise StackdError("news.refused", f"{service.service_name} did not accept the notification", retry=Retry.LATER)
 
 
 def _service(address: str) -> Any:
-    """What carries messages there; None if the address itself takes JSON. Some services are known by their web address."""
+    """Return the Apprise service for a URL, or None for a plain JSON webhook. Apprise also recognizes some HTTP URLs."""
     is_web = address.startswith(_WEB)
     try:
-        import apprise  # optional, and large
+        import apprise  # optional and large
     except ImportError:
         if is_web:
             return None
-        hint = "install it beside stackd on every manager: pip install apprise"
-        raise StackdError("news.apprise", "this address needs the library apprise", hint=hint) from None
-    logging.getLogger("apprise").setLevel(logging.CRITICAL)  # it would log addresses
+        hint = "run `pip install apprise` in stackd's environment on every manager"
+        raise StackdError("news.apprise", "this notification URL requires the apprise package", hint=hint) from None
+    logging.getLogger("apprise").setLevel(logging.CRITICAL)  # apprise would log secret URLs
     service = apprise.Apprise.instantiate(address)
     if service is None and not is_web:
-        hint = "write it as apprise does, such as slack://..., or as https://HOST/PATH, which gets JSON"
-        raise StackdError("news.address", "no service has such an address", hint=hint)
+        hint = "use an Apprise URL such as slack://..., or https://HOST/PATH for a JSON webhook"
+        raise StackdError("news.address", "unsupported notification URL", hint=hint)
     return service

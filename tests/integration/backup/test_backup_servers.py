@@ -1,4 +1,4 @@
-"""Backups on an sftp server, which knows the cluster by a key of its own, and on one for S3."""
+"""Backups to an SFTP server with key authentication, and to an S3 server."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.servers.git import SSH_PORT, ssh_server
 
 
 @pytest.mark.needs("root", "sshd", "restic")
-def test_a_volume_goes_to_an_sftp_server_and_comes_back(tmp_path: Path) -> None:
+def test_restic_backs_up_and_restores_a_volume_over_sftp(tmp_path: Path) -> None:
     volume, home = tmp_path / "volume/_data", tmp_path / "home"
     volume.mkdir(parents=True, mode=0o700)
     home.mkdir()
@@ -52,7 +52,7 @@ def test_a_volume_goes_to_an_sftp_server_and_comes_back(tmp_path: Path) -> None:
 
 @contextmanager
 def s3_server(place: Path) -> Iterator[tuple[subprocess.Popen[str], str]]:
-    """A server with an empty bucket, and the bucket's address."""
+    """Run an S3 server with an empty bucket, and yield the process and the repository location."""
     (place / "bucket").mkdir(parents=True)
     command = [
         "rclone",
@@ -77,7 +77,7 @@ def s3_server(place: Path) -> Iterator[tuple[subprocess.Popen[str], str]]:
 
 
 @pytest.mark.needs("restic", "s3")
-def test_a_volume_goes_to_s3_and_who_does_not_answer_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restic_backs_up_to_s3_and_times_out_when_the_server_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     volume = tmp_path / "volume/_data"
     volume.mkdir(parents=True)
     (volume / "table").write_bytes(random.Random(1).randbytes(1 << 20))
@@ -99,9 +99,9 @@ def test_a_volume_goes_to_s3_and_who_does_not_answer_is_given_up(tmp_path: Path,
             server.send_signal(signal.SIGSTOP)
             monkeypatch.setattr("stackd.backup.restic.OPEN_SECONDS", 1.0)
             monkeypatch.setattr("stackd.backup.restic.STALLED_SECONDS", 1.0)
-            with pytest.raises(StackdError, match="has taken nothing for") as stalled:
+            with pytest.raises(StackdError, match="made no progress for") as stalled:
                 await restic.back_up(volume, "shop_data", (WHOLE,))
-        with Restic(repository, tmp_path / "cache") as restic, pytest.raises(StackdError, match="doesn't answer") as silent:
+        with Restic(repository, tmp_path / "cache") as restic, pytest.raises(StackdError, match="did not respond") as silent:
             await restic.snapshots("shop_data")
         assert {stalled.value.code, silent.value.code} == {"backup.repository.failed"}
         server.kill()

@@ -1,5 +1,6 @@
-"""Backups and restores that go wrong: nobody stays held, nothing is half there, and the words say why. restic is real, the
-tasks aren't."""
+"""Failed backups and restores must resume tasks, leave no partial volume and report the cause. Uses real restic and fake
+tasks.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +36,7 @@ DATA = BackUp(volume="data", label="data")
 
 
 class Node:
-    """Volumes on disk, and one task that writes to them: at each pause and at its end it counts."""
+    """Fake node with volumes on disk and one task. Counts how often the task is paused and stopped."""
 
     def __init__(self, place: Path) -> None:
         self.place = place
@@ -48,7 +49,7 @@ class Node:
         self._workers = [worker]
         self.keeper = VolumeKeeper(self, self, Holding(MemoryTaskStates(), lambda _: worker), lambda: "east")  # type: ignore[arg-type]
 
-    # As an executor.
+    # Executor interface.
 
     async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
         folder = self.place / "volumes" / name / "_data"
@@ -59,7 +60,7 @@ class Node:
     async def remove_volume(self, name: str) -> None:
         shutil.rmtree(self.place / "volumes" / name)
 
-    # As the workforce.
+    # Task set interface.
 
     def users_of(self, volume: str) -> list[Any]:
         return self._workers
@@ -72,7 +73,7 @@ class Node:
         self.stopped += 1
         self._workers = []
 
-    # As the task.
+    # Task controller interface.
 
     async def pause(self) -> None:
         self.paused, self.is_paused = self.paused + 1, True
@@ -110,7 +111,7 @@ def silent(step: str, *, stops: bool = False) -> None:
     pass
 
 
-def test_a_repository_that_is_away_and_a_command_that_fails_hold_nobody(tmp_path: Path) -> None:
+def test_backup_does_not_pause_tasks_if_the_repository_is_missing_or_the_pre_command_fails(tmp_path: Path) -> None:
     async def story(node: Node, restic: Restic, folder: Path) -> None:
         with pytest.raises(StackdError) as away:
             await node.keeper.back_up(restic, DATA, silent)
@@ -124,9 +125,9 @@ def test_a_repository_that_is_away_and_a_command_that_fails_hold_nobody(tmp_path
     beside(tmp_path, story)
 
 
-def test_nobody_is_held_longer_than_a_minute(tmp_path: Path) -> None:
+def test_backup_resumes_paused_tasks_after_one_minute(tmp_path: Path) -> None:
     class Slow(Restic):
-        """Finds something new each time, and takes an hour for it once the service is held."""
+        """Fake restic that always finds changes, and takes an hour while the service is paused."""
 
         async def back_up(self, *what: object, gently: bool = False, **how: object) -> Made:
             await asyncio.sleep(1 if gently else 3600)
@@ -144,7 +145,7 @@ def test_nobody_is_held_longer_than_a_minute(tmp_path: Path) -> None:
     in_virtual_time(story())
 
 
-def test_a_restore_that_breaks_off_leaves_everything_as_it_was(tmp_path: Path) -> None:
+def test_interrupted_restore_leaves_the_volume_unchanged(tmp_path: Path) -> None:
     class BreaksOff(Restic):
         async def restore(self, snapshot: str, target: Path) -> None:
             await super().restore(snapshot, target)
@@ -164,7 +165,7 @@ def test_a_restore_that_breaks_off_leaves_everything_as_it_was(tmp_path: Path) -
     beside(tmp_path, story)
 
 
-def test_a_volume_is_held_if_it_has_changed_and_comes_back_at_one_stroke(tmp_path: Path) -> None:
+def test_backup_pauses_tasks_only_if_the_volume_changed_and_restore_is_atomic(tmp_path: Path) -> None:
     async def story(node: Node, restic: Restic, folder: Path) -> None:
         await restic.open()
         first = await node.keeper.back_up(restic, DATA, silent)
@@ -187,14 +188,14 @@ def test_a_volume_is_held_if_it_has_changed_and_comes_back_at_one_stroke(tmp_pat
     beside(tmp_path, story)
 
 
-def test_who_finds_the_repository_locked_waits_for_the_others(tmp_path: Path) -> None:
+def test_backup_waits_for_a_locked_repository(tmp_path: Path) -> None:
     environment = {**os.environ, "RESTIC_REPOSITORY": f"{tmp_path}/repository", "RESTIC_PASSWORD": "x"}
 
     def is_locked() -> bool:
         return any("tmp" not in path.name for path in (tmp_path / "repository/locks").iterdir())
 
     def lock() -> subprocess.Popen[bytes]:
-        """Somebody who frees room there, and stands still."""
+        """Start `restic prune` and stop it with SIGSTOP while it holds the repository lock."""
         while True:
             other = subprocess.Popen(["restic", "--no-cache", "prune"], env=environment, stdout=subprocess.DEVNULL)
             while other.poll() is None and not is_locked():
@@ -212,7 +213,7 @@ def test_who_finds_the_repository_locked_waits_for_the_others(tmp_path: Path) ->
             with pytest.raises(StackdError) as locked:
                 await restic.forget("latest")
             assert locked.value.code == "backup.repository.locked"
-            assert await restic.snapshots("data") == (), "who only reads needs no lock"
+            assert await restic.snapshots("data") == (), "listing snapshots needs no lock"
             asyncio.get_running_loop().call_later(2, other.send_signal, signal.SIGCONT)
             made = await node.keeper.back_up(restic, DATA, silent)
         finally:

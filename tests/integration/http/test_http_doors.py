@@ -1,4 +1,4 @@
-"""The server on unix sockets and under TLS, and connections that a handler takes over."""
+"""HTTP server tests for Unix sockets, TLS and hijacked connections."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ async def who(request: Request) -> Response:
 
 
 async def upgrade(request: Request) -> Takeover:
-    """As Docker's `exec`: a body, then bytes both ways until the client has ended its input, and some more."""
+    """Imitate Docker's `exec`: read the body, echo raw bytes until the client's EOF, then write an exit message."""
     wanted = await request.body(1000)
 
     async def carry(stream: Stream) -> None:
@@ -41,7 +41,7 @@ async def upgrade(request: Request) -> Takeover:
 UPGRADE = b"POST /exec HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: 2\r\n\r\n{}early"
 
 
-def test_a_connection_that_is_taken_over_carries_bytes_until_both_have_ended() -> None:
+def test_hijacked_connection_carries_data_until_both_sides_close() -> None:
     async def scenario(client: Client) -> bytes:
         await client.say(UPGRADE)
         assert (
@@ -55,7 +55,7 @@ def test_a_connection_that_is_taken_over_carries_bytes_until_both_have_ended() -
     assert talk(upgrade, scenario) == b" AND LATEexit 0"
 
 
-def test_a_request_can_be_passed_on_as_it_came() -> None:
+def test_hijacking_handler_receives_the_raw_request_bytes() -> None:
     text = b"POST /build?x=1 HTTP/1.1\r\nhOST: h\r\nTransfer-Encoding: chunked\r\n\r\n3\r\ntar\r\n0\r\n\r\n"
 
     async def pass_on(request: Request) -> Takeover:
@@ -76,7 +76,7 @@ def test_a_request_can_be_passed_on_as_it_came() -> None:
     assert talk(pass_on, scenario) == text
 
 
-def test_a_unix_socket_is_its_owners_and_is_gone_with_the_server(tmp_path: Path) -> None:
+def test_serve_unix_creates_an_owner_only_socket_and_removes_it_on_exit(tmp_path: Path) -> None:
     path = tmp_path / "http.sock"
 
     async def hello(request: Request) -> Response:
@@ -99,7 +99,7 @@ def test_a_unix_socket_is_its_owners_and_is_gone_with_the_server(tmp_path: Path)
     asyncio.run(scenario())
 
 
-def test_under_tls_the_client_shows_its_certificate(tmp_path: Path) -> None:
+def test_mtls_listener_requires_a_client_certificate_and_passes_it_to_the_handler(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     dial, accept = contexts(authority.certificate, *authority.issue("ann"))
 
@@ -121,8 +121,8 @@ def test_under_tls_the_client_shows_its_certificate(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_under_tls_too_the_answer_goes_on_after_the_clients_input_has_ended(tmp_path: Path) -> None:
-    """As Go's clients do it: `close_notify`, and then they read on. Python's asyncio can't."""
+def test_tls_response_continues_after_the_client_half_closes(tmp_path: Path) -> None:
+    """Go clients send `close_notify` and keep reading, which asyncio's TLS doesn't support."""
     authority = Authority(tmp_path)
     dial, accept = contexts(authority.certificate, *authority.issue("ann"))
     found: list[bytes] = []
@@ -140,7 +140,7 @@ def test_under_tls_too_the_answer_goes_on_after_the_clients_input_has_ended(tmp_
 
 
 def half_closing(port: int, context: ssl.SSLContext) -> bytes:
-    """What a client reads that ends its input right after its request."""
+    """Send a request followed by close_notify, and return the response."""
     arrived, sealed, heard = ssl.MemoryBIO(), ssl.MemoryBIO(), b""
     tls = context.wrap_bio(arrived, sealed, server_hostname="localhost")
     with socket.create_connection(("127.0.0.1", port), timeout=SECONDS) as connection:
@@ -158,10 +158,10 @@ def half_closing(port: int, context: ssl.SSLContext) -> bytes:
         until_done(tls.do_handshake)
         tls.write(UPGRADE)
         with pytest.raises(ssl.SSLWantReadError):
-            tls.unwrap()  # says the end, and waits for the other side's
+            tls.unwrap()  # sends close_notify and waits for the server's
         connection.sendall(sealed.read())
         try:
             while True:
                 heard += until_done(lambda: tls.read(65536))
-        except ssl.SSLZeroReturnError:  # the server's own end
+        except ssl.SSLZeroReturnError:  # the server's close_notify
             return heard

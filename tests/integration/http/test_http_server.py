@@ -1,4 +1,4 @@
-"""The server over real sockets: what clients do to it, on purpose and by accident."""
+"""HTTP server tests over real sockets, with well-behaved, slow and malformed clients."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from stackd.http.server import Limits, serve_tcp
 from tests.support.clients.raw_http import SECONDS, Client, connected, talk
 
 LARGE = 20_000_000
-"""More than the kernel keeps for a client that doesn't read."""
+"""A response size that exceeds the kernel's socket buffers."""
 
 SHORT = Limits(head_seconds=1.0, silent_seconds=0.2, stalled_seconds=0.2)
 
@@ -89,7 +89,7 @@ def post(path: str, *headers: str) -> bytes:
 
 @dataclass
 class Endless:
-    """Answers that never come to an end by themselves; says when one has begun, and when it was given up."""
+    """Handlers that never finish, with events that signal their start and cancellation."""
 
     begun: asyncio.Event = field(default_factory=asyncio.Event)
     left: asyncio.Event = field(default_factory=asyncio.Event)
@@ -115,10 +115,10 @@ class Endless:
         return Response(body=news())
 
 
-# -- one request after the other
+# -- keep-alive and pipelining
 
 
-def test_a_connection_is_good_for_many_requests() -> None:
+def test_http_server_reuses_a_connection_for_several_requests() -> None:
     async def scenario(client: Client) -> None:
         for _ in range(3):
             await client.say(get())
@@ -130,7 +130,7 @@ def test_a_connection_is_good_for_many_requests() -> None:
     talk(ROUTES, scenario)
 
 
-def test_requests_that_come_at_once_are_answered_in_their_order() -> None:
+def test_http_server_responds_to_pipelined_requests_in_order() -> None:
     async def scenario(client: Client) -> list[bytes]:
         words = [b"one", b"two", b"three"]
         await client.say(b"".join(post("/echo", f"Content-Length: {len(word)}") + word for word in words) + get("/nowhere"))
@@ -139,7 +139,7 @@ def test_requests_that_come_at_once_are_answered_in_their_order() -> None:
     assert talk(ROUTES, scenario) == [b"one", b"two", b"three", 404]
 
 
-def test_bodies_come_and_go_in_chunks() -> None:
+def test_http_server_supports_chunked_requests_and_responses() -> None:
     async def scenario(client: Client) -> None:
         await client.say(post("/pieces", "Transfer-Encoding: chunked") + b"5\r\nhello\r\n6\r\n worl")
         await client.say(b"d\r\n0\r\n\r\n" + get())
@@ -150,7 +150,7 @@ def test_bodies_come_and_go_in_chunks() -> None:
     talk(ROUTES, scenario)
 
 
-def test_a_client_of_http_1_0_gets_a_body_without_chunks_and_the_end() -> None:
+def test_http_1_0_client_gets_an_unchunked_body_followed_by_eof() -> None:
     async def scenario(client: Client) -> bytes:
         await client.say(b"POST /pieces HTTP/1.0\r\nContent-Length: 5\r\n\r\nhello")
         return await client.rest()
@@ -160,7 +160,7 @@ def test_a_client_of_http_1_0_gets_a_body_without_chunks_and_the_end() -> None:
     assert b"chunked" not in head
 
 
-def test_head_is_answered_without_a_body() -> None:
+def test_head_response_has_no_body() -> None:
     async def scenario(client: Client) -> None:
         for path, header in (("/", "Content-Length"), ("/pieces", "Transfer-Encoding")):
             await client.say(get(path).replace(b"GET", b"HEAD"))
@@ -173,7 +173,7 @@ def test_head_is_answered_without_a_body() -> None:
     talk(ROUTES, scenario)
 
 
-def test_who_asks_first_whether_the_body_is_wanted_is_told() -> None:
+def test_http_server_sends_100_continue_only_if_the_handler_reads_the_body() -> None:
     async def scenario(client: Client) -> None:
         await client.say(post("/echo", "Content-Length: 5", "Expect: 100-continue"))
         assert await client.reader.readuntil(b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -186,7 +186,7 @@ def test_who_asks_first_whether_the_body_is_wanted_is_told() -> None:
     talk(ROUTES, scenario)
 
 
-# -- what is refused
+# -- error responses
 
 
 @pytest.mark.parametrize(
@@ -203,7 +203,7 @@ def test_who_asks_first_whether_the_body_is_wanted_is_told() -> None:
         (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", 400),
     ],
 )
-def test_what_can_not_be_answered_gets_a_status_and_a_sentence(request_: bytes, status: int) -> None:
+def test_invalid_http_request_gets_an_error_status_and_a_text_body(request_: bytes, status: int) -> None:
     async def scenario(client: Client) -> None:
         await client.say(request_)
         found, headers, body = await client.response()
@@ -216,7 +216,7 @@ def test_what_can_not_be_answered_gets_a_status_and_a_sentence(request_: bytes, 
 
 
 @pytest.mark.parametrize("path", ["/broken", "/unsendable"])
-def test_an_error_of_a_handler_stays_in_the_log(path: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_handler_exception_is_logged_and_returns_a_generic_500(path: str, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(client: Client) -> None:
         await client.say(get(path) + get())
         status, headers, body = await client.response()
@@ -229,7 +229,7 @@ def test_an_error_of_a_handler_stays_in_the_log(path: str, caplog: pytest.LogCap
     assert "Traceback" in caplog.text
 
 
-def test_an_answer_that_breaks_off_does_not_look_whole(caplog: pytest.LogCaptureFixture) -> None:
+def test_failed_streaming_response_omits_the_final_chunk(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(client: Client) -> bytes:
         await client.say(get("/breaks-off"))
         return await client.rest()
@@ -239,11 +239,11 @@ def test_an_answer_that_breaks_off_does_not_look_whole(caplog: pytest.LogCapture
     assert "secret" in caplog.text
 
 
-# -- clients that are slow, or gone
+# -- slow and disconnected clients
 
 
 @pytest.mark.parametrize("said", [b"", b"GET / HT", get() + b"GET"])
-def test_who_stops_in_the_middle_is_cut_off(said: bytes) -> None:
+def test_http_server_disconnects_a_client_that_stalls_in_the_request_head(said: bytes) -> None:
     async def scenario(client: Client) -> bytes:
         await client.say(said)
         return await client.rest()
@@ -251,7 +251,7 @@ def test_who_stops_in_the_middle_is_cut_off(said: bytes) -> None:
     assert talk(ROUTES, scenario, SHORT).endswith(b"hello" if b"\r\n" in said else b"")
 
 
-def test_a_body_that_stops_coming_is_408() -> None:
+def test_stalled_request_body_returns_408() -> None:
     async def scenario(client: Client) -> int:
         await client.say(post("/echo", "Content-Length: 5") + b"hel")
         return (await client.response())[0]
@@ -259,7 +259,7 @@ def test_a_body_that_stops_coming_is_408() -> None:
     assert talk(ROUTES, scenario, SHORT) == 408
 
 
-def test_who_does_not_take_the_answer_is_cut_off() -> None:
+def test_http_server_disconnects_a_client_that_does_not_read_the_response() -> None:
     async def scenario(client: Client) -> int:
         client.writer.transport.pause_reading()  # type: ignore[attr-defined]
         await client.say(get("/large"))
@@ -272,7 +272,7 @@ def test_who_does_not_take_the_answer_is_cut_off() -> None:
     assert talk(ROUTES, scenario, SHORT) < LARGE
 
 
-def test_who_has_ended_its_input_still_gets_the_answer() -> None:
+def test_half_closed_client_still_receives_the_response() -> None:
     async def scenario(client: Client) -> bytes:
         await client.say(get("/large") + get())
         client.writer.write_eof()
@@ -281,7 +281,7 @@ def test_who_has_ended_its_input_still_gets_the_answer() -> None:
     assert talk(ROUTES, scenario).endswith(b"hello")
 
 
-def test_who_only_listens_may_do_so_as_long_as_there_is_news(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_half_closed_connection_stays_open_while_the_response_streams(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stream, "LISTENS_SECONDS", 1.0)
 
     async def scenario(client: Client) -> None:
@@ -296,7 +296,7 @@ def test_who_only_listens_may_do_so_as_long_as_there_is_news(monkeypatch: pytest
 
 @pytest.mark.parametrize("what", ["wait", "follow"])
 @pytest.mark.parametrize("how", ["reset", "end"])
-def test_a_request_is_given_up_when_its_client_has_gone(what: str, how: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_handler_is_cancelled_when_the_client_disconnects(what: str, how: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stream, "LISTENS_SECONDS", 0.1)
 
     async def scenario() -> None:
@@ -315,7 +315,7 @@ def test_a_request_is_given_up_when_its_client_has_gone(what: str, how: str, mon
     asyncio.run(scenario())
 
 
-def test_a_client_that_leaves_at_any_byte_leaves_nothing_behind() -> None:
+def test_client_disconnect_at_any_byte_leaks_no_asyncio_task() -> None:
     text = post("/echo", "Content-Length: 5") + b"hello" + get()
 
     async def scenario() -> None:
@@ -334,10 +334,10 @@ def test_a_client_that_leaves_at_any_byte_leaves_nothing_behind() -> None:
     asyncio.run(scenario())
 
 
-# -- many, and the end
+# -- connection limits and shutdown
 
 
-def test_where_there_are_too_many_the_one_that_was_silent_longest_makes_room() -> None:
+def test_http_server_closes_the_longest_idle_connection_at_the_connection_limit() -> None:
     async def scenario() -> None:
         endless = Endless()
         routes = Routes(Route("GET", "/", hello), Route("GET", "/wait", endless.wait))
@@ -357,7 +357,7 @@ def test_where_there_are_too_many_the_one_that_was_silent_longest_makes_room() -
     asyncio.run(scenario())
 
 
-def test_a_thousand_silent_connections_do_not_hold_up_a_request() -> None:
+def test_a_thousand_idle_connections_do_not_block_a_request() -> None:
     async def scenario() -> None:
         async with serve_tcp("127.0.0.1", 0, ROUTES) as port:
             silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(1000)]
@@ -372,7 +372,7 @@ def test_a_thousand_silent_connections_do_not_hold_up_a_request() -> None:
     asyncio.run(scenario())
 
 
-def test_a_server_that_ends_lets_answers_under_way_be_finished_and_waits_for_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_http_server_shutdown_finishes_in_flight_responses_and_cancels_endless_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "STOP_SECONDS", 0.5)
 
     async def scenario() -> None:
@@ -390,7 +390,7 @@ def test_a_server_that_ends_lets_answers_under_way_be_finished_and_waits_for_no_
             await waiting.say(get("/wait"))
             await begun.wait()
             await endless.begun.wait()
-            asyncio.get_running_loop().call_soon(ending.set)  # once the server waits for its answers
+            asyncio.get_running_loop().call_soon(ending.set)  # runs once shutdown has begun
         status, headers, body = await busy.response()
         assert (status, headers["Connection"], body) == (200, "close", b"done")
         assert endless.left.is_set()

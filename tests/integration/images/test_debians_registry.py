@@ -1,4 +1,4 @@
-"""Pulling from Debian's docker-registry, with TLS and a password, what was pushed there for two platforms."""
+"""Pulling a multi-platform image from Debian's docker-registry, with TLS and a password."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ pytestmark = pytest.mark.needs("root", "registry")
 
 USER = "ann:s3cret"
 HTPASSWD = "ann:$2b$04$bejIEDDqTxIHIL3DO14iGOpODzTTbWvoK7Icoc2d6WXFEYyU9zA4i"
-"""The same as `htpasswd -B` writes it."""
+"""The test user's credentials in `htpasswd -B` format."""
 
 BASIC = f"Basic {base64.b64encode(USER.encode()).decode()}"
 
 
 @contextmanager
 def serving(folder: Path) -> Iterator[str]:
-    """A registry on loopback that `USER` alone may use; its address."""
+    """Run a loopback registry that only `USER` can access, and yield its address."""
     address = f"127.0.0.1:{free_port()}"
     authority = Authority(folder)
     certificate, key = authority.issue("registry")
@@ -46,7 +46,7 @@ def serving(folder: Path) -> Iterator[str]:
         "http": {"addr": address, "tls": {"certificate": str(certificate), "key": str(key)}},
         "auth": {"htpasswd": {"realm": "here", "path": str(folder / "people")}},
     }
-    (folder / "registry.yml").write_text(json.dumps(settings))  # which is YAML as well
+    (folder / "registry.yml").write_text(json.dumps(settings))  # JSON is valid YAML
     with open(folder / "registry.log", "wb") as log:
         process = subprocess.Popen(["docker-registry", "serve", folder / "registry.yml"], stdout=log, stderr=log)
     try:
@@ -61,7 +61,7 @@ def serving(folder: Path) -> Iterator[str]:
 
 
 def ask(folder: Path, method: str, url: str, data: bytes = b"", kind: str = "application/octet-stream") -> str:
-    """Do what a client that pushes does; where the answer says to go on."""
+    """Send an authenticated request to the registry and return the response's Location header."""
     trust = ssl.create_default_context(cafile=str(folder / "ca.crt"))
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=trust))
     request = urllib.request.Request(url, data or None, {"Authorization": BASIC, "Content-Type": kind}, method=method)
@@ -78,7 +78,7 @@ def answers(folder: Path, address: str) -> bool:
 
 
 def push(folder: Path, address: str, blobs: Blobs) -> None:
-    """Everything by its digest, and the last as the tag 1: manifests after what they name."""
+    """Push all blobs by digest, each manifest after the blobs it references, and tag the last one as `1`."""
     for digest, data in blobs.items():
         kind = json.loads(data).get("mediaType", "") if data.startswith(b'{"schemaVersion"') else ""
         if kind:
@@ -89,7 +89,7 @@ def push(folder: Path, address: str, blobs: Blobs) -> None:
             ask(folder, "PUT", f"{place}&digest={digest}", data)
 
 
-def test_an_image_is_pulled_from_a_registry_as_people_run_it(tmp_path: Path) -> None:
+def test_pull_from_a_real_docker_registry_with_tls_and_a_password(tmp_path: Path) -> None:
     blobs = Blobs()
     machines = ("arm64", "amd64")
     both = [blobs.put_image([tar_of({"machine": name.encode()})], {"Cmd": ["sh"]}, name) for name in machines]

@@ -1,4 +1,4 @@
-"""Pulling from a registry on loopback: by platform and digest, with every way to log in, through broken connections."""
+"""Pulling from a loopback registry: platforms, digests, authentication methods and interrupted downloads."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def filled(registry: Registry) -> Registry:
-    """`shop/web:1` for two platforms, which share a layer."""
+    """Add `shop/web:1` to the registry, for two platforms that share a layer."""
     shared = tar_of({"shared": os.urandom(300_000)})
     blobs = registry.blobs
     both = [
@@ -63,7 +63,7 @@ def auth(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def test_the_form_for_the_platform_is_taken_and_shared_layers_come_once(store: ImageStore, tmp_path: Path) -> None:
+def test_pull_selects_the_platform_and_downloads_shared_layers_once(store: ImageStore, tmp_path: Path) -> None:
     registry = filled(Registry())
     with registry.serving() as address:
         name = f"{address}/shop/web:1"
@@ -83,7 +83,7 @@ def test_the_form_for_the_platform_is_taken_and_shared_layers_come_once(store: I
         )
 
 
-def test_something_else_under_a_digest_is_refused(store: ImageStore, tmp_path: Path) -> None:
+def test_pull_rejects_a_manifest_that_does_not_match_its_digest(store: ImageStore, tmp_path: Path) -> None:
     registry = filled(Registry())
     digest = f"sha256:{'0' * 64}"
     registry.tags[digest] = registry.tags["1"]
@@ -92,7 +92,7 @@ def test_something_else_under_a_digest_is_refused(store: ImageStore, tmp_path: P
     assert refused.value.code == "image.damaged"
 
 
-def test_a_private_authority_and_a_password(store: ImageStore, tmp_path: Path) -> None:
+def test_pull_with_a_private_ca_and_a_password(store: ImageStore, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     registry = filled(Registry("ann:s3cret:with:colons"))
     with registry.serving(authority.issue("registry")) as address:
@@ -108,35 +108,35 @@ def test_a_private_authority_and_a_password(store: ImageStore, tmp_path: Path) -
             pull(store, name, tmp_path)
         assert refused.value.code == "image.registry.denied"
         log_in(tmp_path, address, auth=auth("ann:wrong"))
-        with pytest.raises(StackdError, match="ann may not"):
+        with pytest.raises(StackdError, match="denied for user ann"):
             pull(store, name, tmp_path)
-        log_in(tmp_path, address, auth=auth("ann:s3cret:with:colons"))  # read anew at each pull
+        log_in(tmp_path, address, auth=auth("ann:s3cret:with:colons"))  # config.json is read on every pull
         assert machine_of(store, pull(store, name, tmp_path)) == "amd64"
 
 
 @pytest.mark.parametrize("tokens", [False, True])
-def test_the_clusters_login_is_tried_first_and_needs_no_file_on_the_node(
-    store: ImageStore, tmp_path: Path, tokens: bool
-) -> None:
+def test_pull_prefers_the_cluster_login_to_the_nodes_docker_config(store: ImageStore, tmp_path: Path, tokens: bool) -> None:
     authority = Authority(tmp_path)
     registry = filled(Registry("ann:s3cret", tokens=tokens))
     with registry.serving(authority.issue("registry")) as address:
         log_in(tmp_path, address, auth=auth("ann:of the node"))
         login = RegistryLogin(registry=address, user="ann", password="s3cret", authority=authority.certificate.read_text())
         door.try_login(login, tmp_path)
-        with pytest.raises(StackdError, match="doesn't take this login") as refused:
+        with pytest.raises(StackdError, match="rejected the login") as refused:
             door.try_login(msgspec.structs.replace(login, password="wrong"), tmp_path)
         assert refused.value.code == "image.registry.denied"
         with pytest.raises(StackdError) as untrusted:
             door.try_login(msgspec.structs.replace(login, authority=""), tmp_path)
         assert untrusted.value.code == "image.registry.certificate"
-        door.try_login(RegistryLogin(registry=address, authority=login.authority), tmp_path)  # it is there, that's all
+        door.try_login(RegistryLogin(registry=address, authority=login.authority), tmp_path)  # checks reachability only
         image = door.pull(store, f"{address}/shop/web:1", AMD, lambda _: None, tmp_path, login)
         assert machine_of(store, image) == "amd64"
 
 
 @pytest.mark.parametrize("entry", [{"auth": auth("ann:s3cret")}, {"identitytoken": "ann:s3cret"}])
-def test_a_token_is_got_with_a_password_or_another_token(store: ImageStore, tmp_path: Path, entry: dict[str, str]) -> None:
+def test_pull_obtains_a_bearer_token_with_a_password_or_an_identity_token(
+    store: ImageStore, tmp_path: Path, entry: dict[str, str]
+) -> None:
     registry = filled(Registry("ann:s3cret", tokens=True))
     with registry.serving() as address:
         log_in(tmp_path, address, **entry)
@@ -144,7 +144,7 @@ def test_a_token_is_got_with_a_password_or_another_token(store: ImageStore, tmp_
         assert sum(path == "/token" for path, _, _ in registry.asked) == 1
 
 
-def test_a_program_may_keep_the_password(store: ImageStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pull_uses_a_docker_credential_helper(store: ImageStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     helper = tmp_path / "docker-credential-test"
     helper.write_text('#!/bin/sh\nread address\necho "{\\"Username\\": \\"ann\\", \\"Secret\\": \\"s3cret\\"}"\n')
     helper.chmod(0o755)
@@ -157,7 +157,7 @@ def test_a_program_may_keep_the_password(store: ImageStore, tmp_path: Path, monk
             pull(store, f"{address}/shop/web:1", tmp_path)
 
 
-def test_a_password_never_goes_where_a_layer_lies(store: ImageStore, tmp_path: Path) -> None:
+def test_pull_does_not_forward_credentials_on_a_blob_redirect(store: ImageStore, tmp_path: Path) -> None:
     registry, elsewhere = filled(Registry("ann:s3cret")), Registry()
     elsewhere.blobs = registry.blobs
     with elsewhere.serving() as other, registry.serving() as address:
@@ -169,7 +169,7 @@ def test_a_password_never_goes_where_a_layer_lies(store: ImageStore, tmp_path: P
 
 
 @pytest.mark.parametrize("resumes", [True, False])
-def test_a_layer_that_breaks_off_is_taken_up_again(store: ImageStore, tmp_path: Path, resumes: bool) -> None:
+def test_pull_resumes_an_interrupted_layer_download(store: ImageStore, tmp_path: Path, resumes: bool) -> None:
     registry = filled(Registry())
     registry.cut, registry.resumes = 3, resumes
     with registry.serving() as address:
@@ -178,7 +178,7 @@ def test_a_layer_that_breaks_off_is_taken_up_again(store: ImageStore, tmp_path: 
 
 
 @pytest.mark.parametrize("fault", ["truncated", "changed", "gone", "always cut"])
-def test_a_broken_layer_leaves_nothing(store: ImageStore, tmp_path: Path, fault: str) -> None:
+def test_pull_of_a_corrupt_layer_leaves_no_partial_image(store: ImageStore, tmp_path: Path, fault: str) -> None:
     registry = filled(Registry())
     layer = next(digest for digest, data in registry.blobs.items() if data[:2] == b"\x1f\x8b")
     match fault:
@@ -195,11 +195,11 @@ def test_a_broken_layer_leaves_nothing(store: ImageStore, tmp_path: Path, fault:
     assert broken.value.code == ("image.registry.missing" if fault == "gone" else "image.damaged")
     assert store.kept() == ()
     assert not any((tmp_path / "images/new").iterdir())
-    store.collect()  # whole layers may have come before; the next pull would find them
+    store.collect()  # complete layers are kept for the next pull
     assert not any((tmp_path / "images/layers").iterdir())
 
 
-def test_a_registry_that_is_away_is_asked_again_later(store: ImageStore, tmp_path: Path) -> None:
+def test_pull_error_is_retryable_for_an_unreachable_registry_but_not_a_missing_image(store: ImageStore, tmp_path: Path) -> None:
     with Registry().serving() as address:
         with pytest.raises(StackdError) as missing:
             pull(store, f"{address}/shop/web:1", tmp_path)

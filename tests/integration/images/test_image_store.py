@@ -1,4 +1,4 @@
-"""The store of images on a real disk: what it takes, what it refuses, and that it never has half of anything."""
+"""Image store tests on a real disk: accepted formats, rejected layers and atomicity."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def top_of(store: ImageStore, image: Image) -> Path:
     return Path(store.trees(image)[0])
 
 
-def test_an_image_is_the_same_from_every_form_of_archive(tmp_path: Path) -> None:
+def test_load_gives_the_same_image_for_oci_docker_and_gzipped_archives(tmp_path: Path) -> None:
     lower, upper = tar_of({"etc/motd": b"hello"}), layer(entry("etc/.wh.motd"), entry("etc/new", b"new"))
     found = []
     for number, data in enumerate(
@@ -68,7 +68,7 @@ def test_an_image_is_the_same_from_every_form_of_archive(tmp_path: Path) -> None
     assert found[0][2].command == ("sh",)
 
 
-def test_an_image_that_is_saved_is_the_same_when_it_is_loaded(tmp_path: Path) -> None:
+def test_image_survives_a_save_and_load_round_trip(tmp_path: Path) -> None:
     here, there = (a_store(folder) for folder in (tmp_path / "here", tmp_path / "there") if not folder.mkdir())
     user = entry("etc/user", b"x", uid=33, gid=34, mode=0o4751)
     lower = layer(entry("etc", kind=tarfile.DIRTYPE), entry("etc/old", b"old"), user)
@@ -88,7 +88,7 @@ def test_an_image_that_is_saved_is_the_same_when_it_is_loaded(tmp_path: Path) ->
 
 
 def what_is_in(tree: Path) -> dict[str, tuple[object, ...]]:
-    """Everything that a task could see, and how overlayfs takes it."""
+    """Return the metadata, content and extended attribute names of every file in a layer directory."""
     found = {}
     for path in sorted(tree.rglob("*")):
         status = path.lstat()
@@ -98,7 +98,7 @@ def what_is_in(tree: Path) -> dict[str, tuple[object, ...]]:
     return found
 
 
-def test_layers_may_be_compressed_with_zstd(store: ImageStore) -> None:
+def test_load_supports_zstd_layers(store: ImageStore) -> None:
     blobs = Blobs()
     tar = tar_of({"random": os.urandom(3_000_000), "zeros": bytes(9_000_000)})
 
@@ -116,7 +116,7 @@ def test_layers_may_be_compressed_with_zstd(store: ImageStore) -> None:
     assert len(blobs[layer]) < 4_000_000
 
 
-def test_an_archive_may_come_through_a_pipe(store: ImageStore, tmp_path: Path) -> None:
+def test_load_reads_an_archive_from_a_pipe(store: ImageStore, tmp_path: Path) -> None:
     (tmp_path / "archive").write_bytes(an_archive(tar_of({"a": b"1"})))
     with subprocess.Popen(["cat", tmp_path / "archive"], stdout=subprocess.PIPE) as cat:
         assert cat.stdout is not None
@@ -124,7 +124,7 @@ def test_an_archive_may_come_through_a_pipe(store: ImageStore, tmp_path: Path) -
     assert (top_of(store, image) / "a").read_bytes() == b"1"
 
 
-def test_images_share_layers_and_the_last_one_takes_them_away(store: ImageStore, tmp_path: Path) -> None:
+def test_shared_layer_is_removed_with_the_last_image_that_uses_it(store: ImageStore, tmp_path: Path) -> None:
     shared, own = tar_of({"shared": b"x" * 1000}), tar_of({"own": b"y"})
     first, second = load(store, an_archive(shared, name="one:1")), load(store, an_archive(shared, own, name="two:1"))
     layers = tmp_path / "images/layers"
@@ -138,7 +138,7 @@ def test_images_share_layers_and_the_last_one_takes_them_away(store: ImageStore,
         store.remove("one:1")
 
 
-def test_what_a_task_uses_stays(store: ImageStore, tmp_path: Path) -> None:
+def test_image_store_keeps_an_image_that_a_task_uses(store: ImageStore, tmp_path: Path) -> None:
     image = load(store, an_archive(tar_of({"a": b"1"})))
     task = tmp_path / "tasks" / "t1"
     task.mkdir()
@@ -146,7 +146,7 @@ def test_what_a_task_uses_stays(store: ImageStore, tmp_path: Path) -> None:
     with pytest.raises(Refused, match=r"used by shop_web\.1"):
         store.remove("app:1")
     assert store.prune(loaded=True) == ((), 0)
-    load(store, an_archive(tar_of({"a": b"2"})))  # the same name for something else
+    load(store, an_archive(tar_of({"a": b"2"})))  # replace the tag with a different image
     store.collect()
     assert (top_of(store, image) / "a").read_bytes() == b"1"
     (task / "image").unlink()
@@ -155,9 +155,7 @@ def test_what_a_task_uses_stays(store: ImageStore, tmp_path: Path) -> None:
         store.claim(image, task, "shop_web.2")
 
 
-def test_what_a_task_that_has_ended_used_is_there_for_a_rollback_unless_somebody_removes_it(
-    store: ImageStore, tmp_path: Path
-) -> None:
+def test_image_of_an_exited_task_survives_prune_but_can_be_removed(store: ImageStore, tmp_path: Path) -> None:
     image = load(store, an_archive(tar_of({"a": b"1"})))
     task = tmp_path / "tasks" / "t1"
     task.mkdir()
@@ -170,7 +168,7 @@ def test_what_a_task_that_has_ended_used_is_there_for_a_rollback_unless_somebody
     assert (top_of(store, image) / "a").read_bytes() == b"1", "its files go with the task"
 
 
-def test_pruning_keeps_what_nobody_could_pull_again(store: ImageStore) -> None:
+def test_prune_keeps_loaded_images_by_default(store: ImageStore) -> None:
     image = load(store, an_archive(tar_of({"a": b"1"})))
     assert store.prune() == ((), 0)
     assert store.prune(loaded=True, unused_seconds=60) == ((), 0)
@@ -178,14 +176,14 @@ def test_pruning_keeps_what_nobody_could_pull_again(store: ImageStore) -> None:
 
 
 HOSTILE: dict[str, tuple[tuple[Entry, ...], str]] = {
-    "a path that leads out": ((entry("../../escaped", b"x"),), "leads out"),
-    "a path that leads out later": ((entry("a/b/../../../escaped", b"x"),), "leads out"),
-    "a link that leads out": ((entry("up", kind=tarfile.SYMTYPE, link="../../.."), entry("up/escaped", b"x")), "leads out"),
-    "a hard link to the outside": ((entry("passwd", kind=tarfile.LNKTYPE, link="../../../etc/passwd"),), "leads out"),
-    "a hard link to a file of the host": ((entry("x", kind=tarfile.LNKTYPE, link="/etc/passwd"),), "isn't there"),
-    "links in a circle": (
+    "path traversal": ((entry("../../escaped", b"x"),), "points outside"),
+    "nested path traversal": ((entry("a/b/../../../escaped", b"x"),), "points outside"),
+    "symlink traversal": ((entry("up", kind=tarfile.SYMTYPE, link="../../.."), entry("up/escaped", b"x")), "points outside"),
+    "a hard link to the outside": ((entry("passwd", kind=tarfile.LNKTYPE, link="../../../etc/passwd"),), "points outside"),
+    "a hard link to a file of the host": ((entry("x", kind=tarfile.LNKTYPE, link="/etc/passwd"),), "does not exist"),
+    "circular symlinks": (
         (entry("a", kind=tarfile.SYMTYPE, link="b"), entry("b", kind=tarfile.SYMTYPE, link="a"), entry("a/x", b"x")),
-        "circle",
+        "symlink loop",
     ),
     "a device file": ((entry("disk", kind=tarfile.BLKTYPE, devmajor=8, devminor=0),), "device file"),
     "a device file behind a link": (
@@ -196,7 +194,7 @@ HOSTILE: dict[str, tuple[tuple[Entry, ...], str]] = {
 
 
 @pytest.mark.parametrize("case", HOSTILE)
-def test_hostile_layers_are_refused(store: ImageStore, tmp_path: Path, case: str) -> None:
+def test_load_rejects_unsafe_layers(store: ImageStore, tmp_path: Path, case: str) -> None:
     entries, words = HOSTILE[case]
     with pytest.raises(StackdError, match=words) as refused:
         load(store, an_archive(tar_of({"fine": b"1"}), layer(*entries)))
@@ -209,7 +207,7 @@ def test_hostile_layers_are_refused(store: ImageStore, tmp_path: Path, case: str
 
 
 @pytest.mark.parametrize("name", ["manifest.json", "index.json"])
-def test_an_archive_whose_links_lead_in_a_circle_is_refused(store: ImageStore, tmp_path: Path, name: str) -> None:
+def test_load_rejects_an_archive_with_a_symlink_loop(store: ImageStore, tmp_path: Path, name: str) -> None:
     data = layer(entry(name, kind=tarfile.SYMTYPE, link="other"), entry("other", kind=tarfile.SYMTYPE, link=name))
     with pytest.raises(StackdError) as refused:
         load(store, data)
@@ -220,7 +218,7 @@ def test_an_archive_whose_links_lead_in_a_circle_is_refused(store: ImageStore, t
     assert pushed.value.code == "image.archive.bad"
 
 
-def test_an_absolute_link_leads_to_the_images_own_files(store: ImageStore, tmp_path: Path) -> None:
+def test_absolute_symlink_in_a_layer_resolves_inside_the_image(store: ImageStore, tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()
     image = load(store, an_archive(layer(entry("out", kind=tarfile.SYMTYPE, link=str(outside)), entry("out/file", b"x"))))
@@ -228,7 +226,7 @@ def test_an_absolute_link_leads_to_the_images_own_files(store: ImageStore, tmp_p
     assert (top_of(store, image) / str(outside)[1:] / "file").read_bytes() == b"x"
 
 
-def test_a_huge_file_is_refused_before_it_is_written(store: ImageStore) -> None:
+def test_load_rejects_a_huge_file_before_writing_it(store: ImageStore) -> None:
     huge, _ = entry("huge")
     huge.size = 1 << 50
     with pytest.raises(StackdError) as refused:
@@ -237,7 +235,7 @@ def test_a_huge_file_is_refused_before_it_is_written(store: ImageStore) -> None:
     assert store.kept() == ()
 
 
-def test_a_header_that_asks_for_all_memory_is_refused(store: ImageStore) -> None:
+def test_load_rejects_an_oversized_tar_header(store: ImageStore) -> None:
     header = tarfile.TarInfo("pax")
     header.type, header.size = tarfile.XHDTYPE, 1 << 40
     with pytest.raises(StackdError) as refused:
@@ -245,7 +243,7 @@ def test_a_header_that_asks_for_all_memory_is_refused(store: ImageStore) -> None
     assert refused.value.code in ("image.layer.refused", "image.layer.damaged")
 
 
-def test_marks_of_other_layers_are_kept_and_own_ones_are_not_taken_from_the_image(store: ImageStore) -> None:
+def test_unpack_converts_whiteouts_and_drops_overlayfs_xattrs_from_the_image(store: ImageStore) -> None:
     image = load(
         store,
         an_archive(
@@ -268,7 +266,7 @@ def test_marks_of_other_layers_are_kept_and_own_ones_are_not_taken_from_the_imag
     assert os.listxattr(top / "e") == []
 
 
-def test_owners_modes_times_and_capabilities_are_the_images(store: ImageStore) -> None:
+def test_unpack_preserves_owners_modes_mtimes_and_capabilities(store: ImageStore) -> None:
     capability = b"\x01\x00\x00\x02\x00\x20\x00\x00" + bytes(12)
     headers = {"SCHILY.xattr.security.capability": capability.decode("utf-8", "surrogateescape")}
     tar = layer(
@@ -285,7 +283,7 @@ def test_owners_modes_times_and_capabilities_are_the_images(store: ImageStore) -
 
 
 def broken(change: str) -> bytes:
-    """An archive whose one layer isn't what the image says."""
+    """Return an image archive whose only layer is truncated, changed or missing."""
     blobs = Blobs()
     tar = tar_of({"a": os.urandom(200_000)})
     top = blobs.put_image([tar], {})
@@ -304,7 +302,7 @@ def broken(change: str) -> bytes:
     ("change", "code"),
     [("truncated", "image.damaged"), ("changed", "image.damaged"), ("missing", "image.archive.bad")],
 )
-def test_a_broken_layer_leaves_nothing(store: ImageStore, tmp_path: Path, change: str, code: str) -> None:
+def test_load_of_a_corrupt_layer_leaves_no_partial_image(store: ImageStore, tmp_path: Path, change: str, code: str) -> None:
     with pytest.raises(StackdError) as refused:
         load(store, broken(change))
     assert refused.value.code == code
@@ -313,7 +311,7 @@ def test_a_broken_layer_leaves_nothing(store: ImageStore, tmp_path: Path, change
     assert store.find("app:1") is None
 
 
-def test_a_layer_that_holds_something_else_than_the_settings_say_is_refused(store: ImageStore) -> None:
+def test_load_rejects_a_layer_that_does_not_match_its_diff_id(store: ImageStore) -> None:
     data = docker_archive(tar_of({"a": b"1"})).replace(digest_of(tar_of({"a": b"1"})).encode(), digest_of(b"").encode())
     with pytest.raises(StackdError) as refused:
         load(store, data)
@@ -321,20 +319,20 @@ def test_a_layer_that_holds_something_else_than_the_settings_say_is_refused(stor
 
 
 @pytest.mark.parametrize("data", [b"", b"no archive", gzip.compress(b"x" * 5000)[:-9], tar_of({"a": b"1"})])
-def test_what_is_no_archive_is_refused(store: ImageStore, data: bytes) -> None:
+def test_load_rejects_a_file_that_is_not_an_image_archive(store: ImageStore, data: bytes) -> None:
     with pytest.raises(StackdError) as refused:
         load(store, data)
     assert refused.value.code == "image.archive.bad"
 
 
-def test_an_image_for_another_machine_is_refused(store: ImageStore) -> None:
+def test_load_rejects_an_image_for_another_architecture(store: ImageStore) -> None:
     blobs = Blobs()
     with pytest.raises(StackdError, match="is for linux/s390x, and this node is linux/amd64") as refused:
         load(store, oci_archive(blobs, blobs.put_image([tar_of({"a": b"1"})], {}, "s390x"), "app:1"))
     assert refused.value.code == "image.platform"
 
 
-def test_an_image_without_a_name_gets_the_one_that_is_typed(store: ImageStore) -> None:
+def test_load_of_an_unnamed_image_requires_an_explicit_name(store: ImageStore) -> None:
     data = an_archive(tar_of({"a": b"1"}), name="1")
     with pytest.raises(StackdError) as refused:
         load(store, data)
@@ -352,7 +350,7 @@ def small_disk(folder: Path, size: str) -> Iterator[Path]:
         subprocess.run(["umount", "-l", folder], check=True)
 
 
-def test_a_full_disk_leaves_no_half_of_an_image(tmp_path: Path) -> None:
+def test_load_on_a_full_disk_leaves_no_partial_image(tmp_path: Path) -> None:
     small, large = tar_of({"a": b"1"}), tar_of({"b": bytes(60 << 20)})
     with small_disk(tmp_path / "disk", "40m") as disk:
         store = a_store(disk)
@@ -366,7 +364,7 @@ def test_a_full_disk_leaves_no_half_of_an_image(tmp_path: Path) -> None:
         assert (top_of(store, image) / "a").read_bytes() == b"1"
 
 
-def test_a_disk_that_gets_full_in_the_middle_of_a_pull_leaves_no_half_either(tmp_path: Path) -> None:
+def test_pull_on_a_full_disk_leaves_no_partial_image(tmp_path: Path) -> None:
     server = Registry()
     layers = [tar_of({"a": b"1"}), tar_of({"b": os.urandom(60 << 20)})]
     with small_disk(tmp_path / "disk", "40m") as disk, server.serving() as address:
@@ -381,7 +379,7 @@ def test_a_disk_that_gets_full_in_the_middle_of_a_pull_leaves_no_half_either(tmp
         assert registry.pull(store, name, HERE, lambda _: None, tmp_path).layers
 
 
-def test_what_a_dead_daemon_left_half_done_is_swept(store: ImageStore, tmp_path: Path) -> None:
+def test_sweep_removes_incomplete_downloads_of_an_earlier_daemon(store: ImageStore, tmp_path: Path) -> None:
     half = tmp_path / "images/new/half"
     half.mkdir()
     (half / "needs").write_text("x")

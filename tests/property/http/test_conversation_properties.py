@@ -1,4 +1,4 @@
-"""A conversation means the same however its bytes arrive, and one that breaks off means as much as had come."""
+"""HTTP parsing doesn't depend on how the input is split, and truncated input yields only the complete requests."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ ENDS = [sum(map(len, REQUESTS[: number + 1])) for number in range(len(REQUESTS))
 
 
 def understood(pieces: list[bytes]) -> list[tuple[str, str, bytes]]:
-    """The requests that are whole, each answered."""
+    """Feed chunks to the parser, respond to each request, and return the complete requests."""
     conversation, arriving = Conversation(1000), iter(pieces)
     found = []
     try:
@@ -50,24 +50,24 @@ def understood(pieces: list[bytes]) -> list[tuple[str, str, bytes]]:
         return found
 
 
-def test_a_conversation_may_be_cut_in_two_at_every_byte() -> None:
+def test_http_parser_accepts_input_split_at_any_byte() -> None:
     for place in range(len(WHOLE) + 1):
         assert understood([WHOLE[:place], WHOLE[place:]]) == MEANT
 
 
 @given(st.lists(st.integers(0, len(WHOLE)), max_size=30))
-def test_a_conversation_may_come_in_any_pieces(places: list[int]) -> None:
+def test_http_parser_accepts_input_in_arbitrary_chunks(places: list[int]) -> None:
     bounds = [0, *sorted(places), len(WHOLE)]
     assert understood([WHOLE[start:end] for start, end in pairwise(bounds) if end > start]) == MEANT
 
 
-def test_one_that_breaks_off_means_the_requests_that_had_come() -> None:
+def test_http_parser_yields_only_complete_requests_from_truncated_input() -> None:
     for place in range(len(WHOLE)):
         assert understood([WHOLE[:place]]) == MEANT[: sum(end <= place for end in ENDS)]
 
 
 @given(st.integers(0, len(WHOLE) - 1), st.binary(min_size=1, max_size=3))
-def test_garbage_in_it_is_refused_or_means_something(place: int, garbage: bytes) -> None:
+def test_http_parser_raises_only_http_errors_for_corrupted_input(place: int, garbage: bytes) -> None:
     assert refusal([WHOLE[:place], garbage, WHOLE[place + len(garbage) :]]) in (None, 400, 431, 501)
 
 

@@ -1,4 +1,4 @@
-"""Small images, whole or broken on purpose, in the forms in which people bring them."""
+"""Builders for small valid and corrupt test images, in OCI and `docker save` formats."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def digest_of(data: bytes) -> str:
 
 
 def entry(name: str, content: bytes = b"", kind: bytes = tarfile.REGTYPE, link: str = "", **fields: Any) -> Entry:
-    """One member of a layer."""
+    """Return one tar entry for a layer."""
     info = tarfile.TarInfo(name)
     info.type, info.linkname, info.size, info.mode = kind, link, len(content), 0o755 if kind == tarfile.DIRTYPE else 0o644
     for key, value in fields.items():
@@ -44,10 +44,10 @@ def tar_of(files: Mapping[str, bytes]) -> bytes:
 
 
 class Blobs(dict[str, bytes]):
-    """Everything of some images by its digest."""
+    """Blobs of test images, keyed by digest."""
 
     def put(self, data: bytes, kind: str, **more: Any) -> dict[str, Any]:
-        """Keep it; what a manifest says of it."""
+        """Store a blob and return its descriptor."""
         self[digest_of(data)] = data
         return {"mediaType": kind, "digest": digest_of(data), "size": len(data), **more}
 
@@ -61,7 +61,7 @@ class Blobs(dict[str, bytes]):
         machine: str = "amd64",
         pack: Callable[[bytes], bytes] = lambda data: gzip.compress(data, 1, mtime=0),
     ) -> dict[str, Any]:
-        """The descriptor of an image for one platform."""
+        """Store a single-platform image and return its manifest descriptor."""
         tars = list(layers)
         config = self.put_json(settings_text(tars, settings, machine), CONFIG)
         packed = [self.put(pack(tar), LAYER) for tar in tars]
@@ -82,7 +82,7 @@ def settings_text(layers: Iterable[bytes], settings: Mapping[str, Any], machine:
 
 
 def oci_archive(blobs: Blobs, top: Mapping[str, Any], name: str) -> bytes:
-    """A tar of an OCI layout with one name."""
+    """Return a tar archive of an OCI layout with one named image."""
     named = {**top, "annotations": {"org.opencontainers.image.ref.name": name}}
     files = {"oci-layout": b'{"imageLayoutVersion": "1.0.0"}'}
     files["index.json"] = json.dumps({"schemaVersion": 2, "manifests": [named]}).encode()
@@ -90,14 +90,14 @@ def oci_archive(blobs: Blobs, top: Mapping[str, Any], name: str) -> bytes:
 
 
 def an_archive(*layers: bytes, name: str = "app:1", **settings: Any) -> bytes:
-    """An OCI archive of one image for amd64 and, with other settings, arm64."""
+    """Return an OCI archive of one image for amd64 and arm64. The arm64 variant has a different config."""
     blobs = Blobs()
     here = blobs.put_image(layers, settings)
     return oci_archive(blobs, blobs.put_index(blobs.put_image(layers, {"Env": ["MACHINE=other"]}, "arm64"), here), name)
 
 
 def docker_archive(*layers: bytes, name: str = "app:1", **settings: Any) -> bytes:
-    """What `docker save` has written for years."""
+    """Return an image archive in the legacy `docker save` format."""
     config = json.dumps(settings_text(layers, settings)).encode()
     config_name = f"{digest_of(config)[7:]}.json"
     names = [f"{digest_of(tar)[7:]}/layer.tar" for tar in layers]
@@ -106,5 +106,5 @@ def docker_archive(*layers: bytes, name: str = "app:1", **settings: Any) -> byte
 
 
 def busybox_image(*more: bytes, form: Callable[..., bytes] = an_archive, **said: Any) -> bytes:
-    """An image with a shell, in which further layers lie above it."""
+    """Return a busybox image archive with optional extra layers on top."""
     return form(busybox_archive(), *more, **said)

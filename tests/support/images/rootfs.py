@@ -1,7 +1,7 @@
-"""Root file systems for images, made of what the host has: no registry is reachable in tests.
+"""Root file systems for test images, built from the host's files because tests cannot reach a registry.
 
-`busybox_archive()` holds a static busybox with its applets. `python_archive()` adds the interpreter that
-runs the tests, with its library and the shared libraries it needs. `postgres_archive()` has the PostgreSQL server of the host.
+`busybox_archive()` contains a static busybox with its applets. `python_archive()` adds the running Python interpreter with its
+standard library and shared libraries. `postgres_archive()` adds the host's PostgreSQL server.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ _LEFT_OUT |= {"_sqlite3", "unittest", "site-packages", "dist-packages", "__pycac
 
 @functools.cache
 def busybox_archive() -> bytes:
-    """A tar archive with /bin/busybox, its applets as links, /etc/passwd and empty mount points."""
+    """Return a tar archive with /bin/busybox, links for its applets, /etc/passwd and empty mount points."""
     return _archive(_add_busybox)
 
 
 @functools.cache
 def python_archive() -> bytes:
-    """The busybox root plus `python3` (with http.server) on the PATH; about 60 MB."""
+    """Return the busybox root file system plus `python3` (with http.server) on the PATH; about 60 MB."""
     return _archive(_add_busybox, _add_python)
 
 
 @functools.cache
 def postgres_archive() -> bytes:
-    """The busybox root plus Debian's PostgreSQL at the same paths as on the host, and /data, which belongs to nobody."""
+    """Return the busybox root file system plus Debian's PostgreSQL at its host paths, and /data owned by the user `nobody`."""
     return _archive(_add_busybox, _add_postgres)
 
 
@@ -57,7 +57,7 @@ def _add_busybox(archive: tarfile.TarFile) -> None:
         _add_directory(archive, name, 0o1777 if name == "tmp" else 0o755)
     binary = shutil.which("busybox")
     if binary is None:
-        raise RuntimeError("no busybox on this host (Debian: busybox-static)")
+        raise RuntimeError("busybox is not installed (Debian package: busybox-static)")
     _add_file(archive, "bin/busybox", Path(binary))
     applets = subprocess.run([binary, "--list"], capture_output=True, text=True, check=True, timeout=10).stdout.split()
     for applet in applets:
@@ -68,7 +68,7 @@ def _add_busybox(archive: tarfile.TarFile) -> None:
 
 
 def _add_python(archive: tarfile.TarFile) -> None:
-    """The running interpreter at its own absolute path, so that it finds its library without any setting."""
+    """Add the running interpreter at its host path, so that it finds its standard library without configuration."""
     binary = (Path(sys.base_prefix) / "bin" / f"python{sys.version_info.major}.{sys.version_info.minor}").resolve()
     library = Path(sysconfig.get_path("stdlib", vars={"installed_base": sys.base_prefix, "base": sys.base_prefix}))
     files = [file for file in sorted(library.rglob("*")) if file.is_file() and not _left_out(file.relative_to(library))]
@@ -87,7 +87,7 @@ def _add_postgres(archive: tarfile.TarFile) -> None:
     found = {*files, *_shared_libraries([file for file in files if file.is_relative_to(release)])}
     folders = {str(folder).lstrip("/") for file in found for folder in file.parents} - {"", *archive.getnames()}
     for folder in sorted(folders):
-        _add_directory(archive, folder, 0o755)  # else Docker makes them for root alone
+        _add_directory(archive, folder, 0o755)  # Docker would create them with access for root only
     _add_directory(archive, "data", 0o755, NOBODY)
     for file in found:
         _add_file(archive, str(file).lstrip("/"), file)
@@ -98,7 +98,7 @@ def _left_out(path: Path) -> bool:
 
 
 def _shared_libraries(binaries: list[Path]) -> set[Path]:
-    """What the dynamic linker loads for these files."""
+    """Return the shared libraries that the given binaries load."""
     done = subprocess.run(["ldd", *map(str, binaries)], capture_output=True, text=True, check=False, timeout=60)
     return {Path(found) for found in re.findall(r"(?:=> |\t)(/\S+) \(0x", done.stdout)}
 

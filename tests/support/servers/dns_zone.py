@@ -1,9 +1,9 @@
-"""A name server of a test's own: all names have one address, and their texts are in a file that programs change.
+"""DNS server for tests. All names resolve to one address, and TXT records come from a file that tests can change.
 
-    zone_server.py ADDRESS FILE EVERYBODY
+    dns_zone.py ADDRESS FILE DEFAULT_ADDRESS
 
-It listens at port 53 of ADDRESS, says so, and is itself the name server of `example.com`. Each line of FILE is a name and a
-text.
+The server listens on port 53 of ADDRESS, prints "listening", and is authoritative for `example.com`. Each line of FILE holds a
+name and a TXT value.
 """
 
 from __future__ import annotations

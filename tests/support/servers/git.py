@@ -1,6 +1,6 @@
-"""Git servers for tests, on a host of their own: ssh with a key, and https with a token and a private authority.
+"""Git servers for tests, on a separate test host: SSH with a key, and HTTPS with a token and a private CA.
 
-Run as a program it is the https server: PORT FOLDER CERTIFICATE KEY TOKEN.
+Run as a script, this module is the HTTPS server. Its arguments are PORT FOLDER CERTIFICATE KEY TOKEN.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ SSH_PORT, HTTPS_PORT = 2222, 8443
 
 
 class GitOverHttp(BaseHTTPRequestHandler):
-    """git's own server (`git http-backend`) behind a password."""
+    """Request handler that serves `git http-backend` with Basic authentication."""
 
     folder = token = ""
 
@@ -82,7 +82,7 @@ def serve_https(port: int, folder: str, certificate: str, key: str, token: str) 
 def https_server(
     enter: Sequence[str], folder: Path, pair: tuple[Path, Path], token: str, port: int = HTTPS_PORT
 ) -> Iterator[None]:
-    """Serve the repositories in `folder` on the host that `enter` leads to."""
+    """Serve the repositories in `folder` over HTTPS. `enter` is the command prefix that enters the test host."""
     command = [sys.executable, __file__, str(port), str(folder), *map(str, pair), token]
     with _running([*enter, *command], [*enter, "ss", "-Hltn"], port):
         yield
@@ -90,7 +90,7 @@ def https_server(
 
 @contextlib.contextmanager
 def ssh_server(enter: Sequence[str], home: Path) -> Iterator[None]:
-    """An sshd that lets in whoever has `home/deploy`; `home/known_hosts` has its host key for 10.213.0.x."""
+    """Run an sshd that accepts the key `home/deploy`. Write its host key for 10.213.0.x to `home/known_hosts`."""
     for name in ("host", "deploy", "stranger"):
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", home / name], check=True)
     kind, key = (home / "host.pub").read_text().split()[:2]
@@ -111,8 +111,8 @@ def _running(command: Sequence[str], listening: Sequence[str], port: int) -> Ite
     try:
         deadline = time.monotonic() + 30
         while f":{port} " not in subprocess.run(listening, capture_output=True, text=True, check=True).stdout:
-            assert process.poll() is None, f"{command[0]} has ended"
-            assert time.monotonic() < deadline, "the server doesn't listen"
+            assert process.poll() is None, f"{command[0]} exited"
+            assert time.monotonic() < deadline, "the server did not start listening"
             time.sleep(0.05)
         yield
     finally:

@@ -1,7 +1,7 @@
-"""A web server for tests of updates: `page_server.py PORT abrupt|graceful`.
+"""Web server for rolling update tests: `page_server.py PORT abrupt|graceful`.
 
-Each answer takes 5 ms, so that there are always some under way. An abrupt server dies at once when it is told to stop. A
-graceful one ends each connection with its next answer.
+Each response takes 5 ms, so some requests are always in flight. On SIGTERM, an abrupt server exits immediately, and a graceful
+server closes each connection after its next response.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import sys
 
 ANSWER_SECONDS = 0.005
 FAREWELL_SECONDS = 5.0
-"""How long a graceful one waits for clients that say nothing more."""
+"""Time that a graceful shutdown waits for idle clients."""
 
 
 class Server:
@@ -37,13 +37,13 @@ class Server:
             while (request := await reader.readuntil(b"\r\n\r\n")) and await self._answer(request, writer):
                 pass
         except (asyncio.IncompleteReadError, OSError):
-            pass  # the client has gone
+            pass  # the client disconnected
         finally:
             self._clients.discard(client)
             writer.close()
 
     async def _answer(self, request: bytes, writer: asyncio.StreamWriter) -> bool:
-        """Whether the connection goes on."""
+        """Send one response. Return True if the connection stays open."""
         await asyncio.sleep(ANSWER_SECONDS)
         stays = b"keep-alive" in request and not self._leaving.is_set()
         connection = b"keep-alive" if stays else b"close"

@@ -1,4 +1,4 @@
-"""An authority for public names at an address of a test's own: pebble, and the only name server that it asks."""
+"""Pebble, an ACME server for tests, and the DNS server that it queries, both on a test address."""
 
 from __future__ import annotations
 
@@ -15,20 +15,22 @@ from tests.support.servers import dns_zone as zone_server
 
 
 class PublicAuthority:
-    """That of a `folder`, where texts of names are in the file `zone`. `enter` is what commands on its host begin with."""
+    """A Pebble ACME server with its files in `folder`. The file `zone` holds TXT records, and `enter` is the command prefix
+    that enters its host.
+    """
 
     def __init__(self, folder: Path, address: str, enter: Sequence[str]) -> None:
         self.address = address
         self.directory = f"https://{address}:14000/dir"
         self.roots = folder / "pebble.crt"
-        """Who has signed for its own address."""
+        """CA certificate for Pebble's own HTTPS endpoint."""
         self.zone = folder / "zone"
         self.enter = enter
         self._log = folder / "pebble.log"
 
     @property
     def orders(self) -> int:
-        """How often it was asked for a certificate."""
+        """Return the number of certificate orders that Pebble has received."""
         return self._log.read_text().count("POST /order-plz")
 
     def until_answers(self) -> None:
@@ -41,8 +43,11 @@ class PublicAuthority:
 
 @contextlib.contextmanager
 def public_authority(folder: Path, address: str, everybody: str, enter: Sequence[str] = ()) -> Iterator[PublicAuthority]:
-    """All names have the address `everybody`. A name that was proved once stays so, as with Let's Encrypt: a test that is about
-    a proof needs a new name. (Told never to keep a proof, pebble keeps one in a hundred.)"""
+    """Run Pebble with a DNS server that resolves all names to `default_address`.
+
+    Authorizations are reused, as at Let's Encrypt, so a test of a challenge needs a new name. (With reuse disabled, Pebble
+    still reuses one in a hundred.)
+    """
     found = PublicAuthority(folder, address, enter)
     subprocess.run(
         f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=pebble "
@@ -74,12 +79,12 @@ def public_authority(folder: Path, address: str, everybody: str, enter: Sequence
 
 @contextlib.contextmanager
 def name_server(address: str, zone: Path, enter: Sequence[str] = (), everybody: str = "192.0.2.1") -> Iterator[None]:
-    """Answers at an address while the block lasts."""
+    """Run the test DNS server at `address` within the context."""
     command = [*enter, sys.executable, zone_server.__file__, address, str(zone), everybody]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as server:
         try:
             assert server.stdout is not None
-            assert server.stdout.readline(), "the name server listens"
+            assert server.stdout.readline(), "the DNS server did not start"
             yield
         finally:
             server.kill()

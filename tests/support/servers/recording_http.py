@@ -1,4 +1,4 @@
-"""A web server on the loopback interface that notes what it is sent."""
+"""Loopback HTTP server that records the POST requests it receives."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ class Heard:
 
 @dataclass
 class Listener:
-    """`answers` are the next status codes with their headers and bodies; after them all is well."""
+    """State of a recording HTTP server. `responses` queues (status, headers, body) tuples; when it is empty, the server returns
+    201.
+    """
 
     address: str = ""
     heard: list[Heard] = field(default_factory=list)

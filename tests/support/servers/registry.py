@@ -1,4 +1,4 @@
-"""A registry on loopback that has what a test puts there, and breaks as it is told."""
+"""Fake image registry on loopback, with configurable content and faults."""
 
 from __future__ import annotations
 
@@ -19,8 +19,11 @@ TOKEN = "a-token"
 
 
 class Registry:
-    """Serves the repository `shop/web`. With a `login` only that user may pull: by password, or with `tokens` for a token that
-    the password gets. `cut` breaks off that many answers with a layer in the middle; `resumes` says whether one can go on."""
+    """Fake registry that serves the repository `shop/web`.
+
+    With `login`, only that user may pull, using Basic authentication or, with `tokens`, a bearer token. `interruptions` is the
+    number of layer downloads to abort halfway. `resumes` enables Range requests.
+    """
 
     def __init__(self, login: str = "", *, tokens: bool = False) -> None:
         self.blobs = Blobs()
@@ -29,16 +32,16 @@ class Registry:
         self.cut, self.resumes = 0, True
         self.moved_to = ""
         self.asked: list[tuple[str, str, str]] = []
-        """Path, range and authorization of each request."""
+        """Path, Range header and Authorization header of each request received."""
 
     def tag(self, name: str, descriptor: dict[str, Any]) -> str:
-        """Call something by a tag; its digest."""
+        """Tag a manifest and return its digest."""
         self.tags[name] = descriptor["digest"]
         return self.tags[name]
 
     @contextmanager
     def serving(self, certificate: tuple[Path, Path] | None = None) -> Iterator[str]:
-        """Its address, for the time of the block; with a certificate it speaks TLS."""
+        """Run the registry within the context and yield its address. Uses TLS if a certificate is given."""
         registry = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -109,7 +112,7 @@ class Registry:
             self.cut -= 1
             end = start + (len(data) - start) // 2
             request.close_connection = True
-        with suppress(ConnectionError):  # whoever asked may have had enough
+        with suppress(ConnectionError):  # the client may disconnect early
             request.wfile.write(data[start:end])
 
 

@@ -1,4 +1,4 @@
-"""Which snapshots of a volume count, and what can be a repository."""
+"""Snapshot consistency and validation of backup repositories."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from stackd.base.time import Instant
 KEYS = (("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b"))
 
 
-def test_a_snapshot_of_a_volume_in_use_counts_if_it_has_the_content_of_a_whole_one() -> None:
+def test_live_snapshot_is_restorable_if_it_matches_a_consistent_snapshot() -> None:
     def a_snapshot(name: str, at: int, tree: str, *tags: str) -> Snapshot:
         return Snapshot(id=name, at=Instant(at), tree=tree, tags=tags)
 
@@ -31,7 +31,7 @@ def test_a_snapshot_of_a_volume_in_use_counts_if_it_has_the_content_of_a_whole_o
         ("s3:https://s3.test:9000/bucket/shop", None),
     ],
 )
-def test_a_directory_an_sftp_server_and_a_bucket_can_be_repositories(location: str, place: SftpPlace | None) -> None:
+def test_check_repository_accepts_directory_sftp_and_s3_locations(location: str, place: SftpPlace | None) -> None:
     variables = KEYS if location.startswith("s3:") else ()
     check_repository(Repository(location=location, password="x", variables=variables))
     assert sftp_place(location) == place
@@ -51,7 +51,7 @@ def test_a_directory_an_sftp_server_and_a_bucket_can_be_repositories(location: s
         (Repository(location="sftp:h:/b", password="x", ssh_key="k"), "backup.target.bad"),
     ],
 )
-def test_what_opens_nothing_is_refused(repository: Repository, code: str) -> None:
+def test_check_repository_rejects_invalid_locations_and_credentials(repository: Repository, code: str) -> None:
     with pytest.raises(StackdError) as refused:
         check_repository(repository)
     assert refused.value.code == code

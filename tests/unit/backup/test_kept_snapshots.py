@@ -1,4 +1,4 @@
-"""Which snapshots of a volume stay."""
+"""Retention policy for volume snapshots."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def kept(keep: Keep, *snapshots: Snapshot) -> list[str]:
     return [one.id for one in snapshots if one.id not in gone]
 
 
-def test_the_last_one_of_each_day_week_and_month_stays_as_long_as_it_is_asked_for() -> None:
+def test_retention_keeps_the_latest_snapshot_of_each_day_week_and_month() -> None:
     twice_a_day = [a_snapshot(number / 2 + 0.1) for number in range(200)]
     assert kept(Keep(), *twice_a_day) == [one.id for one in twice_a_day]
     assert kept(Keep(last=3), *twice_a_day) == ["0.1", "0.6", "1.1"]
@@ -28,11 +28,11 @@ def test_the_last_one_of_each_day_week_and_month_stays_as_long_as_it_is_asked_fo
     assert len(kept(Keep(daily=7, weekly=4, monthly=3), *twice_a_day)) in (11, 12)
 
 
-def test_what_proves_another_one_stays_with_it() -> None:
+def test_retention_keeps_the_consistent_snapshot_that_validates_a_kept_live_snapshot() -> None:
     unchanged, whole, old = a_snapshot(1, "same", "node:a"), a_snapshot(2, "same"), a_snapshot(3)
     assert kept(Keep(last=1), unchanged, whole, old) == ["1", "2"]
 
 
-def test_what_was_broken_off_goes_once_no_backup_can_be_at_it() -> None:
+def test_retention_removes_snapshots_of_aborted_backups_after_a_day() -> None:
     under_way, broken_off = a_snapshot(HOUR / DAY, "", "node:a"), a_snapshot(2, "", "node:a")
     assert kept(Keep(), under_way, a_snapshot(1.5), broken_off) == [under_way.id, "1.5"]

@@ -1,4 +1,4 @@
-"""The requests of one connection as bytes: what is read of them, and what an answer looks like."""
+"""Parsing of HTTP requests and serialization of responses on one connection."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def refused(text: bytes, head_bytes: int = 1000) -> int:
     return caught.value.status
 
 
-def test_a_head_is_read_as_it_was_written() -> None:
+def test_http_parser_returns_method_path_query_headers_and_raw_bytes() -> None:
     text = b"GET /a%20b?x=1&y=&x=2 HTTP/1.1\r\nHost: h\r\nX-Two: 1\r\nx-two: 2\r\nName: J\xfcrgen\r\n\r\n"
     _, head = heard(text)
     assert head is not None
@@ -29,21 +29,21 @@ def test_a_head_is_read_as_it_was_written() -> None:
     assert head.raw == text
 
 
-def test_a_target_as_proxies_get_it_is_the_same_path() -> None:
+def test_http_parser_reduces_an_absolute_form_target_to_its_path() -> None:
     for target in (b"http://node1:9323/metrics?x=1", b"HTTPS://[::1/metrics?x=1", b"/metrics?x=1"):
         _, head = heard(b"GET " + target + b" HTTP/1.1\r\nHost: node1\r\n\r\n")
         assert head is not None
         assert (head.path, head.query) == ("/metrics", "x=1")
 
 
-def test_a_host_may_be_left_out_but_not_said_twice() -> None:
+def test_host_header_may_be_omitted_but_not_repeated() -> None:
     _, head = heard(b"GET / HTTP/1.1\r\n\r\n")
     assert head is not None
     assert head.headers == {"host": ""}
     assert refused(b"GET / HTTP/1.1\r\nHost: a\r\nhost: b\r\n\r\n") == 400
 
 
-def test_empty_lines_before_a_request_are_passed_over() -> None:
+def test_http_parser_skips_empty_lines_before_a_request() -> None:
     _, head = heard(b"\r\n\r\nGET / HTTP/1.0\n\n")
     assert head is not None
 
@@ -51,7 +51,7 @@ def test_empty_lines_before_a_request_are_passed_over() -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        b"\x16\x03\x01\x02\x00",  # TLS, at a port without it
+        b"\x16\x03\x01\x02\x00",  # TLS handshake on a plain HTTP port
         b"GET\r\n\r\n",
         b"GET / HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n",
         b"GET / HTTP/1.1\r\nContent-Length: -1\r\n\r\n",
@@ -59,18 +59,18 @@ def test_empty_lines_before_a_request_are_passed_over() -> None:
         b"GET /\x00 HTTP/1.1\r\n\r\n",
     ],
 )
-def test_what_is_no_request_is_400(text: bytes) -> None:
+def test_malformed_request_returns_400(text: bytes) -> None:
     assert refused(text) == 400
 
 
-def test_a_head_has_exactly_its_limit() -> None:
+def test_request_head_one_byte_over_the_limit_returns_431() -> None:
     text = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n"
     assert heard(text, len(text))[1] is not None
     assert refused(text, len(text) - 1) == 431
     assert refused(b"G" * 11, 10) == 431
 
 
-def test_an_answer_has_its_length_and_to_head_no_body() -> None:
+def test_response_sets_content_length_and_omits_the_body_for_head() -> None:
     for method, body in ((b"GET", b"hello"), (b"HEAD", b"")):
         conversation, _ = heard(method + b" / HTTP/1.1\r\n\r\n")
         answer = conversation.begin(Response(body=b"hello", headers={"X-A": "1"}))
@@ -78,13 +78,13 @@ def test_an_answer_has_its_length_and_to_head_no_body() -> None:
         assert conversation.goes_on()
 
 
-def test_the_connection_ends_where_a_body_was_not_read() -> None:
+def test_connection_closes_if_the_request_body_was_not_read() -> None:
     conversation, _ = heard(b"POST / HTTP/1.1\r\nContent-Length: 5\r\n\r\nhel")
     assert b"\r\nConnection: close\r\n" in conversation.begin(Response(404))
     assert not conversation.goes_on()
 
 
-def test_a_body_that_is_here_already_is_passed_over() -> None:
+def test_connection_is_reused_if_the_unread_request_body_is_already_buffered() -> None:
     conversation, _ = heard(b"POST / HTTP/1.1\r\nContent-Length: 5\r\n\r\nhelloGET /next HTTP/1.1\r\n\r\n")
     assert b"Connection" not in conversation.begin(Response(404))
     assert conversation.goes_on()
@@ -93,7 +93,7 @@ def test_a_body_that_is_here_already_is_passed_over() -> None:
     assert following.path == "/next"
 
 
-def test_headers_that_would_be_several_are_not_sent() -> None:
+def test_response_headers_with_line_breaks_or_non_latin_1_text_are_rejected() -> None:
     conversation, _ = heard(b"GET / HTTP/1.1\r\n\r\n")
     for value in ("a\r\nSet-Cookie: b", "名"):
         with pytest.raises(ValueError):  # noqa: PT011 - of h11, or of the encoding
@@ -101,7 +101,7 @@ def test_headers_that_would_be_several_are_not_sent() -> None:
     assert conversation.begin(Response(500)).startswith(b"HTTP/1.1 500 Internal Server Error\r\n")
 
 
-def test_after_a_request_that_was_none_an_answer_can_be_sent() -> None:
+def test_error_response_can_be_sent_after_a_malformed_request() -> None:
     for text in (b"\x16\x03", b"GET\r\n\r\n"):
         conversation, _ = heard(b"HEAD / HTTP/1.1\r\n\r\n" + text)
         conversation.begin(Response())

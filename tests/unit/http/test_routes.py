@@ -1,4 +1,4 @@
-"""Which handler a request is for."""
+"""Routing of HTTP requests to handlers."""
 
 from __future__ import annotations
 
@@ -45,18 +45,18 @@ def answered(method: str, path: str) -> bytes:
         ("GET", "/tasks/web.1/log", b"log tasks web.1"),
     ],
 )
-def test_a_request_gets_to_its_handler_with_what_the_path_says(method: str, path: str, answer: bytes) -> None:
+def test_routes_dispatch_to_the_matching_handler_with_path_arguments(method: str, path: str, answer: bytes) -> None:
     assert answered(method, path) == answer
 
 
 @pytest.mark.parametrize("path", ["/hook", "/hooks/", "/hooks/a/b", "//", "", "*"])
-def test_a_path_that_is_not_there_is_404(path: str) -> None:
+def test_unknown_path_returns_404(path: str) -> None:
     with pytest.raises(HttpError) as caught:
         answered("GET", path)
     assert caught.value.status == 404
 
 
-def test_another_method_is_told_which_ones_there_are() -> None:
+def test_unsupported_method_returns_405_with_an_allow_header() -> None:
     with pytest.raises(HttpError) as caught:
         answered("DELETE", "/hooks/shop")
     assert (caught.value.status, caught.value.headers) == (405, {"Allow": "POST, GET, HEAD"})

@@ -1,4 +1,4 @@
-"""Bytes that the kernel moves: all of them, and not at the cost of everybody else."""
+"""splice() copies all data without starving the event loop or leaking descriptors."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ SIZE = 64 << 20
 PIECE = os.urandom(1 << 20)
 
 
-def test_a_stream_that_never_pauses_leaves_turns_to_others() -> None:
+def test_splice_of_a_continuous_stream_does_not_starve_the_event_loop() -> None:
     begin, source = socket.socketpair()
     target, end = socket.socketpair()
     arrived = hashlib.sha256()
@@ -53,7 +53,7 @@ def test_a_stream_that_never_pauses_leaves_turns_to_others() -> None:
     assert turns > SIZE >> 20
 
 
-def test_who_leaves_in_the_middle_of_much_leaves_nothing_open() -> None:
+def test_cancelled_splice_closes_its_descriptors() -> None:
     begin, source = socket.socketpair()
     target, end = socket.socketpair()
     has_much = threading.Event()

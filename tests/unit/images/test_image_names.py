@@ -1,4 +1,4 @@
-"""Names of images, and which form of one a machine takes."""
+"""Image references, platform selection and config parsing."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ONE, TWO = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"
         (f"registry.example.com:5000/app:1@{ONE}", f"registry.example.com:5000/app@{ONE}"),
     ],
 )
-def test_an_image_is_kept_under_one_name(text: str, name: str) -> None:
+def test_image_names_are_normalized_to_one_form(text: str, name: str) -> None:
     assert stored_name(text) == stored_name(name) == name
 
 
@@ -34,11 +34,11 @@ def test_an_image_is_kept_under_one_name(text: str, name: str) -> None:
         (f"registry.example.com/app:1@{ONE}", ("registry.example.com", "app", ONE)),
     ],
 )
-def test_a_name_says_where_to_pull_from(text: str, place: tuple[str, str, str]) -> None:
+def test_image_name_is_split_into_registry_repository_and_version(text: str, place: tuple[str, str, str]) -> None:
     assert place_of(text) == place
 
 
-def test_an_image_is_also_found_by_its_digest_and_its_id() -> None:
+def test_image_reference_matches_by_digest_or_id() -> None:
     image = Image(name="team/app:1", id="a" * 64, digest=ONE)
     assert matches(f"team/app:9@{ONE}", image)
     assert matches("a" * 64, image)
@@ -59,7 +59,7 @@ def test_an_image_is_also_found_by_its_digest_and_its_id() -> None:
         ("", "riscv64", "linux/riscv64"),
     ],
 )
-def test_a_platform_is_the_machines_where_nothing_is_said(wanted: str, machine: str, platform: str) -> None:
+def test_image_platform_defaults_to_the_host_machine(wanted: str, machine: str, platform: str) -> None:
     assert str(platform_of(wanted, machine)) == platform
 
 
@@ -67,17 +67,17 @@ def index(*platforms: str) -> list[Descriptor]:
     return [Descriptor(f"sha256:{number:064}", platform=Platform(*text.split("/"))) for number, text in enumerate(platforms)]
 
 
-def test_the_newest_form_that_runs_here_is_taken() -> None:
+def test_manifest_selection_picks_the_newest_compatible_variant() -> None:
     arms = index("linux/arm/v5", "linux/arm/v7", "linux/arm/v6", "linux/amd64", "unknown/unknown")
     assert chosen(arms, Platform("linux", "arm", "v6"), "app").platform == Platform("linux", "arm", "v6")
     assert chosen(arms, Platform("linux", "arm", "v7"), "app").platform == Platform("linux", "arm", "v7")
     assert chosen(index("linux/arm64"), Platform("linux", "arm64", "v8"), "app")
-    with pytest.raises(StackdError, match="no form for linux/s390x, only for linux/amd64, linux/arm/v5") as refused:
+    with pytest.raises(StackdError, match="no manifest for linux/s390x, only for linux/amd64, linux/arm/v5") as refused:
         chosen(arms, Platform("linux", "s390x"), "app")
     assert refused.value.code == "image.platform"
 
 
-def test_settings_may_be_missing_null_or_of_the_wrong_kind() -> None:
+def test_image_config_accepts_null_fields_and_rejects_malformed_json() -> None:
     bare = parsed(b'{"rootfs": {"diff_ids": []}, "config": {"Entrypoint": null, "Volumes": null}}', Config, "it")
     assert settings_of(bare).entrypoint == ()
     for text in (
@@ -92,7 +92,7 @@ def test_settings_may_be_missing_null_or_of_the_wrong_kind() -> None:
         assert refused.value.code == "image.malformed"
 
 
-def test_a_health_check_uses_the_images_own_shell() -> None:
+def test_image_health_check_uses_the_shell_from_the_image_config() -> None:
     said = b'{"Healthcheck": {"Test": ["CMD-SHELL", "true"], "Retries": 2}, "Shell": ["/bin/bash", "-c"]}'
     check = settings_of(parsed(b'{"rootfs": {}, "config": ' + said + b"}", Config, "it")).healthcheck
     assert check is not None

@@ -1,4 +1,4 @@
-"""Statuses of commits, as the documentation of each forge has them, against a server that takes them."""
+"""Commit status requests in each forge's documented format, sent to a loopback server."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ FAILED = CommitStatus(COMMIT, Outcome.FAILED, "shop_web: exit 1")
         ),
     ],
 )
-def test_a_status_has_the_form_that_the_forge_documents(
+def test_commit_status_request_matches_the_forge_api(
     forge: Forge, repository: str, path: str, headers: dict[str, str], body: dict[str, Any]
 ) -> None:
     with listening() as listener:
@@ -60,19 +60,19 @@ def test_a_status_has_the_form_that_the_forge_documents(
         ("https://ann@gitlab.com/ops/infra.git", "https://gitlab.com/api/v4/projects/ops%2Finfra/statuses/"),
     ],
 )
-def test_known_hosts_need_no_name_of_their_forge(location: str, address: str) -> None:
+def test_forge_is_detected_for_well_known_hosts(location: str, address: str) -> None:
     assert status_post(forge_of(location, ""), location, "t0k3n", "main", FAILED).url == address + COMMIT
 
 
 @pytest.mark.parametrize("location", ["https://git.example.org/ops.git", "/srv/ops.git", "file:///srv/ops.git"])
-def test_an_unknown_host_has_to_be_named(location: str) -> None:
+def test_unknown_git_host_requires_an_explicit_forge(location: str) -> None:
     with pytest.raises(StackdError) as refused:
         forge_of(location, "")
     assert refused.value.code == "news.forge"
     assert forge_of(location, "forgejo") is Forge.FORGEJO
 
 
-def test_a_status_that_gitlab_has_already_is_no_failure() -> None:
+def test_gitlab_duplicate_status_error_is_recognized() -> None:
     said = b'{"message": "Cannot transition status via :run from :running"}'
     with listening() as listener:
         listener.answers = [(400, {}, said), (400, {}, b'{"message": "ref is invalid"}')]
@@ -84,6 +84,6 @@ def test_a_status_that_gitlab_has_already_is_no_failure() -> None:
     assert refusals == [True, False]
 
 
-def test_neither_token_nor_address_is_shown_by_accident() -> None:
+def test_commit_status_request_repr_hides_the_token() -> None:
     post = status_post(Forge.GITLAB, "https://gitlab.com/ops/infra.git", "t0k3n", "main", FAILED)
     assert "t0k3n" not in repr(post)

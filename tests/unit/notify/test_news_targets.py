@@ -1,4 +1,4 @@
-"""Messages reach web addresses as JSON, and others through apprise; no error tells an address."""
+"""Delivery of notifications to JSON webhooks and through Apprise. Errors must not reveal the target URL."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ FAILED = News(
 WELL = News(event="recovered", subject="blog_web", what="blog_web is well again")
 
 
-def test_a_message_says_what_why_and_what_to_do() -> None:
+def test_notification_text_includes_the_problem_cause_and_next_step() -> None:
     assert title("main", [FAILED]) == "[main] shop_web.1 failed and is not restarted"
     assert body([FAILED]).splitlines() == [
         "task: non-zero exit (1)",
@@ -35,7 +35,7 @@ def test_a_message_says_what_why_and_what_to_do() -> None:
     assert "blog_web is well again" in body([FAILED, WELL])
 
 
-def test_a_web_address_gets_json() -> None:
+def test_webhook_receives_the_notification_as_json() -> None:
     with listening() as listener:
         deliver(f"{listener.address}/hooks/x7", "main", (FAILED, WELL))
     (heard,) = listener.heard
@@ -49,12 +49,14 @@ def test_a_web_address_gets_json() -> None:
 @pytest.mark.parametrize(
     ("answer", "message", "retry"),
     [
-        ((403, {}, b'{"message": "invalid token"}'), "127.0.0.1 answers 403: invalid token", Retry.NEVER),
-        ((503, {}, b"<html>"), "127.0.0.1 answers 503", Retry.LATER),
-        ((429, {}, b"[]"), "127.0.0.1 answers 429", Retry.LATER),
+        ((403, {}, b'{"message": "invalid token"}'), "127.0.0.1 returned HTTP 403: invalid token", Retry.NEVER),
+        ((503, {}, b"<html>"), "127.0.0.1 returned HTTP 503", Retry.LATER),
+        ((429, {}, b"[]"), "127.0.0.1 returned HTTP 429", Retry.LATER),
     ],
 )
-def test_a_refusal_says_why_but_not_where(answer: tuple[int, dict[str, str], bytes], message: str, retry: Retry) -> None:
+def test_webhook_error_reports_the_status_and_reason_but_not_the_url(
+    answer: tuple[int, dict[str, str], bytes], message: str, retry: Retry
+) -> None:
     with listening() as listener:
         listener.answers = [answer]
         with pytest.raises(StackdError) as refused:
@@ -62,16 +64,16 @@ def test_a_refusal_says_why_but_not_where(answer: tuple[int, dict[str, str], byt
     assert (refused.value.code, refused.value.message, refused.value.retry) == ("news.refused", message, retry)
 
 
-def test_a_redirect_is_not_followed() -> None:
+def test_webhook_redirect_is_not_followed() -> None:
     with listening() as other, listening() as listener:
         for code in (302, 307, 308):
             listener.answers = [(code, {"Location": f"{other.address}/hooks/x7"}, b"")]
-            with pytest.raises(StackdError, match=f"answers {code}"):
+            with pytest.raises(StackdError, match=f"returned HTTP {code}"):
                 deliver(f"{listener.address}/", "main", (WELL,))
     assert other.heard == []
 
 
-def test_who_does_not_answer_is_asked_again_later() -> None:
+def test_unreachable_webhook_raises_a_retryable_error() -> None:
     with listening() as listener:
         address = listener.address
     with pytest.raises(StackdError) as refused:
@@ -80,7 +82,7 @@ def test_who_does_not_answer_is_asked_again_later() -> None:
     assert "x7" not in str(refused.value)
 
 
-def test_other_addresses_go_through_apprise() -> None:
+def test_non_http_notification_url_is_delivered_through_apprise() -> None:
     pytest.importorskip("apprise")
     with listening() as listener:
         place = listener.address.removeprefix("http://")
