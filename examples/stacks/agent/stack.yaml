@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../../../schemas/stack.schema.json
 #
-# One task on every node, whatever the number of nodes: the form of log shippers and monitoring agents.
+# A global service, which runs one task on every node. Typical for log shippers and monitoring agents.
 name: agent
 
 services:

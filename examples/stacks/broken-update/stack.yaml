@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../../../schemas/stack.schema.json
 #
-# Three tasks that run well, and an update that doesn't: see README.md.
+# Three healthy tasks, and an update that fails and is rolled back. See README.md.
 name: broken
 
 services:

@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../../../schemas/stack.schema.json
 #
-# Each release migrates its data first. If that fails, the release before it runs on: see README.md.
+# Each release migrates its data first. If that fails, the previous release keeps running. See README.md.
 name: notes
 
 x-release: &release

@@ -1,4 +1,4 @@
-"""Greets whoever knows the password; /health answers everybody."""
+"""Web server that greets clients with the right password. /health needs no authentication."""
 
 import base64
 import configparser

@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../../../schemas/stack.schema.json
 #
-# Four workers that crash now and then and are started again, and that are replaced two at a time when something changes.
+# Four workers that crash occasionally and are restarted. An update replaces them two at a time.
 name: work
 
 services:
