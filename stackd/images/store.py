@@ -32,6 +32,7 @@ from stackd.base.records import Record, decoder, encode
 from stackd.images.model import Image
 from stackd.images.reference import matches, stored_name
 from stackd.images.room import FULL
+from stackd.util.files import sync_directory, write_atomic
 
 CLAIM = "image"
 """Name of the file in a task directory that records the task's image."""
@@ -149,7 +150,7 @@ class ImageStore:
                     (place / _NEEDS).write_text("\n".join(image.layers))
                 self._add_layers(offer, place, tell)
                 with self._locked():
-                    _write_durably(self._file(image.name), encode(image))
+                    write_atomic(self._file(image.name), encode(image), durable=True)
         except StackdError as error:
             if error.code == _FULL:
                 self.collect()  # free the layers fetched so far; after other errors, keep them for the next attempt
@@ -197,11 +198,11 @@ class ImageStore:
             offer.fetch(number, packed)
             packed.seek(0)
             size = _unpack(packed, fresh / "tree", layer, offer.image.name, has_users=self._has_users)
-        _write_durably(fresh / "bytes", str(size).encode())
+        write_atomic(fresh / "bytes", str(size).encode(), durable=True)
         with self._locked():
             if not (self._layers / layer).exists():  # a concurrent pull may have added it
                 fresh.rename(self._layers / layer)
-                _sync(self._layers)
+                sync_directory(self._layers)
 
     def claim(self, image: Image, directory: Path, task: str) -> None:
         """Protect an image from removal while the task's directory exists. Raises NotFound("image.unknown") if the image was
@@ -338,21 +339,3 @@ def _claim_in(file: Path) -> Claim | None:
 def _read(file: Path) -> Image:
     image: Image = _decode_image(file.read_bytes())
     return image
-
-
-def _write_durably(path: Path, data: bytes) -> None:
-    fresh = path.with_name(path.name + _FRESH)
-    with open(fresh, "wb") as file:
-        file.write(data)
-        file.flush()
-        os.fsync(file.fileno())
-    os.replace(fresh, path)
-    _sync(path.parent)
-
-
-def _sync(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
