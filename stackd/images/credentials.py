@@ -18,6 +18,7 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.images.logins import RegistryLogin, registry_named
 from stackd.images.reference import EVERYBODYS
+from stackd.util.http import tls_context
 
 _OLD_ADDRESS = f"https://index.{EVERYBODYS}/v1/"
 """Address under which `docker login` stores Docker Hub credentials."""
@@ -112,9 +113,7 @@ def trust_for(registry: str, folder: Path, authority: str = "") -> ssl.SSLContex
     It trusts the system CAs, the CA of the cluster's login and Docker's `certs.d/HOST:PORT/*.crt`, and uses any client
     certificate in that directory. Raises StackdError("image.registry.certificate").
     """
-    trust = ssl.create_default_context()
-    if authority:
-        trust.load_verify_locations(cadata=authority)
+    trust = tls_context(authority)
     for certificates in (_SYSTEM_CERTIFICATES / registry, folder / "certs.d" / registry):
         if not certificates.is_dir():
             continue

@@ -29,6 +29,7 @@ from stackd.images.offers import TEXT_BYTES, copy_checked, offer_of
 from stackd.images.reference import EVERYBODYS, Place, place_of, stored_name
 from stackd.images.room import Room
 from stackd.images.store import ImageStore, Tell
+from stackd.util.http import Redirects, opener
 
 _ADDRESSES = {EVERYBODYS: f"registry-1.{EVERYBODYS}"}
 """API hosts of registries whose host differs from their name."""
@@ -114,8 +115,7 @@ class Registry:
         self._known: dict[str, bytes] = {}
         self._is_near = _is_near(place.registry)
         self._scheme = "https"
-        proxies = [urllib.request.ProxyHandler({})] if self._is_near else []  # never proxy loopback
-        self._opener = urllib.request.build_opener(*proxies, urllib.request.HTTPSHandler(context=trust), _Redirects())
+        self._opener = opener(tls=trust, use_proxy=not self._is_near, redirects=Redirects.NO_DOWNGRADE)
 
     def greet(self) -> None:
         """Authenticate against `/v2/`. Without credentials, only check that the registry is reachable."""
@@ -288,15 +288,6 @@ class Registry:
             return StackdError("image.registry.certificate", text, hint=hint)
         text = f"{self._place.registry} can't be reached: {reason}"
         return StackdError("image.registry.unreachable", text, retry=Retry.LATER)
-
-
-class _Redirects(urllib.request.HTTPRedirectHandler):
-    """Follows where a registry leads, but from TLS only to TLS."""
-
-    def redirect_request(self, req: Any, fp: Any, code: int, msg: str, headers: Any, newurl: str) -> Any:
-        if req.type == "https" and not newurl.startswith("https://"):
-            return None
-        return super().redirect_request(req, fp, code, msg, headers, newurl)
 
 
 def _skip(answer: Any, size: int) -> None:

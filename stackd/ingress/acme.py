@@ -9,7 +9,6 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
-import ssl
 import urllib.error
 import urllib.request
 from dataclasses import dataclass
@@ -24,6 +23,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from stackd import __version__
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Instant
+from stackd.util.http import Redirects, opener, tls_context
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 """Default ACME directory, used only by clusters that configure an email address but no directory."""
@@ -107,9 +107,7 @@ class AcmeClient:
         self._directory_url = directory
         self._key = _load(key_pem)
         self._account = account
-        self._context = ssl.create_default_context()
-        if roots:
-            self._context.load_verify_locations(cadata=roots.decode())
+        self._opener = opener(tls=tls_context(roots.decode()), use_proxy=True, redirects=Redirects.ALWAYS)
         self._directory: dict[str, Any] = {}
         self._nonce = ""
 
@@ -217,7 +215,7 @@ class AcmeClient:
         headers = {"User-Agent": f"stackd/{__version__}", "Content-Type": "application/jose+json"}
         request = urllib.request.Request(url, data, headers, method=method)
         try:
-            with urllib.request.urlopen(request, timeout=CALL_SECONDS, context=self._context) as answer:
+            with self._opener.open(request, timeout=CALL_SECONDS) as answer:
                 self._nonce = answer.headers.get("Replay-Nonce", self._nonce)
                 return answer.read(MAX_ANSWER_BYTES), answer.headers
         except urllib.error.HTTPError as error:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import http.client
 import json
-import ssl
 import urllib.error
 import urllib.request
 from collections.abc import Mapping
@@ -17,6 +16,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from stackd.base.errors import Retry, StackdError
+from stackd.util.http import Redirects, opener, tls_context
 
 TIMEOUT_SECONDS = 10.0
 
@@ -35,23 +35,14 @@ class Post:
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
 
 
-class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    def redirect_request(self, *_: Any) -> None:
-        return None
-
-
 def send(post: Post, authority: str = "") -> None:
     """Send a request, also trusting the PEM certificate `ca_pem`. Raises StackdError with news.refused or news.unreachable."""
     host = urlsplit(post.url).hostname or ""
-    trust = ssl.create_default_context()
-    if authority:
-        trust.load_verify_locations(cadata=authority)
-    proxies = [urllib.request.ProxyHandler({})] if host in _LOOPBACK else []  # nobody means these by a proxy
-    opener = urllib.request.build_opener(*proxies, urllib.request.HTTPSHandler(context=trust), _NoRedirects())
+    client = opener(tls=tls_context(authority), use_proxy=host not in _LOOPBACK, redirects=Redirects.NEVER)
     headers = {"Content-Type": "application/json", "User-Agent": "stackd", **post.headers}
     try:
         request = urllib.request.Request(post.url, json.dumps(post.body).encode(), headers, method="POST")
-        with opener.open(request, timeout=TIMEOUT_SECONDS) as answer:
+        with client.open(request, timeout=TIMEOUT_SECONDS) as answer:
             answer.read(ANSWER_BYTES)
     except urllib.error.HTTPError as refused:
         with refused:

@@ -1,0 +1,132 @@
+"""Proxy, CA and redirect policies of the outbound HTTP client, tested against loopback servers."""
+
+from __future__ import annotations
+
+import os
+import ssl
+import threading
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+
+from stackd.util.http import Redirects, opener, tls_context
+from tests.support.pki.certificates import Authority
+
+CREDENTIALS = {"Authorization": "Bearer secret", "Cookie": "session=secret"}
+
+
+@dataclass
+class Server:
+    """A loopback server that records the target and headers of each request, and redirects `/moved` to `location`."""
+
+    url: str = ""
+    location: str = ""
+    requests: list[tuple[str, dict[str, str]]] = field(default_factory=list)
+
+
+@contextmanager
+def serve(certificate: tuple[Path, Path] | None = None) -> Iterator[Server]:
+    state = Server()
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            state.requests.append((self.path, dict(self.headers)))
+            self.send_response(307 if self.path == "/moved" else 200)
+            self.send_header("Location", state.location)
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        if certificate is not None:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(*certificate)
+            server.socket = context.wrap_socket(server.socket, server_side=True)
+        state.url = f"{'https' if certificate else 'http'}://127.0.0.1:{server.server_port}"
+        thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
+        thread.start()
+        try:
+            yield state
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def get(url: str, redirects: Redirects = Redirects.NEVER, *, ca_pem: str = "", use_proxy: bool = False) -> int:
+    """Send a GET request with credentials and return the final status code."""
+    client = opener(tls=tls_context(ca_pem), use_proxy=use_proxy, redirects=redirects)
+    try:
+        with client.open(urllib.request.Request(url, headers={**CREDENTIALS, "Accept": "text/plain"}), timeout=10) as response:
+            return int(response.status)
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code
+
+
+@pytest.mark.parametrize(
+    ("policy", "from_tls", "to_tls", "is_followed"),
+    [
+        (Redirects.NEVER, False, False, False),
+        (Redirects.NEVER, True, True, False),
+        (Redirects.NO_DOWNGRADE, False, False, True),
+        (Redirects.NO_DOWNGRADE, False, True, True),
+        (Redirects.NO_DOWNGRADE, True, True, True),
+        (Redirects.NO_DOWNGRADE, True, False, False),
+        (Redirects.ALWAYS, True, False, True),
+    ],
+)
+def test_opener_follows_only_the_redirects_that_its_policy_allows(
+    tmp_path: Path, policy: Redirects, from_tls: bool, to_tls: bool, is_followed: bool
+) -> None:
+    ca = Authority(tmp_path)
+    certificate = ca.issue("server")
+    with serve(certificate if from_tls else None) as source, serve(certificate if to_tls else None) as target:
+        source.location = f"{target.url}/"
+        status = get(f"{source.url}/moved", policy, ca_pem=ca.certificate.read_text())
+    assert (status, len(target.requests)) == ((200, 1) if is_followed else (307, 0))
+
+
+@pytest.mark.parametrize("policy", [Redirects.NO_DOWNGRADE, Redirects.ALWAYS])
+def test_opener_drops_credentials_on_a_redirect_to_another_origin(policy: Redirects) -> None:
+    with serve() as source, serve() as target:
+        source.location = f"{target.url}/"
+        assert get(f"{source.url}/moved", policy) == 200
+    ((_, headers),) = target.requests
+    assert not CREDENTIALS.keys() & headers.keys()
+    assert headers["Accept"] == "text/plain"
+
+
+def test_opener_keeps_credentials_on_a_redirect_within_the_origin() -> None:
+    with serve() as server:
+        server.location = "/new"
+        assert get(f"{server.url}/moved", Redirects.NO_DOWNGRADE) == 200
+    path, headers = server.requests[-1]
+    assert path == "/new"
+    assert CREDENTIALS.items() <= headers.items()
+
+
+def test_opener_trusts_a_private_ca_only_if_it_is_given(tmp_path: Path) -> None:
+    ca = Authority(tmp_path)
+    with serve(ca.issue("server")) as server:
+        with pytest.raises(urllib.error.URLError) as untrusted:
+            get(server.url)
+        assert isinstance(untrusted.value.reason, ssl.SSLCertVerificationError)
+        assert get(server.url, ca_pem=ca.certificate.read_text()) == 200
+
+
+@pytest.mark.parametrize("use_proxy", [True, False])
+def test_opener_uses_the_environment_proxy_only_if_enabled(monkeypatch: pytest.MonkeyPatch, use_proxy: bool) -> None:
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    with serve() as proxy, serve() as server:
+        monkeypatch.setenv("http_proxy", proxy.url)
+        assert get(f"{server.url}/", use_proxy=use_proxy) == 200
+    assert (len(proxy.requests), len(server.requests)) == ((1, 0) if use_proxy else (0, 1))
