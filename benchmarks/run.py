@@ -8,7 +8,7 @@ from pathlib import Path
 
 
 def main() -> int:
-    """Run `benchmarks/suites/<name>.py`; without a name, list what there is."""
+    """Run `benchmarks/suites/<name>.py`. List the benchmarks if the name is missing or unknown."""
     here = Path(__file__).parent / "suites"
     names = sorted(path.stem.replace("_", "-") for path in here.glob("*.py") if "\ndef main(" in path.read_text())
     if len(sys.argv) < 2 or sys.argv[1] not in names:

@@ -1,6 +1,7 @@
-"""The peer's side of the consensus figures: three members of etcd, synced and with TLS, called as our own are.
+"""Baseline for the consensus benchmark: a three-member etcd cluster with fsync and TLS, called in the same way as stackd's
+members.
 
-etcd's interface is protocol buffers over gRPC; the few messages that are needed are put together here by hand.
+etcd's API is protocol buffers over gRPC. The few messages that the benchmark needs are encoded by hand.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from pathlib import Path
 from tests.support.pki.certificates import Authority
 from tests.support.raft.process_cluster import Channel, Lost, until
 
-HOW_TO_GET_IT = """there is no etcd to compare with. On Debian:
+HOW_TO_GET_IT = """cannot find etcd, which this benchmark compares with. To install it on Debian:
     apt-get install etcd-server
 or, without installing it:
     apt-get download etcd-server && dpkg -x etcd-server_*.deb /tmp/etcd
@@ -22,7 +23,7 @@ or, without installing it:
 
 
 def find_etcd() -> str:
-    """Where the program is. Raises SystemExit, saying how to get it."""
+    """Return the path of the etcd executable. Raises SystemExit with installation instructions if it is missing."""
     found = shutil.which("etcd")
     if found is None:
         raise SystemExit(HOW_TO_GET_IT)
@@ -30,13 +31,13 @@ def find_etcd() -> str:
 
 
 def version(program: str) -> str:
-    """For example "3.4.23"."""
+    """Return etcd's version, for example "3.4.23"."""
     output = subprocess.run([program, "--version"], check=True, capture_output=True, text=True).stdout
     return output.partition("\n")[0].rpartition(" ")[2]
 
 
 class EtcdMember:
-    """One member's process, and the channel to it."""
+    """An etcd member process and the gRPC channel to it."""
 
     def __init__(
         self, program: str, name: str, ports: dict[str, tuple[int, int]], directory: Path, authority: Authority
@@ -72,7 +73,7 @@ class EtcdMember:
         return isinstance(header, bytes) and bool(status.get(4)) and _fields(header).get(2) == status.get(4)
 
     async def put(self, changes: Sequence[tuple[str, bytes]]) -> None:
-        """All of them in one transaction."""
+        """Write all key-value pairs in one transaction."""
         puts = [_field(1, key.encode()) + _field(2, value) for key, value in changes]
         if len(puts) == 1:
             await self.channel.call("/etcdserverpb.KV/Put", puts[0])
@@ -84,7 +85,7 @@ class EtcdMember:
 def etcd_cluster(
     program: str, ports: dict[str, tuple[int, int]], directory: Path, authority: Authority
 ) -> Iterator[list[EtcdMember]]:
-    """Members by name, each with its ports for peers and clients; they are killed in the end."""
+    """Start an etcd cluster, and kill it on exit. `ports` maps each member's name to its peer port and client port."""
     with ExitStack() as stack:
         members = []
         for name in ports:
@@ -95,13 +96,13 @@ def etcd_cluster(
 
 
 async def etcd_leader(members: Sequence[EtcdMember], seconds: float = 20.0) -> EtcdMember:
-    """Raises TimeoutError."""
+    """Wait until the etcd cluster has a leader, and return it. Raises TimeoutError."""
 
     async def look() -> EtcdMember | None:
         leads = [member for member in members if await member.leads()]
         return leads[0] if leads else None
 
-    return await until(look, seconds, lambda: "no member of etcd leads")
+    return await until(look, seconds, lambda: "the etcd cluster has no leader")
 
 
 def _url(port: int) -> str:
@@ -122,7 +123,7 @@ def _varint(value: int) -> bytes:
 
 
 def _fields(message: bytes) -> dict[int, int | bytes]:
-    """The numbers and contents of a message's fields; of a repeated one the last."""
+    """Decode a protobuf message into values by field number. A repeated field keeps its last value."""
     found: dict[int, int | bytes] = {}
     at = 0
     while at < len(message):

@@ -1,10 +1,10 @@
-"""The peer's side of the single-node figures: the bare engine (the floor) and real Docker Swarm, on a private dockerd.
+"""Baselines for the single-node benchmark: bare Docker Engine calls (the "floor") and Docker Swarm, on a private dockerd.
 
-Every figure is in seconds, for `TASKS` containers of one static image named by its id, without ports, on the engine's
-bridge; Swarm gets no pause to wait out (restart delay 0, update delay 0, monitor 1 ns). What is measured ends when all
-tasks are seen to run, or all containers to be gone, looking every POLL_SECONDS.
+Every figure is in seconds, for `TASKS` containers of one static image, referenced by ID, without ports, on Docker's bridge
+network. Swarm has no delays to wait for (restart delay 0, update delay 0, monitor 1 ns). A measurement polls every
+POLL_SECONDS, and ends when all tasks are running or all containers are gone.
 
-`python -m benchmarks.peers.swarm` prints a JSON line per figure; `measure_floor` and `measure_swarm` return them as a dict.
+`python -m benchmarks.peers.swarm` prints one JSON line per figure. `measure_floor` and `measure_swarm` return them as a dict.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tests.support.images.rootfs import busybox_archive
 
 TASKS = 20
 COMMAND = ("/bin/sh", "-c", "trap 'exit 0' TERM; sleep 1000000 & wait")
-"""Runs until it is asked to end, then ends at once: nobody's grace period is measured."""
+"""Container command that exits immediately on SIGTERM, so that measurements include no stop grace period."""
 GRACE_SECONDS = 2
 KILLS = 5
 POLL_SECONDS = 0.05
@@ -35,7 +35,7 @@ Figures = dict[str, float]
 
 
 def measure_floor(url: str, image: str, parallel: Iterable[int] = (1, 4, 8)) -> Figures:
-    """Create and start, then remove, TASKS containers through the bare API, so many at once."""
+    """Time how long the Docker Engine API takes to start and to remove TASKS containers, for each concurrency in `parallel`."""
     client = APIClient(base_url=url, timeout=CALL_SECONDS)
     figures: Figures = {}
     for connections in parallel:
@@ -50,7 +50,7 @@ def measure_floor(url: str, image: str, parallel: Iterable[int] = (1, 4, 8)) -> 
 
 
 def measure_floor_roll(url: str, image: str) -> Figures:
-    """Replace TASKS containers through the bare API, one after the other: stop, remove, create, start."""
+    """Time the sequential replacement of TASKS containers through the Docker Engine API: stop, remove, create, start."""
     client = APIClient(base_url=url, timeout=CALL_SECONDS)
     containers = [_run_container(client, image) for _ in range(TASKS)]
     began = time.monotonic()
@@ -62,8 +62,10 @@ def measure_floor_roll(url: str, image: str) -> Figures:
 
 
 def measure_swarm(url: str, image: str, *, briefly: bool = False) -> Figures:
-    """Create a service of TASKS, update it in three ways, kill single tasks, remove it; `briefly`: only create it and update it
-    one by one. The engine becomes a swarm."""
+    """Initialize a swarm, and time a service's creation, three kinds of update, task replacement after a kill, and removal.
+
+    With `briefly`, time only the creation and one update at parallelism 1.
+    """
     client = APIClient(base_url=url, timeout=CALL_SECONDS)
     client.init_swarm(advertise_addr="127.0.0.1", listen_addr="127.0.0.1")
     service = SwarmService(client, image)
@@ -81,7 +83,7 @@ def measure_swarm(url: str, image: str, *, briefly: bool = False) -> Figures:
 
 
 class SwarmService:
-    """One replicated service of a swarm; each operation returns the seconds until it was done."""
+    """A replicated Swarm service. Each operation returns its duration in seconds."""
 
     def __init__(self, client: APIClient, image: str) -> None:
         self._client = client
@@ -95,7 +97,7 @@ class SwarmService:
         return _until(self._all_run, began)
 
     def roll(self, *, parallelism: int, order: str) -> float:
-        """Replace every task."""
+        """Replace every task with a rolling update."""
         self._round += 1
         version = self._client.inspect_service(self._id)["Version"]["Index"]
         began = time.monotonic()
@@ -105,12 +107,12 @@ class SwarmService:
         return took
 
     def kill_one(self) -> float:
-        """Kill a container; done when another one runs in its place."""
+        """Kill one container, and wait until its replacement is running."""
         victim = self._containers()[0]
         began = time.monotonic()
         self._client.kill(victim)
         took = _until(lambda: victim not in (now := self._containers()) and len(now) == TASKS and self._all_run(), began)
-        time.sleep(0.5)  # the cluster comes to rest, or the next kill would meet its leftovers
+        time.sleep(0.5)  # let the swarm settle, so that cleanup doesn't affect the next measurement
         return took
 
     def remove(self) -> float:
@@ -139,7 +141,7 @@ class SwarmService:
 
 
 def prepare_image(dockerd: PrivateDockerd) -> str:
-    """Import the image that all sides run; its id."""
+    """Import the benchmark image into dockerd, and return its ID."""
     return dockerd.import_image("bench:1", busybox_archive())
 
 
@@ -160,13 +162,13 @@ def _replace_container(client: APIClient, image: str, container: str) -> str:
 def _until(done: Callable[[], bool], began: float) -> float:
     while not done():
         if time.monotonic() - began > LIMIT_SECONDS:
-            raise TimeoutError(f"not done after {LIMIT_SECONDS:.0f} s")
+            raise TimeoutError(f"timed out after {LIMIT_SECONDS:.0f} s")
         time.sleep(POLL_SECONDS)
     return time.monotonic() - began
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Measure the floor and Swarm on an engine of their own and print the figures."""
+    """Measure bare Docker Engine calls and Swarm on a private dockerd, and print the figures."""
     with private_dockerd(isolated=True) as dockerd:
         image = prepare_image(dockerd)
         for measure in (measure_floor, measure_floor_roll, measure_swarm):

@@ -1,5 +1,7 @@
-"""Docker Swarm on the five hosts of `cluster_ground.py`: the peer's side of the cluster figures. Each operation begins
-something and returns at once, unless it says otherwise; the benchmark looks at what runs."""
+"""Baseline for the cluster benchmark: Docker Swarm on the five hosts of `cluster_testbed.py`.
+
+Unless documented otherwise, an operation returns without waiting. The benchmark polls the running tasks itself.
+"""
 
 from __future__ import annotations
 
@@ -16,11 +18,11 @@ from benchmarks.support.cluster_testbed import MANAGERS, TASKS, Engines, command
 
 NAME = "bench"
 MANY = "many"
-"""How the names of those services begin of which there are hundreds."""
+"""Name prefix of the services that `create_many` creates."""
 
 
 class Swarm:
-    """A swarm; node numbers are those of the hosts, the first ones are managers."""
+    """A Docker Swarm cluster. Nodes are identified by their host's index, and the first MANAGERS nodes are managers."""
 
     name = "swarm"
 
@@ -31,7 +33,7 @@ class Swarm:
         self._image = engines.image
 
     def form(self) -> None:
-        """Found it, and let the others join."""
+        """Initialize the swarm on the first host, and join the other hosts to it."""
         first, *others = self._engines.clients
         address = self._engines.hosts[0].address
         first.init_swarm(advertise_addr=address, listen_addr=address)
@@ -56,10 +58,10 @@ class Swarm:
             if node.get("ManagerStatus", {}).get("Leader"):
                 host = _manager_host(node)
                 return next(number for number, one in enumerate(self._engines.hosts) if one.address == host)
-        raise LookupError("nobody leads")
+        raise LookupError("the swarm has no leader")
 
     def deploy(self, release: str, *, parallelism: int = 1, order: str = "stop-first", asked: int = 0, **update: Any) -> None:
-        """Create the service, or update it. `update`: monitor (seconds), failure_action."""
+        """Create or update the service. `update` accepts `monitor` (in seconds) and `failure_action`."""
         client = self._engines.clients[asked]
         spec = self._spec(release, parallelism, order, **update)
         if not self._service:
@@ -69,7 +71,7 @@ class Swarm:
             client.update_service(self._service, version, name=NAME, **spec)
 
     def rollout(self, asked: int = 0) -> str:
-        """updating, completed, paused, rollback_completed, ..."""
+        """Return the service's update state: updating, completed, paused, rollback_completed and so on."""
         return str(self._engines.clients[asked].inspect_service(self._service).get("UpdateStatus", {}).get("State", ""))
 
     def remove(self) -> None:
@@ -83,7 +85,7 @@ class Swarm:
         client.update_node(node["ID"], node["Version"]["Index"], spec)
 
     def write(self, asked: int) -> bool:
-        """Change something at another manager; whether that was accepted."""
+        """Send a write to the given manager. Return True if it was accepted."""
         client = self._engines.clients[asked]
         self._round += 1
         try:
@@ -102,7 +104,7 @@ class Swarm:
         return [self._engines.engines[number].pid]
 
     def create_many(self, number: int, asked: int) -> float:
-        """Seconds for so many services of no replicas, one after the other."""
+        """Create `number` services without replicas, one at a time, and return the elapsed seconds."""
         client = self._engines.clients[asked]
         began = time.monotonic()
         for place in range(number):
@@ -115,7 +117,7 @@ class Swarm:
         return len(self._engines.clients[asked].services(filters=None, status=True))
 
     def remove_many(self, asked: int) -> None:
-        """All that `create_many` has made."""
+        """Remove the services that `create_many` created."""
         client = self._engines.clients[asked]
         for service in client.services():
             if service["Spec"]["Name"].startswith(MANY):

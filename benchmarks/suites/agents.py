@@ -1,9 +1,8 @@
-"""A thousand agents on one leader: `make bench NAME=agents`. Needs root, for network namespaces as hosts.
+"""Benchmark of 1,000 agents on one leader: `make bench NAME=agents`. Needs root, because hosts are network namespaces.
 
-Three managers run as daemons. The agents are real ones with simulated hosts, in a few processes on a fourth host: each has a
-key, a certificate that it got by joining, and a session over gRPC and TLS. What is measured: how long they take to join, what
-the leader and a follower use while nothing happens, and how long it takes after a kill -9 of the leader until the next one
-has welcomed all of them.
+Three managers run as daemons. Real agents with simulated executors run in a few processes on a fourth host. Each agent has a
+key, a certificate obtained by joining, and a gRPC session over TLS. The benchmark measures the time to join, the idle CPU and
+memory use of the leader and a follower, and the time until all agents have reconnected after the leader gets SIGKILL.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ ROOT = Path(__file__).parents[2]
 
 
 class Crowd:
-    """One process of agents; it says how many have been welcomed."""
+    """A subprocess that runs many simulated agents and reports how many have a session with a manager."""
 
     def __init__(self, host: Host, token: str, address: str, name: str, number: int) -> None:
         command = [*host.enter, sys.executable, "-m", "benchmarks.support.simulated_agents", token, address, name, str(number)]
@@ -55,7 +54,7 @@ class Crowd:
 
 @contextlib.contextmanager
 def crowds(cluster: Cluster, number: int) -> Iterator[list[Crowd]]:
-    """`number` agents that join and live, on a host of their own."""
+    """Start `number` simulated agents on a separate host, and join them to the cluster."""
     host = cluster.network.add_host(len(cluster.nodes))
     token, address = cluster.token(Role.WORKER), cluster[0].join_address
     started = [Crowd(host, token, address, f"crowd{place}-", number // PROCESSES) for place in range(PROCESSES)]
@@ -70,7 +69,7 @@ def seconds_until(is_so: Callable[[], bool], what: str) -> float:
     began = time.monotonic()
     while not is_so():
         if time.monotonic() - began > LIMIT_SECONDS:
-            raise TimeoutError(f"not within {LIMIT_SECONDS:.0f} s: {what}")
+            raise TimeoutError(f"timed out after {LIMIT_SECONDS:.0f} s waiting until {what}")
         time.sleep(0.02)
     return time.monotonic() - began
 
@@ -85,7 +84,7 @@ def idle(leader: ClusterNode, follower: ClusterNode, number: int) -> None:
 
 
 def cpu_seconds(pid: int) -> float:
-    """What the process has used so far."""
+    """Return the CPU time that the process has used, in seconds."""
     fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
@@ -95,7 +94,7 @@ def resident_megabytes(pid: int) -> float:
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    """Print a figure per line."""
+    """Run the agents benchmark and print one JSON line per figure."""
     parser = argparse.ArgumentParser(prog="agents", description=__doc__)
     parser.add_argument("--number", type=int, default=1000)
     number = parser.parse_args(arguments).number
@@ -110,8 +109,10 @@ def main(arguments: Sequence[str] = ()) -> int:
             figure("agents_joined_s", seconds_until(lambda: welcomed() == number, "all agents have joined"), "s", agents=number)
             idle(leader, next(node for node in cluster.nodes if node is not leader), number)
             leader.kill()
-            seconds_until(lambda: welcomed() < number, "the agents have noticed")
-            figure("reconnected_s", seconds_until(lambda: welcomed() == number, "all agents are back"), "s", agents=number)
+            seconds_until(lambda: welcomed() < number, "an agent has lost its session")
+            figure(
+                "reconnected_s", seconds_until(lambda: welcomed() == number, "all agents have reconnected"), "s", agents=number
+            )
             next_leader = cluster.leader()
             views = next_leader.nodes().values()
             figure("ready_after", sum(node.state == "ready" for node in views), "nodes")

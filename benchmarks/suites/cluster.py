@@ -1,8 +1,9 @@
-"""Five nodes, three of them managers: `make bench NAME=cluster`. Swarm and stackd on the same engines, one after the other.
+"""Benchmark of a five-node cluster with three managers, against Docker Swarm: `make bench NAME=cluster`.
 
-Forty tasks of one static image on five engines in network namespaces, eight on each; restart delay 0, monitor 1 ns unless said,
-the engine's own network. Each row is measured on both sides in the same way and printed with the ratio; `--ours-only` leaves
-Swarm out, `--rows` all rows but those named. Needs root and dockerd; nine minutes for both on a quiet machine.
+Swarm and stackd run in turn on the same five Docker Engines, each in a network namespace. The service has 40 tasks of one
+static image (eight per node) on Docker's bridge network, with restart delay 0 and, by default, monitor 1 ns. Each scenario is
+measured identically on both and printed with the ratio. `--ours-only` skips Swarm, and `--rows` selects scenarios. Needs root
+and dockerd, and takes nine minutes on an idle machine.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ Figures = dict[str, float]
 
 
 class Side(Protocol):
-    """Swarm or we. Nodes are named by the number of their host; `asked` is the manager that is asked."""
+    """The operations that the benchmark needs from Swarm and stackd. Nodes are host indexes; `via` is the manager to call."""
 
     name: str
 
@@ -64,8 +65,9 @@ class Side(Protocol):
 
 
 class Rows:
-    """The table for one side. Each row leaves forty tasks of the last release on all nodes, except the removal, after which
-    there are none."""
+    """Runs the benchmark scenarios on one orchestrator. Every scenario except the removal leaves 40 tasks of the latest release
+    spread over all nodes.
+    """
 
     def __init__(self, side: Side, engines: Engines) -> None:
         self._side = side
@@ -75,10 +77,10 @@ class Rows:
         self.figures: Figures = {}
 
     def run(self, names: Collection[str]) -> Figures:
-        """Measure these rows. Forming and creating are what the others stand on, so they are always there."""
+        """Measure the named scenarios. Cluster formation and service creation always run, because the others depend on them."""
         self._form()
         self._create()
-        for name, measure in self._rows.items():
+        for name, measure in self._scenarios.items():
             if name in names:
                 measure(self)
         return self.figures
@@ -93,7 +95,7 @@ class Rows:
         self._note("form_ready", wait(lambda: self._side.ready() == HOSTS, began))
 
     def _deploy(self, **settings: Any) -> float:
-        """Deploy the next release; returns when that began."""
+        """Deploy the next release, and return the monotonic start time."""
         self._release = str(next(self._releases))
         began = time.monotonic()
         self._side.deploy(self._release, **settings)
@@ -106,12 +108,12 @@ class Rows:
         began = self._deploy()
         self._note("create_40", watch(self._engines, self._is_rolled_out, began).seconds)
 
-    def _rolls(self) -> None:
+    def _rolling_updates(self) -> None:
         for order in ("stop-first", "start-first"):
             for parallelism in (1, 4, 10):
-                self._roll(parallelism, order)
+                self._rolling_update(parallelism, order)
 
-    def _roll(self, parallelism: int, order: str) -> None:
+    def _rolling_update(self, parallelism: int, order: str) -> None:
         began = self._deploy(parallelism=parallelism, order=order)
         seen = watch(self._engines, self._is_rolled_out, began)
         name = f"roll_{order}_{parallelism}"
@@ -122,12 +124,12 @@ class Rows:
             self._note(f"{name}_highest", seen.highest, "tasks")
         wait(lambda: self._side.rollout() == "completed")
 
-    def _fails(self) -> None:
+    def _failed_updates(self) -> None:
         self._fail_and_pause()
         self._fail_and_roll_back()
 
     def _deploy_bad(self, action: str) -> float:
-        """Begin an update that can't work, at parallelism 4."""
+        """Start an update to a failing release at parallelism 4, and return the monotonic start time."""
         began = time.monotonic()
         self._side.deploy("bad", parallelism=4, monitor=2.0, failure_action=action)
         return began
@@ -163,12 +165,12 @@ class Rows:
         self._spread()
 
     def _spread(self) -> None:
-        """Tasks on every node again."""
+        """Redeploy the service so that every node has tasks again."""
         began = self._deploy(parallelism=10)
         watch(self._engines, self._is_rolled_out, began)
         wait(lambda: self._side.rollout() == "completed")
 
-    def _cut_off(self) -> None:
+    def _partition_worker(self) -> None:
         host = self._engines.hosts[WORKER]
         began = time.monotonic()
         self._engines.network.pull(host)
@@ -181,8 +183,8 @@ class Rows:
         self._note("healed_duplicates_gone", watch(self._engines, self._is_rolled_out, began).seconds)
         self._spread()
 
-    def _lose_engine(self) -> None:
-        """Kill -9 of a worker's engine; its containers run on."""
+    def _kill_dockerd(self) -> None:
+        """Measure recovery after a worker's dockerd gets SIGKILL while its containers keep running."""
         engine = self._engines.engines[WORKER]
         began = time.monotonic()
         engine.kill()
@@ -193,8 +195,8 @@ class Rows:
         watch(self._engines, self._is_rolled_out)
         self._spread()
 
-    def _lose_leader(self) -> None:
-        """Kill -9 of the leader in the middle of an update."""
+    def _kill_leader(self) -> None:
+        """Measure recovery after the leader gets SIGKILL during a rolling update."""
         leader = self._side.leader()
         asked = next(number for number in range(MANAGERS) if number != leader)
         self._deploy(parallelism=1, order="stop-first")
@@ -216,7 +218,7 @@ class Rows:
         self._spread()
 
     def _lose_quorum(self) -> None:
-        """Two of three managers are gone: the third refuses, and all tasks run on."""
+        """Kill two of the three managers. The third must refuse writes, and all tasks should keep running."""
         leader = self._side.leader()
         dead = [number for number in range(MANAGERS) if number != leader]
         for number in dead:
@@ -225,7 +227,7 @@ class Rows:
         accepted = self._side.write(leader)
         self._note("no_quorum_refused_after", time.monotonic() - began)
         if accepted:
-            raise AssertionError("a write without a quorum was accepted")
+            raise AssertionError("a write was accepted without a quorum")
         self._note("no_quorum_running", self._engines.running().total, "tasks")
         began = time.monotonic()
         with ThreadPoolExecutor(len(dead)) as pool:
@@ -248,9 +250,11 @@ class Rows:
         self._side.remove()
         self._note("remove_40", wait(lambda: not self._engines.running().total and not self._engines.containers(), began))
 
-    def _many(self) -> None:
-        """Asked of the leader, and of a manager that has to carry each call on to it: in turns, so that whatever else the
-        machine does meets both alike. The medians of the rounds."""
+    def _many_services(self) -> None:
+        """Measure creating and listing 300 services on the leader and through a follower, which forwards each call.
+
+        The two alternate, so that other load on the machine affects both equally. The figures are medians over the rounds.
+        """
         created, listed = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
         for _ in range(MANY_ROUNDS):
             leader = self._side.leader()
@@ -267,29 +271,29 @@ class Rows:
         found = self._side.list_services(asked)
         took = time.monotonic() - began
         if found < MANY:
-            raise AssertionError(f"{found} services are listed of {MANY}")
+            raise AssertionError(f"expected {MANY} services in the list, found {found}")
         return took
 
-    _rows: Mapping[str, Callable[[Rows], None]] = {
+    _scenarios: Mapping[str, Callable[[Rows], None]] = {
         "idle": _idle,
-        "rolls": _rolls,
-        "fails": _fails,
+        "rolls": _rolling_updates,
+        "fails": _failed_updates,
         "drain": _drain,
-        "cut": _cut_off,
-        "engine": _lose_engine,
-        "leader": _lose_leader,
+        "cut": _partition_worker,
+        "engine": _kill_dockerd,
+        "leader": _kill_leader,
         "quorum": _lose_quorum,
         "remove": _remove,
-        "many": _many,
+        "many": _many_services,
     }
-    names = tuple(_rows)
+    names = tuple(_scenarios)
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    """Measure Swarm, then us, and print a figure per line."""
+    """Measure Swarm, then stackd, and print one JSON line per figure."""
     parser = argparse.ArgumentParser(prog="cluster", description=__doc__)
-    parser.add_argument("--ours-only", action="store_true", help="skip the peer: print our seconds without ratios")
-    parser.add_argument("--rows", nargs="+", choices=Rows.names, default=Rows.names, help="only these")
+    parser.add_argument("--ours-only", action="store_true", help="skip Swarm, and print stackd's figures without ratios")
+    parser.add_argument("--rows", nargs="+", choices=Rows.names, default=Rows.names, help="run only these scenarios")
     options = parser.parse_args(arguments)
     peer: Figures = {}
     with engines_on_hosts() as engines:

@@ -1,8 +1,9 @@
-"""Our consensus beside etcd's: `make bench NAME=consensus` (ARGS=--ours-only without etcd, ARGS=--only=failover for one part).
+"""Benchmark of stackd's Raft against etcd: `make bench NAME=consensus`. ARGS=--ours-only skips etcd; ARGS=--only=failover runs
+one part.
 
-Three members each, as processes on this machine, every write synced by a majority, mutual TLS between members and towards
-the client. One client, outside of both, calls them over gRPC in the same way; what it costs is in both figures. Rounds of the
-two alternate, so that a busy moment of the machine hits both.
+Each cluster has three local processes. Every write is synced to disk by a majority, and all connections use mutual TLS. One
+external client calls both clusters over gRPC in the same way, so both figures include its overhead. Rounds alternate between
+the clusters, so that other load on the machine affects both.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ Put = Callable[[Sequence[Change]], Awaitable[object]]
 NAMES = "abc"
 ROUNDS = 5
 NEVER = 1 << 40
-"""Entries until a snapshot: none, unless a figure is about it."""
+"""Snapshot threshold, in log entries, that is high enough to disable automatic snapshots."""
 
 
 def free_port() -> int:
@@ -68,11 +69,11 @@ async def our_cluster(directory: Path, authority: Authority, names: str = NAMES)
         yield cluster
 
 
-# -- loads
+# -- Load generators
 
 
 async def latencies(put: Put, changes: Sequence[Change], count: int) -> list[float]:
-    """Seconds of one write after the other."""
+    """Send `count` writes one at a time, and return the latency of each in seconds."""
     seconds = []
     for _ in range(count):
         began = time.perf_counter()
@@ -82,7 +83,7 @@ async def latencies(put: Put, changes: Sequence[Change], count: int) -> list[flo
 
 
 async def rate(put: Put, changes: Sequence[Change], count: int, clients: int) -> float:
-    """Writes a second, `clients` of them under way."""
+    """Return the writes per second that `clients` concurrent clients achieve."""
     left = iter(range(count))
 
     async def client() -> None:
@@ -99,11 +100,11 @@ def changes_of(count: int, size: int) -> list[Change]:
     return [(f"key{number}", chance.randbytes(size)) for number in range(count)]
 
 
-# -- beside etcd
+# -- Comparison with etcd
 
 
 async def beside_etcd(directory: Path, authority: Authority) -> None:
-    """write_p50_over_etcd, changes_per_s_over_etcd, write_60kb_over_etcd."""
+    """Measure write_p50_over_etcd, changes_per_s_over_etcd and write_60kb_over_etcd."""
     program = find_etcd()
     one, hundred, big = changes_of(1, 256), changes_of(100, 256), changes_of(1, 60_000)
     ports = {name: (free_port(), free_port()) for name in NAMES}
@@ -132,16 +133,16 @@ async def _p50(put: Put, changes: Sequence[Change]) -> float:
 
 
 def report(name: str, rounds: list[tuple[float, float]], scale: float, unit: str, peer: str) -> None:
-    """The medians of all rounds but the first, which warmed both up."""
+    """Print the ratio of the medians, ignoring the first round as a warm-up."""
     ours, theirs = (statistics.median(side) * scale for side in zip(*rounds[1:], strict=True))
     ratio(name, ours, theirs, unit_of_both=unit, peer=peer)
 
 
-# -- ours alone
+# -- Measurements of stackd alone
 
 
 async def failover(directory: Path, authority: Authority) -> None:
-    """failover_p50_s: from the leader's kill -9 until a client's write goes through."""
+    """Measure failover_p50_s: the time from the leader's SIGKILL until a client's write succeeds."""
     seconds = []
     async with our_cluster(directory, authority) as cluster:
         for _ in range(9):
@@ -150,7 +151,7 @@ async def failover(directory: Path, authority: Authority) -> None:
             leader.kill()
             began = time.monotonic()
             others = [member for member in cluster.members if member is not leader]
-            await until(lambda others=others: _write_to_any(others), 20.0, lambda: "nobody takes over")  # type: ignore[misc]
+            await until(lambda others=others: _write_to_any(others), 20.0, lambda: "no new leader accepted a write")  # type: ignore[misc]
             seconds.append(time.monotonic() - began)
             leader.start()
             await cluster.agreed()
@@ -166,7 +167,7 @@ async def _write_to_any(members: Sequence[MemberProcess]) -> bool | None:
 
 
 async def replay(directory: Path, authority: Authority) -> None:
-    """replay_100k_s: a member's start on a log of 100,000 entries of 256 B, until it has applied them and leads again."""
+    """Measure replay_100k_s: the time for a member to replay 100,000 log entries of 256 B at startup and become leader."""
     write_log(directory / "a", 100_000)
     async with our_cluster(directory, authority, "a") as cluster:
         began = time.monotonic()
@@ -193,7 +194,7 @@ def write_log(data_dir: Path, count: int) -> None:
 
 
 async def catch_up(directory: Path, authority: Authority) -> None:
-    """catch_up_20k_s: a follower that missed 20,000 entries of 256 B, from its start until it has applied them."""
+    """Measure catch_up_20k_s: the time for a restarted follower to apply the 20,000 entries of 256 B that it missed."""
     async with our_cluster(directory, authority) as cluster:
         leader = await cluster.leader()
         follower = next(member for member in cluster.members if member is not leader)
@@ -202,9 +203,9 @@ async def catch_up(directory: Path, authority: Authority) -> None:
         goal = (await leader.kv.status()).applied
         began = time.monotonic()
         follower.start()
-        await until(lambda: _up(follower), 20.0, lambda: "the follower does not start")
+        await until(lambda: _up(follower), 20.0, lambda: "the follower did not start")
         started = time.monotonic()
-        await until(lambda: _has_applied(follower, goal), 60.0, lambda: "the follower does not catch up")
+        await until(lambda: _has_applied(follower, goal), 60.0, lambda: "the follower did not catch up")
         ended = time.monotonic()
     figure("catch_up_20k_s", ended - began, "s", of_it_starting_the_process=started - began)
 
@@ -219,7 +220,7 @@ async def _has_applied(member: MemberProcess, index: int) -> bool | None:
 
 
 async def snapshot(directory: Path, authority: Authority) -> None:
-    """snapshot_write_p99_ratio: writes while the leader writes a snapshot of 100 MB, over the same writes without."""
+    """Measure snapshot_write_p99_ratio: write latency while the leader saves a 100 MB snapshot, relative to normal latency."""
     async with our_cluster(directory, authority) as cluster:
         leader = await cluster.leader()
         fill = [(number, changes_of(1000, 256)) for number in range(400)]
@@ -239,7 +240,7 @@ async def snapshot(directory: Path, authority: Authority) -> None:
 
 
 async def _load(member: MemberProcess, seconds: float) -> list[float]:
-    """Four clients that write 256 B for so long; the seconds of each write."""
+    """Write 256 B values from four clients for `seconds`, and return the latency of each write."""
     end = time.monotonic() + seconds
     taken: list[float] = []
 
@@ -257,8 +258,9 @@ def _p99(seconds: list[float]) -> float:
 
 
 async def busy_loop(directory: Path, authority: Authority) -> None:
-    """busy_loop_write_p50_ratio: one write after the other while a thread of the leader computes in pure Python, over the
-    same without."""
+    """Measure busy_loop_write_p50_ratio: write latency while a CPU-bound Python thread runs in the leader, relative to normal
+    latency.
+    """
     async with our_cluster(directory, authority) as cluster:
         leader = await cluster.leader()
         one = changes_of(1, 256)
@@ -281,11 +283,11 @@ PARTS: dict[str, Callable[[Path, Authority], Awaitable[None]]] = {
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    """Measure every part, or those that are named."""
+    """Run the selected parts of the consensus benchmark, or all of them."""
     parser = argparse.ArgumentParser(prog="consensus", description=__doc__)
-    parser.add_argument("--ours-only", action="store_true", help="what needs no etcd")
-    parser.add_argument("--only", choices=PARTS, action="append", help="one part; may be repeated")
-    parser.add_argument("--directory", help="on the disk whose figures are wanted")
+    parser.add_argument("--ours-only", action="store_true", help="skip the comparison with etcd")
+    parser.add_argument("--only", choices=PARTS, action="append", help="run only this part (repeatable)")
+    parser.add_argument("--directory", help="directory on the disk to measure")
     options = parser.parse_args(arguments)
     parts = options.only or [name for name in PARTS if name != "etcd" or not options.ours_only]
     if "etcd" in parts:

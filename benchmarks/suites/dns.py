@@ -1,9 +1,9 @@
-"""How fast tasks' questions for names are answered: `make bench NAME=dns`. Needs root and nftables.
+"""Benchmark of the DNS server for tasks: `make bench NAME=dns`. Needs root and nftables.
 
-A task's network namespace is served as the agent does it, on a node that knows 1,000 services. Half of the questions are for a
-service, half for its three tasks. `dns_answers_per_s` is per second that the answering process had a core, so other work on the
-machine doesn't count; `dns_p50_ms` is what a client sees who asks one thing after the other; `dns_change_ms` is how long it
-takes to note that the tasks of one service have other addresses.
+The server runs in a task's network namespace, as it does under the agent, on a node that knows 1,000 services. Half of the
+queries are for a service name and half for its three tasks. `dns_answers_per_s` is per CPU second of the server, so other load
+on the machine doesn't affect it. `dns_p50_ms` is the latency of sequential queries. `dns_change_ms` is the time to update the
+task addresses of one service.
 """
 
 from __future__ import annotations
@@ -29,13 +29,15 @@ from stackd.net.dns.table import NetworkTable, TaskView
 SERVICES, TASKS = 1000, 3
 QUESTIONS, ONE_BY_ONE = 100_000, 5_000
 WINDOW = 16
-"""How many questions are on their way at once."""
+"""Number of DNS queries in flight during the throughput measurement."""
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Print the figures."""
+    """Run the DNS benchmark and print its figures."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--ask", nargs=2, type=int, metavar=("QUESTIONS", "WINDOW"), help="be the client")
+    parser.add_argument(
+        "--ask", nargs=2, type=int, metavar=("QUESTIONS", "WINDOW"), help="run as the DNS client (used internally)"
+    )
     options = parser.parse_args(arguments)
     if options.ask:
         print(ask(*options.ask))
@@ -70,7 +72,7 @@ async def serve(namespace: Path) -> None:
 
 
 async def client(namespace: Path, questions: int, window: int) -> float:
-    """Let a process in the namespace ask; the median time of an answer, in seconds."""
+    """Run the DNS client in the namespace, and return the median response time in seconds."""
     command = [
         "nsenter",
         f"--net={namespace}",
@@ -84,12 +86,12 @@ async def client(namespace: Path, questions: int, window: int) -> float:
     asking = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE)
     output, _ = await asking.communicate()
     if asking.returncode:
-        raise SystemExit("the client failed")
+        raise SystemExit("the DNS client failed")
     return float(output)
 
 
 def ask(questions: int, window: int) -> float:
-    """Ask, with `window` questions on their way; the median time of an answer, in seconds."""
+    """Send DNS queries with `window` of them in flight, and return the median response time in seconds."""
     messages = [a_question(b"\x05web%02d" % number) for number in range(50)]
     messages += [a_question(b"\x05tasks\x05web%02d" % number) for number in range(50)]
     taken = []
@@ -119,7 +121,7 @@ def a_network() -> NetworkTable:
 
 
 def change(table: NetworkTable, number: int) -> float:
-    """Give the tasks of a service other addresses; the seconds that it takes."""
+    """Change the task addresses of one service, and return the elapsed seconds."""
     changed = a_service(number, first=TASKS + 1)
     start = time.perf_counter()
     table.put(changed)

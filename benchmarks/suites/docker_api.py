@@ -1,8 +1,8 @@
-"""Docker's API of a manager beside that of a real Swarm manager on the same engine, and what the way through stackd costs.
+"""Benchmark of stackd's Docker-compatible API against a Swarm manager on the same dockerd: `make bench NAME=docker-api`.
 
-The same client makes the same calls on both sides: services of no replicas, so that no engine is measured. Then a file comes
-out of a container through stackd's socket and through the engine's own, in turns; and commands run in tasks here and on other
-nodes, until their first byte. Needs root, dockerd and a static busybox; three minutes.
+One client makes the same calls to both. The services have no replicas, so container startup is not measured. The benchmark then
+copies a file out of a container, alternating between stackd's socket and dockerd's, and measures the time to the first byte of
+`exec` in local and remote tasks. Needs root, dockerd and a static busybox, and takes three minutes.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _SECONDS = 60.0
 
 
 class Services:
-    """Calls about services, of whoever answers them."""
+    """Client for the service endpoints of a Docker API, served by either Swarm or stackd."""
 
     def __init__(self, address: str) -> None:
         self.client = APIClient(base_url=address, version="1.41", timeout=_SECONDS)
@@ -48,13 +48,13 @@ class Services:
         self.client.create_service(task, name=name, mode=ServiceMode("replicated", replicas))
 
     def create_many(self) -> float:
-        """Seconds for `CREATED`; there are `LISTED` then."""
+        """Return the seconds needed to create `CREATED` services. `LISTED` services exist afterwards."""
         for number in range(LISTED - CREATED):
             self.create(f"before{number}")
         return seconds(lambda: [self.create(f"many{number}") for number in range(CREATED)])
 
     def list(self) -> float:
-        """As `docker service ls` does."""
+        """Return the median seconds needed to list the services as `docker service ls` does."""
 
         def once() -> None:
             assert len(self.client.services(status=True)) == LISTED
@@ -81,7 +81,7 @@ def measure_calls(address: str) -> dict[str, float]:
 
 @contextlib.contextmanager
 def asked(place: Path, method: str, target: str, body: object = None, version: str = "1.0") -> Iterator[socket.socket]:
-    """A connection that has been sent a request."""
+    """Send an HTTP request to a Unix socket, and yield the connection."""
     content = b"" if body is None else json.dumps(body).encode()
     upgrade = "Connection: Upgrade\r\nUpgrade: tcp\r\n" if version == "1.1" else ""
     head = f"{method} /v1.41{target} HTTP/{version}\r\nHost: x\r\n{upgrade}Content-Type: application/json\r\n"
@@ -93,7 +93,7 @@ def asked(place: Path, method: str, target: str, body: object = None, version: s
 
 
 def copied_mib_per_s(place: Path, container: str) -> float:
-    """How fast a file comes out of a container."""
+    """Return the throughput of copying a file out of a container, in MiB/s."""
     buffer, size, began = bytearray(1 << 20), 0, time.monotonic()
     with asked(place, "GET", f"/containers/{container}/archive?path=/file") as connection:
         while received := connection.recv_into(buffer):
@@ -103,7 +103,7 @@ def copied_mib_per_s(place: Path, container: str) -> float:
 
 
 def first_byte_ms(place: Path, container: str) -> float:
-    """From the wish for a command until it says something."""
+    """Return the milliseconds from an `exec` request to the command's first output."""
     began = time.monotonic()
     wanted = {"AttachStdout": True, "AttachStderr": True, "Cmd": ["echo", "x"]}
     with asked(place, "POST", f"/containers/{container}/exec", wanted) as connection, connection.makefile("rb") as answer:
@@ -118,13 +118,13 @@ def first_byte_ms(place: Path, container: str) -> float:
 
 
 def in_turns(measure: Callable[[Path, str], float], rounds: int, *sides: tuple[Path, str]) -> list[float]:
-    """The median of each side."""
+    """Measure the targets alternately for `rounds` rounds, and return the median for each target."""
     found = [[measure(*side) for side in sides] for _ in range(rounds)]
     return [statistics.median(values) for values in zip(*found, strict=True)]
 
 
 def measure_ways(cluster: Cluster, engine: PrivateDockerd) -> None:
-    """Through stackd, and past it."""
+    """Compare file copies and `exec` through stackd's socket with the same calls directly to dockerd."""
     ours, own = cluster[0].data / "docker.sock", engine.socket
     services = Services(f"unix://{ours}")
     names = []
@@ -142,14 +142,14 @@ def measure_ways(cluster: Cluster, engine: PrivateDockerd) -> None:
 
 
 def _running(services: Services, name: str) -> str:
-    """The task of a service, once it runs."""
+    """Return the ID of the service's running task, or "" if there is none yet."""
     tasks = services.client.tasks(filters={"service": name, "desired-state": "running"})
     return next((str(task["ID"]) for task in tasks if task["Status"]["State"] == "running"), "")
 
 
 @contextlib.contextmanager
 def engines(network: Network) -> Iterator[list[PrivateDockerd]]:
-    """On all hosts but the last."""
+    """Start a private dockerd on every host except the last."""
     with contextlib.ExitStack() as stack:
         found = []
         for host in network.hosts[:-1]:

@@ -1,15 +1,15 @@
-"""`make bench NAME=engine`: what deciding costs, without disks, wires and nodes.
+"""Benchmark of the decision engine's CPU cost, without disk, network or agents: `make bench NAME=engine`.
 
-Tasks of new services are made, addressed, placed and stored, entry by entry, as the writer loop would have it: `step`, encode,
-decode, `apply`. Figures are CPU seconds of this process; beside them, where there is one, SwarmKit's own for the same nodes and
-tasks (its scheduler benchmark on two cores of an idle server, two runs averaged). SwarmKit's begins with tasks that exist and
-ends when they are assigned; ours makes them as well.
+Tasks of new services are created, given addresses, scheduled and stored, one log entry at a time, as in the writer loop:
+`step`, encode, decode, `apply`. Figures are CPU seconds of this process. Where available, SwarmKit's figure for the same nodes
+and tasks is printed too (its scheduler benchmark on two cores of an idle server, the mean of two runs). SwarmKit's figure
+covers only the assignment of existing tasks; stackd's also covers their creation.
 
-Then what a running cluster costs: all tasks of a large service are reported to run, node by node, and one task after the other
-fails and is replaced, on few nodes and on many; so also for jobs and global services of few tasks and of many. And what
-`status` costs where somebody has asked for 100,000 replicas that fit nowhere, or more than their network has addresses.
+The benchmark then measures a running cluster: status reports for all tasks of a large service, node by node; replacing failed
+tasks one at a time, in small and large clusters; and the same for small and large jobs and global services. It also measures
+`status` for a service with 100,000 replicas that no node can run, or that exceed the addresses of their network.
 
-`--full` adds the largest cases, which take some minutes.
+`--full` adds the largest cases, which take several minutes.
 """
 
 from __future__ import annotations
@@ -57,18 +57,18 @@ NOW = Instant(1_700_000_000 * SECOND)
 SOMEBODY = Principal(kind=PrincipalKind.LOCAL_USER, name="bench")
 NETWORK = NetworkSpec(name="bench_default", pools=(Pool(subnet="10.0.0.0/12"),))
 SMALL_NETWORK = NetworkSpec(name="bench_default", pools=(Pool(subnet="10.0.0.0/20"),))
-"""As large as a network is that names no subnet."""
+"""A network with a subnet of the default size."""
 
 PER_REVISION = 1_000
-"""Services deployed at once."""
+"""Maximum number of services deployed in one revision."""
 
 REPORTS = 200
-"""Of which a small decision's cost is the mean."""
+"""Number of status reports over which the cost of a small decision is averaged."""
 
 
 @dataclass(frozen=True)
 class Case:
-    """`swarm` is SwarmKit's CPU seconds for it, 0 where nobody has measured that."""
+    """A scheduling benchmark case. `swarm` is SwarmKit's CPU seconds for the same case, or 0 if it was not measured."""
 
     name: str
     nodes: int
@@ -94,7 +94,7 @@ FULL = (
 
 
 class Bench:
-    """An engine with its store. `longest`: CPU seconds of its longest decision."""
+    """A decision engine with its store. `longest` is the CPU time of its slowest step, in seconds."""
 
     def __init__(self, nodes: int) -> None:
         self.store = Store()
@@ -107,7 +107,7 @@ class Bench:
             self._apply(Transaction(now=NOW, puts=tuple(rows)))
 
     def decide(self, inputs: Sequence[Input]) -> None:
-        """Decide, store, and go on with what had no room, until nothing is left."""
+        """Run engine steps and apply their transactions until no deferred work remains."""
         while inputs:
             begin = time.process_time()
             decision = step(self.store.view, inputs, NOW, self._entropy)
@@ -117,7 +117,7 @@ class Bench:
             inputs = (decision.rest,) if decision.rest is not None else ()
 
     def report(self, tasks: Sequence[Task], state: TaskState) -> None:
-        """Let one node report on some of its tasks."""
+        """Submit one node's status report that the given tasks are in `state`."""
         if tasks:
             statuses = tuple(TaskStatus(id=task.id, state=state, at=NOW, running_at=NOW, error="bench") for task in tasks)
             self.decide([ReportTasks(node_id=tasks[0].node_id, statuses=statuses)])
@@ -155,7 +155,7 @@ def _spec(case: Case, number: int) -> TaskSpec:
 
 
 def deploy(bench: Bench, case: Case, settings: ServiceSettings | None = None) -> None:
-    """The services of the case, at most a thousand in one revision."""
+    """Deploy the services of a benchmark case, at most PER_REVISION in each revision."""
     for begin in range(0, case.services, PER_REVISION):
         numbers = range(begin, min(case.services, begin + PER_REVISION))
         specs = [_spec(case, number) for number in numbers]
@@ -179,13 +179,13 @@ def measure(case: Case) -> None:
     deploy(bench, case)
     seconds = time.process_time() - begin
     placed = sum(bench.store.view.ledger.usage(node.id).live for node in bench.store.view.nodes.values())
-    assert placed == case.tasks, f"{placed} of {case.tasks} tasks were placed"
+    assert placed == case.tasks, f"only {placed} of {case.tasks} tasks were scheduled"
     more = {"swarm": case.swarm, "ratio": seconds / case.swarm} if case.swarm else {}
     figure(case.name, seconds, "cpu_s", per_task_us=seconds / case.tasks * 1e6, **more)
 
 
 def measure_reports(case: Case) -> None:
-    """All tasks are reported to run, those of one node at a time: what follows a large deployment."""
+    """Measure the status reports that follow a large deployment: each node in turn reports all its tasks as running."""
     bench = Bench(case.nodes)
     deploy(bench, case)
     reports = [tuple(bench.store.view.tasks_of_node(node.id)) for node in bench.store.view.nodes.values()]
@@ -197,7 +197,7 @@ def measure_reports(case: Case) -> None:
 
 
 def measure_failures(nodes: int) -> None:
-    """One task after the other fails and is followed by another one: a small decision, whatever the size of the cluster."""
+    """Measure the replacement of single failed tasks. The cost should not depend on the size of the cluster."""
     bench = Bench(nodes)
     deploy(bench, Case("", nodes, tasks=2_000, services=20))
     tasks = [task for number, task in enumerate(bench.store.view.tasks.values()) if number < REPORTS]
@@ -208,7 +208,7 @@ def measure_failures(nodes: int) -> None:
 
 
 def measure_exit_in_update() -> None:
-    """A new task fails in the middle of an update: how many functions of the engine are called for its exit report."""
+    """Count the engine's function calls for the exit report of a new task that fails during a rolling update."""
     bench = Bench(3)
     key = RootKey(bytes(32))
     for image in ("img:v1", "img:v2"):
@@ -236,7 +236,7 @@ def measure_exit_in_update() -> None:
 
 
 def _next_to_fail(bench: Bench, image: str) -> Task | None:
-    """A task of the image that runs; of the first one when all of them do."""
+    """Return a running task of `image`, or None. For the first image, return None until all four replicas are running."""
     view = bench.store.view
     running = [
         task
@@ -247,8 +247,10 @@ def _next_to_fail(bench: Bench, image: str) -> Task | None:
 
 
 def measure_modes(slots: int) -> None:
-    """One run of a job of that many completes; one task of a global service on that many nodes fails and is followed by
-    another one: small decisions, whatever the size of the service."""
+    """Measure one completion in a job with `slots` replicas, and one task replacement in a global service on `slots` nodes.
+
+    The cost should not depend on the size of the service.
+    """
     job = ServiceSettings(mode=ServiceMode.REPLICATED_JOB, replicas=slots)
     figure(f"one_of_{slots}_runs_completes", _cost_of_reports(job, 10, TaskState.COMPLETE), "cpu_ms")
     everywhere = ServiceSettings(mode=ServiceMode.GLOBAL, replicas=0)
@@ -256,7 +258,7 @@ def measure_modes(slots: int) -> None:
 
 
 def _cost_of_reports(settings: ServiceSettings, nodes: int, state: TaskState) -> float:
-    """CPU milliseconds of one report, and what follows from it, on a service that runs."""
+    """Return the mean CPU milliseconds needed to process one task status report of a running service."""
     bench = Bench(nodes)
     deploy(bench, Case("", nodes, tasks=0, services=1), settings)
     for node in bench.store.view.nodes.values():
@@ -269,8 +271,10 @@ def _cost_of_reports(settings: ServiceSettings, nodes: int, state: TaskState) ->
 
 
 def measure_unplaceable(replicas: int) -> None:
-    """`status` of a cluster in which one service asks for that many tasks: no node suits them, or the network is full.
-    `step_ms` is the longest that anybody waited for a decision meanwhile."""
+    """Measure `status` for a service whose replicas cannot run, because no node matches or the network has no free addresses.
+
+    `step_ms` is the duration of the slowest engine step, during which other requests would wait.
+    """
     for name, label in (("unplaceable", "none"), ("addressless", "ssd")):
         bench = Bench(3)
         spec = TaskSpec(
@@ -290,8 +294,10 @@ def measure_unplaceable(replicas: int) -> None:
 
 
 def measure_apply(replicas: int) -> None:
-    """`stackd apply` of one changed image: what the leader has to do until it is stored, and what it had to do when that took a
-    whole forecast, as a client of an earlier version still asks for one."""
+    """Measure the leader's CPU time for `stackd apply` of one changed image, until the change is stored.
+
+    The baseline is the same deployment with a full forecast, which older clients still request.
+    """
     bench = Bench(10)
     key = RootKey(bytes(32))
 
@@ -325,7 +331,7 @@ def measure_apply(replicas: int) -> None:
 
 
 def main(arguments: list[str]) -> int:
-    """Run all cases; `--full` the largest ones as well."""
+    """Run the engine benchmark. `--full` includes the largest cases."""
     for case in (*CASES, *FULL) if "--full" in arguments else CASES:
         measure(case)
     measure_reports(Case("reports_1k_nodes_10k_tasks", 1_000, 10_000, 1))

@@ -1,15 +1,16 @@
-"""`make bench NAME=entry`: host names on two entry nodes; needs root, nftables and haproxy, and takes three minutes.
+"""Benchmark of HTTP ingress on two entry nodes: `make bench NAME=entry`. Needs root, nftables and HAProxy, and takes three
+minutes.
 
-requests_failed             of 20,000 through both entry nodes while the service is updated, start-first and stop-first; half
-                            of them POST, half on new connections, and the server dies at once when it is told to stop
-change_in_force_ms          from the moment in which an entry node hears that a name has other tasks until all requests follow,
-                            the median on the slower of both nodes
-change_everywhere_ms        from the moment in which a change is stored until all nodes have confirmed it, networks included
-requests_per_s_over_direct  through an entry node, over the same clients at the task's own port
-proxy_mb                    memory of one proxy that serves one name (PSS)
-names_1000_apply_s          from `stackd apply` of 1,000 more names until both nodes have https for the last one
+requests_failed             failures among 20,000 requests through both nodes during start-first and stop-first updates;
+                            half are POSTs, half use new connections, and the server exits immediately on SIGTERM
+change_in_force_ms          median time from a backend update's arrival at an entry node until all requests follow it,
+                            on the slower node
+change_everywhere_ms        time from storing a change until all nodes have acknowledged it, networks included
+requests_per_s_over_direct  throughput through an entry node, relative to the task's own port
+proxy_mb                    memory (PSS) of one HAProxy that serves one host name
+names_1000_apply_s          time from `stackd apply` of 1,000 more host names until both nodes serve HTTPS for the last
 
-Network namespaces stand for hosts.
+Hosts are network namespaces.
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ DEADLINE_SECONDS = 60
 
 
 def stack(release: int, order: str = "start-first", seconds: float = 0.005, names: int = 0, *, opened: bool = False) -> str:
-    """`opened`: the tasks also have a port on the entry nodes, where they are then."""
+    """Return the stack file. With `publish_port`, the tasks run on the entry nodes and also publish a host port there."""
     more = "".join(f", h{number}.test:8000" for number in range(names))
     return f"""
 name: shop
@@ -97,7 +98,7 @@ def apply(node: ClusterNode, text: str) -> None:
 
 
 def clients(cluster: Cluster, place: str, requests: int, connections: int, way: str) -> subprocess.Popen[str]:
-    """They are on the third host, which is no entry node."""
+    """Start an HTTP load generator on the third host, which is not an entry node."""
     words = (place, "plain.test", str(requests), str(connections), way)
     command = [*cluster[2].host_of.enter, sys.executable, name_clients.__file__, *words]
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
@@ -109,7 +110,7 @@ def result(load: subprocess.Popen[str]) -> dict[str, Any]:
 
 
 def updates(cluster: Cluster, requests: int) -> int:
-    """How many requests failed."""
+    """Send requests during rolling updates, and return the number that failed."""
     failed = 0
     for order in ("start-first", "stop-first"):
         places = ((f"{cluster[0].host_of.address}:80", "new"), (f"{cluster[1].host_of.address}:80", "kept"))
@@ -166,7 +167,10 @@ def thousand_names(cluster: Cluster) -> None:
 def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="make bench NAME=entry", description=__doc__)
     parser.add_argument(
-        "--requests", type=int, default=20_000, help="about how many, for each way of updating (default: %(default)s)"
+        "--requests",
+        type=int,
+        default=20_000,
+        help="approximate number of requests for each update order (default: %(default)s)",
     )
     wanted = parser.parse_args(arguments)
     with tempfile.TemporaryDirectory(prefix="stackd-entry-") as home, cluster_of(3, home=Path(home), started=False) as cluster:

@@ -1,4 +1,4 @@
-"""What people wait for in their first hour with stackd: one function per figure.
+"""Benchmark of the commands that new users wait for: `make bench NAME=first-hour`. Each function measures one figure.
 
 Needs root, dockerd, a static busybox and debootstrap.
 """
@@ -24,7 +24,7 @@ ROUNDS = 3
 
 
 def logs_over_docker() -> None:
-    """`stackd service logs` of many short lines, against `docker logs` of the same container."""
+    """Compare `stackd service logs` with `docker logs` on a container that has written many short lines."""
     with our_node() as node:
         _logs_of(node)
 
@@ -39,15 +39,19 @@ services:
 """)
     node.until(lambda service: service.running == 1)
     (container,) = node.containers()
-    wait_until(lambda: node.engine.docker("logs", "--tail", "1", container) == f"{LOG_LINES}\n", 120, "the log isn't complete")
+    wait_until(
+        lambda: node.engine.docker("logs", "--tail", "1", container) == f"{LOG_LINES}\n",
+        120,
+        "the container did not write all log lines",
+    )
 
     def wall(*command: str) -> float:
-        """The median of several runs that each bring every line."""
+        """Return the command's median wall time in seconds, checking that each run prints every log line."""
 
         def once() -> None:
             shown = subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=600).stdout
             if shown.count(b"\n") != LOG_LINES:
-                raise RuntimeError(f"{command[0]} shows {shown.count(10)} lines")
+                raise RuntimeError(f"{command[0]} printed {shown.count(10)} lines, expected {LOG_LINES}")
 
         return statistics.median(seconds(once) for _ in range(ROUNDS))
 
@@ -57,7 +61,7 @@ services:
 
 
 def validate_command() -> None:
-    """`stackd validate` of one usual file, from Enter to the prompt."""
+    """Measure the wall time of `stackd validate` on a typical stack file, including interpreter startup."""
     text = a_usual_file()
     with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
         file.write(text)
@@ -68,7 +72,7 @@ def validate_command() -> None:
         def run() -> None:
             subprocess.run(command, check=True, capture_output=True, timeout=60, env=environment)
 
-        run()  # from now on its modules are compiled, as they are after an installation
+        run()  # warm-up: writes the bytecode cache, which an installation already has
         runs = [seconds(run) for _ in range(9)]
     figure("validate_5kb_command_s", statistics.median(runs), "s", bytes=len(text))
 
@@ -77,12 +81,12 @@ FIGURES: dict[str, Callable[[], None]] = {"logs": logs_over_docker, "validate": 
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    """Print the figures that are named, or all of them, one a line."""
+    """Measure the named figures, or all of them, and print one JSON line for each."""
     parser = argparse.ArgumentParser(prog="first-hour", description=__doc__)
     parser.add_argument("figures", nargs="*", metavar="FIGURE", help=f"one of {', '.join(FIGURES)}; all by default")
     chosen = parser.parse_args(arguments).figures or list(FIGURES)
     if unknown := set(chosen) - FIGURES.keys():
-        parser.error(f"no such figure: {', '.join(sorted(unknown))}")
+        parser.error(f"unknown figure: {', '.join(sorted(unknown))}")
     for name in chosen:
         FIGURES[name]()
     return 0

@@ -1,6 +1,6 @@
-"""From a push to what is stored, and back: one manager that follows a repository with 500 stacks on the same disk.
+"""Benchmark of git sync and rollback on one manager with a local repository of 500 stacks: `make bench NAME=gitops`.
 
-The stacks have services without tasks, so that only following is measured. A push is told by a webhook, as GitHub signs it.
+The services have no replicas, so only the sync is measured. Pushes are announced by a webhook with GitHub's signature.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ SECRET = "a secret of the benchmark alone"
 
 
 class Manager:
-    """A running manager, and the repository that it follows."""
+    """A running manager and the git repository that it syncs from."""
 
     def __init__(self, place: Path) -> None:
         self.repository = Repository(place / "ops")
@@ -67,11 +67,11 @@ class Manager:
         self.process.wait(60)
 
     def push(self, number: int) -> str:
-        """Change one stack of all; the commit."""
+        """Commit a change to one stack, and return the commit ID."""
         return self.repository.commit({"stack7.yaml": _stack(number)})
 
     def tell(self) -> None:
-        """What a forge does after a push; returns once the answer is there."""
+        """Send the push webhook as a git host would, and wait for the response."""
         signature = hmac.new(SECRET.encode(), b"{}", hashlib.sha256).hexdigest()
         connection = http.client.HTTPConnection("127.0.0.1", self.hooks, timeout=60)
         connection.request("POST", "/hooks/main?wait", b"{}", {"X-Hub-Signature-256": f"sha256={signature}"})
@@ -84,7 +84,7 @@ class Manager:
         return source
 
     def processor_seconds(self) -> float:
-        """What the daemon and all that it has started have used."""
+        """Return the CPU seconds used by the daemon and its finished child processes."""
         fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
         return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
@@ -110,7 +110,7 @@ def _milliseconds(doing: Callable[[], object]) -> float:
 
 
 def measure_pushes(node: Manager) -> None:
-    """By webhook, with a warm mirror: all of it, from the message to the answer that it is stored."""
+    """Measure the time from a webhook request to the response that the commit is stored, with a warm git mirror."""
     times = []
     for number in range(1, PUSHES + 1):
         commit = node.push(number)
@@ -120,7 +120,9 @@ def measure_pushes(node: Manager) -> None:
 
 
 def measure_one_of_many(node: Manager) -> None:
-    """From the fetch until it is stored: a look that finds a commit, less one that finds nothing new."""
+    """Measure the time from fetch to store: the duration of a poll that finds a commit, minus that of a poll that finds
+    none.
+    """
     times = []
     for number in range(100, 100 + PUSHES):
         sync = lambda: node.client.call(SYNC, SyncRequest(source="main", only_news=True))  # noqa: E731
@@ -128,12 +130,12 @@ def measure_one_of_many(node: Manager) -> None:
         node.push(number)
         times.append(_milliseconds(sync) - nothing)
     newest = node.client.call(HISTORY, HistoryRequest()).items[0]
-    assert {change.service for change in newest.changes} == {"stack7_web"}, "only that stack is touched"
+    assert {change.service for change in newest.changes} == {"stack7_web"}, "only the changed stack should be deployed"
     figure("one_of_500_stacks_changed_ms", statistics.median(times), "ms", worst=max(times), stacks=STACKS)
 
 
 def measure_rollbacks(node: Manager) -> None:
-    """Between the last two commits, there and back again."""
+    """Measure rollbacks, alternating between the last two commits."""
     newest, before = node.repository.git("rev-parse", "HEAD", "HEAD~1").split()
     times = [
         _milliseconds(lambda commit=commit: node.client.call(GO_BACK, GoBackRequest(revision=commit)))  # type: ignore[misc]
@@ -143,7 +145,7 @@ def measure_rollbacks(node: Manager) -> None:
 
 
 def measure_polls(node: Manager) -> None:
-    """A look each second, less what the daemon uses without any."""
+    """Measure the CPU time of one poll that finds no commit: the daemon's use at one poll per second, minus its idle use."""
     node.client.call(PUT_SOURCE, PutSourceRequest(name="main", interval_ns=SECOND))
     node.client.call(SYNC, SyncRequest(source="main"))
     followed = _used(node)
@@ -153,7 +155,7 @@ def measure_polls(node: Manager) -> None:
 
 
 def _used(node: Manager) -> float:
-    """Seconds of processor time in `POLLS` seconds, once the last change has settled."""
+    """Let the last change settle, then return the daemon's CPU time over `POLLS` seconds."""
     time.sleep(2)
     began = node.processor_seconds()
     time.sleep(POLLS)

@@ -1,12 +1,11 @@
-"""`make bench NAME=many-networks`: twenty networks of twenty services each, over three nodes; needs root, nftables and busybox,
-and takes three minutes.
+"""Benchmark of 20 networks with 20 services each on three nodes: `make bench NAME=many-networks`.
 
-wrong_answers       on each network a task of each node asks for every service by its short name, which the other networks have
-                    as well. An answer is right if it comes from the service of the own network
-all_reachable_s     from the moment in which all tasks run until every answer is right
-faults_found_by_doctor    in the networks of all nodes, afterwards
+wrong_answers           responses from the wrong service; on each network, one task per node connects to every service by
+                        its short name, which the other networks also use
+all_reachable_s         time from all tasks running until every response is correct
+faults_found_by_doctor  network problems that `stackd doctor` reports afterwards, on all nodes
 
-Network namespaces stand for hosts.
+Needs root, nftables and busybox, and takes three minutes. Hosts are network namespaces.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ for number in range({SERVICES}):
 
 
 def stack(name: str) -> str:
-    """Services that answer with their name; they all join the stack's own network."""
+    """Return a stack whose services share its default network and respond with their own name."""
     services = {
         f"s{number}": {
             "image": "busybox",
@@ -50,13 +49,13 @@ def stack(name: str) -> str:
 
 
 def askers(node: ClusterNode) -> dict[str, str]:
-    """The process of one task of the node for each stack that has any there."""
+    """Return the PID of one task on the node for each stack that has tasks there."""
     records = [TaskDirectory(path).record() for path in (node.data / "process/tasks").iterdir()]
     return {record.stack: record.init.split()[0] for record in records if record is not None and record.init}
 
 
 def answers(cluster: Cluster) -> list[tuple[str, str]]:
-    """What was heard everywhere, beside what should have been."""
+    """Connect to every service from every node, and return pairs of actual and expected response."""
 
     def ask(place: tuple[ClusterNode, str, str]) -> list[tuple[str, str]]:
         node, name, process = place
@@ -70,7 +69,7 @@ def answers(cluster: Cluster) -> list[tuple[str, str]]:
 
 
 def doctor(cluster: Cluster) -> list[str]:
-    """What isn't as it is to be with the networks, on each node and as the manager sees all of them."""
+    """Return the network problems that `stackd doctor` reports, for each node and for the whole cluster."""
     said = [node.cli("doctor", "--data-dir", node.data, "-o", "json").json()["items"] for node in cluster.nodes]
     assert any(one["name"] == "all nodes" for one in said[0])
     found = [one for several in said for one in several if one["name"] in ("networks", "all nodes")]

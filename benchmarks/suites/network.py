@@ -1,13 +1,13 @@
-"""Networks of one node: `make bench NAME=network`; needs root. Prints JSON.
+"""Benchmark of task networking on one node: `make bench NAME=network`. Needs root, and prints JSON.
 
-attach_p50_ms      from a task's bare namespace to its interface with address, and the virtual addresses that it reaches
-attach_per_s       the same, one task after the other
-fan_out_100_ms     one service has changed: until 100 namespaces lead to its tasks as they are now
-cold_program_s     1,000 services of 10 tasks each, into one namespace
+attach_p50_ms      time to give an empty network namespace its interface, address and virtual IP rules
+attach_per_s       the same operation, as sequential attachments per second
+fan_out_100_ms     time until 100 namespaces route to the current tasks of a changed service
+cold_program_s     time to program 1,000 services of 10 tasks each into one namespace
 vip_throughput_ratio, vip_connections_ratio
-                   bytes and connections per second through a virtual address, over those without it
+                   bytes and connections per second through a virtual IP, relative to a direct connection
 
-Namespaces stand for tasks, so no other part of a start is measured.
+Tasks are bare network namespaces, so the rest of task startup is not measured.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ from stackd.net.overlay.reconciler import Wiring
 FRONT = NetworkId("front")
 TASKS = 100
 OWN = IPv4Network("10.213.0.0/20")
-"""As the node's own network."""
+"""Subnet that stands in for the node's local bridge network."""
 
 
 @contextmanager
 def namespace() -> Iterator[str]:
-    """The file of a new network namespace."""
+    """Create a network namespace, and yield its path under /proc."""
     with subprocess.Popen(("unshare", "--net", "sh", "-c", "echo; exec sleep 600"), stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         process.stdout.readline()
@@ -67,7 +67,7 @@ def news(services: Sequence[NetworkService]) -> NodeNetworks:
 
 
 def attach(networks: Wiring, namespaces: Sequence[str]) -> list[float]:
-    """Seconds for each."""
+    """Attach each namespace to the network, and return the seconds that each attachment took."""
     took: list[float] = []
     for number, file in enumerate(namespaces):
         name = f"sdbench{number}"
@@ -81,8 +81,11 @@ def attach(networks: Wiring, namespaces: Sequence[str]) -> list[float]:
 
 
 def through_virtual_address(server: str, client: str) -> tuple[list[float], list[float]]:
-    """Seconds for a connection, and bytes per second: directly to the first task, and through the address of its service. It is
-    alone there."""
+    """Return connect times and throughputs, each for a direct connection to the first task and through its service's virtual
+    IP.
+
+    The task must be the service's only backend.
+    """
     program = (sys.executable, str(Path(__file__).parents[1] / "support" / "virtual_address_client.py"))
     with subprocess.Popen(("nsenter", f"--net={server}", *program, address(0)), stdout=subprocess.PIPE) as serving:
         assert serving.stdout is not None

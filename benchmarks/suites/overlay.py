@@ -1,13 +1,14 @@
-"""`make bench NAME=overlay`: networks and published ports between nodes; needs root and nftables, and takes two minutes.
+"""Benchmark of overlay networks and the routing mesh: `make bench NAME=overlay`. Needs root and nftables, and takes two
+minutes.
 
-requests_failed             of 20,000 to a service that is updated meanwhile, by way of a published port, of another node, and
-                            of a virtual address, each on a new connection; the server dies at once when it is told to stop
-propagate_p99_ms            from the moment in which a change is stored until all three nodes lead connections by it, while a
-                            service is scaled up and down; `loaded_ms` is the same during the requests above
-overlay_throughput_ratio    between tasks of two nodes, over that of the same VXLAN set up by hand with `ip`, in turns
-remote_1000_ms              until a node leads to 1,000 tasks on others that it has just heard of
+requests_failed             failures among 20,000 requests during updates, each on a new connection to a published port,
+                            another node or a virtual IP; the server exits immediately on SIGTERM
+propagate_p99_ms            time from storing a change until all three nodes route by it, while a service is scaled up
+                            and down; `loaded_ms` is the same during the requests above
+overlay_throughput_ratio    throughput between tasks on two nodes, relative to the same VXLAN configured with `ip`
+remote_1000_ms              time for a node to program routes to 1,000 new remote tasks
 
-Network namespaces stand for hosts.
+Hosts are network namespaces.
 """
 
 from __future__ import annotations
@@ -38,12 +39,12 @@ from tests.support.hosts.namespaces import Host
 
 REQUESTS = 20_000
 ASKERS = 8
-"""Beside each other in each place."""
+"""Number of concurrent clients at each location."""
 
 DEADLINE_SECONDS = 120
 CHANGES = 150
 CHANGE_SECONDS = 0.2
-"""A task has started or stopped by then."""
+"""Pause between scale operations, long enough for a task to start or stop."""
 
 ROUNDS = 4
 SECONDS = 1.5
@@ -69,7 +70,7 @@ while time.perf_counter() < until:
 
 
 def measure_updates(cluster: Cluster) -> None:
-    """Update after update while many ask."""
+    """Count failed requests while the service is updated repeatedly under load."""
     deploy(cluster[0], "0", "stop-first")
     asked, updates, answered = Askers(cluster, ASKERS), 0, 0
     began = time.monotonic()
@@ -92,7 +93,9 @@ def measure_updates(cluster: Cluster) -> None:
 
 
 def settle_ms(node: ClusterNode) -> float:
-    """Within which time 99 % of the leader's last changes were in the kernel of all nodes."""
+    """Return the 99th percentile of the time that the leader's recent network changes took to reach every node's kernel, in
+    ms.
+    """
     script = f"import urllib.request as r; print(r.urlopen('http://{METRICS}/metrics').read().decode())"
     lines = node.host_of.run(sys.executable, "-c", script).splitlines()
     seconds = next(line.split()[-1] for line in lines if line.startswith('stackd_networks_settle_seconds{quantile="0.99"'))
@@ -100,7 +103,7 @@ def settle_ms(node: ClusterNode) -> float:
 
 
 def measure_settling(cluster: Cluster) -> None:
-    """A leader that has just started remembers no changes from before."""
+    """Measure how fast network changes propagate. The leader is restarted first, to reset its latency metric."""
     leader, loaded = cluster[0], settle_ms(cluster[0])
     leader.kill()
     leader.start()
@@ -113,7 +116,7 @@ def measure_settling(cluster: Cluster) -> None:
 
 
 def throughput(sink: Sequence[str], source: Sequence[str], target: str) -> float:
-    """Gbit/s from one namespace to another; `sink` and `source` are what comes before a command there."""
+    """Return the TCP throughput between two namespaces, in Gbit/s. `sink` and `source` are command prefixes that enter them."""
     with subprocess.Popen([*sink, sys.executable, "-c", SINK], stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout is not None
         server.stdout.readline()
@@ -123,7 +126,7 @@ def throughput(sink: Sequence[str], source: Sequence[str], target: str) -> float
 
 @contextlib.contextmanager
 def by_hand(hosts: Sequence[Host]) -> Iterator[list[tuple[str, ...]]]:
-    """Two namespaces that the same devices connect as stackd makes them: 10.99.0.1 and 10.99.0.2."""
+    """Connect two namespaces (10.99.0.1 and 10.99.0.2) with `ip`, using the same VXLAN and bridge devices as stackd."""
     names = [f"{host.namespace}-hand" for host in hosts]
     bridges = [f"{host.namespace}-br" for host in hosts]
     macs = ["02:42:0a:63:00:01", "02:42:0a:63:00:02"]
@@ -165,7 +168,7 @@ def measure_throughput(cluster: Cluster) -> None:
 
 
 def measure_remote() -> None:
-    """One task here, 1,000 elsewhere."""
+    """Measure how long a node with one local task takes to program routes to 1,000 remote tasks."""
     members = tuple(
         Member(task_id=TaskId(f"t{one}"), node_id=NodeId("n"), slot=one, v4=address(one), host=f"192.0.2.{one % 9 + 1}")
         for one in range(1, 1_001)
@@ -193,10 +196,10 @@ PARTS = ("remote", "updates", "propagate", "throughput")
 
 def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="make bench NAME=overlay", description=__doc__)
-    parser.add_argument("--part", choices=PARTS, action="append", help="only this (repeatable)")
+    parser.add_argument("--part", choices=PARTS, action="append", help="run only this part (repeatable)")
     parts = parser.parse_args(arguments).part or PARTS
     if parts == ["remote"]:
-        unshare(CLONE_NEWNET)  # its hosts are made up, and nodes try out the way to others: from here none leads anywhere
+        unshare(CLONE_NEWNET)  # nodes probe their peers, and these peers are fictitious: keep the probes in an empty namespace
         measure_remote()
         return 0
     if "remote" in parts:

@@ -1,8 +1,8 @@
-"""One node against the engine's floor and against Docker Swarm on an engine of its own, in the same run.
+"""Benchmark of one node against bare Docker Engine calls (the "floor") and Docker Swarm: `make bench NAME=single-node`.
 
-Twenty tasks of one image (by id), restart delay 0, monitor 1 ns, no ports, bridge network, on both sides. The floor is
-the same create and start calls by a bare client, four at a time; for updates, the calls that replace one container after
-the other. Needs root, dockerd and a static busybox.
+Swarm runs on a separate dockerd in the same run. Both services have 20 tasks of one image (by ID), restart delay 0, monitor 1
+ns, no ports and the bridge network. The floor is a plain client that makes the same create and start calls, four at a time; for
+updates, it replaces one container at a time. Needs root, dockerd and a static busybox.
 """
 
 from __future__ import annotations
@@ -46,8 +46,10 @@ IN_THE_ENGINES_NETWORK = """networks:
 def stack_text(
     image: str, name: str = "bench", replicas: int = TASKS, executor: str = "docker", networks: str = IN_THE_ENGINES_NETWORK
 ) -> str:
-    """The stack under test: the same settings as the peer's service, which is in the engine's own network and in no other.
-    Without `networks` it is on one of its own."""
+    """Return the benchmark's stack file, with the same settings as the Swarm service.
+
+    By default the service uses only Docker's bridge network. With an empty `networks`, it uses the stack's default network.
+    """
     command = ", ".join(f'"{word}"' for word in COMMAND)
     return f"""name: {name}
 x-stackd: {{executor: {executor}}}
@@ -64,7 +66,7 @@ services:
 
 
 class OurNode:
-    """A running `stackd up`, and a client of it. `executor` is what the service asks for, `how` are further options of `up`."""
+    """A running `stackd up` with a client. `executor` is the service's executor, and `options` are extra arguments for `up`."""
 
     def __init__(self, place: Path, image: str, executor: str, *how: str) -> None:
         self.image = image
@@ -78,7 +80,7 @@ class OurNode:
         self.client = Client(f"unix://{self.data_dir}/stackd.sock", timeout_seconds=WAIT_SECONDS)
 
     def close(self) -> None:
-        """End the daemon with all its tasks."""
+        """Stop the daemon and all its tasks."""
         self.client.close()
         subprocess.run([*STACKD, "down", "--data-dir", str(self.data_dir)], timeout=120, check=False, capture_output=True)
         self.process.terminate()
@@ -89,15 +91,15 @@ class OurNode:
         self.client.call(APPLY, ApplyRequest(stacks=(loaded.spec,), files=("bench.yaml",)))
 
     def until(self, condition: Callable[[ServiceView], bool]) -> None:
-        """Follow what the daemon pushes until the service fulfils `condition`."""
+        """Watch service updates from the daemon until the benchmark service satisfies `condition`."""
         for services in self.client.stream(WATCH, ListRequest()):
             if any(service.name == SERVICE and condition(service) for service in services.items):
                 return
-        raise RuntimeError("the daemon ended the connection")
+        raise RuntimeError("the daemon closed the watch stream")
 
 
 class EngineNode(OurNode):
-    """A node on one engine."""
+    """A stackd node that runs its tasks on a Docker Engine."""
 
     def __init__(self, engine: PrivateDockerd, image: str, place: Path) -> None:
         super().__init__(place, image, "docker", "--docker-host", engine.url)
@@ -110,7 +112,7 @@ class EngineNode(OurNode):
 
 @contextmanager
 def our_node() -> Iterator[EngineNode]:
-    """A node on a private engine; both are gone afterwards."""
+    """Start a stackd node on a private dockerd, and remove both on exit."""
     with private_dockerd() as engine, tempfile.TemporaryDirectory(prefix="stackd-bench-") as place:
         node = EngineNode(engine, prepare_image(engine), Path(place))
         try:
@@ -120,14 +122,14 @@ def our_node() -> Iterator[EngineNode]:
 
 
 def save_image(archive: Path) -> None:
-    """The image that engines run, for a node that has none."""
+    """Save the benchmark image as an archive, for a node without Docker Engine."""
     with private_dockerd() as engine:
         engine.docker("save", "-o", str(archive), prepare_image(engine))
 
 
 @contextmanager
 def node_without_engine(place: Path, archive: Path) -> Iterator[OurNode]:
-    """A node that runs images by itself."""
+    """Start a node that runs container images with the process executor, and load the benchmark image."""
     node = OurNode(place / "node", "bench:1", "container", "--executor", "process")
     try:
         host = f"unix://{node.data_dir}/stackd.sock"
@@ -138,7 +140,7 @@ def node_without_engine(place: Path, archive: Path) -> Iterator[OurNode]:
 
 
 def look_until(condition: Callable[[], bool], failure: str) -> None:
-    """Ask the engine as often as it is asked on the peer's side: every look costs the engine time."""
+    """Poll until `condition` holds. The interval is the same as for Swarm, because each poll costs dockerd time."""
     deadline = time.monotonic() + WAIT_SECONDS
     while not condition():
         if time.monotonic() > deadline:
@@ -191,13 +193,13 @@ def kill_to_running(node: EngineNode) -> float:
 def remove(node: EngineNode) -> float:
     def action() -> None:
         node.client.call(REMOVE_STACK, NameRequest(name="bench"))
-        look_until(lambda: not node.containers(), "containers are left")
+        look_until(lambda: not node.containers(), "the stack's containers were not removed")
 
     return seconds(action)
 
 
 def save_to_create(node: EngineNode) -> float:
-    """From the moment the stack file is saved to the engine's word that the first container is created."""
+    """Return the median seconds from saving a stack file to dockerd's `create` event for its first container."""
 
     def once(number: int) -> float:
         created: list[float] = []
@@ -220,7 +222,7 @@ def save_to_create(node: EngineNode) -> float:
 
 
 def process_times(pids: Sequence[int]) -> float:
-    """CPU seconds that the processes have used."""
+    """Return the total CPU seconds that the processes have used."""
     ticks = 0
     for pid in pids:
         fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
@@ -229,7 +231,7 @@ def process_times(pids: Sequence[int]) -> float:
 
 
 def family(pid: int) -> list[int]:
-    """A process and its descendants."""
+    """Return the PIDs of a process and its descendants."""
     children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
     return [pid, *(one for child in children for one in family(int(child)))]
 
@@ -244,7 +246,7 @@ def pss_megabytes(pids: Sequence[int]) -> float:
 
 
 def idle(node: OurNode) -> None:
-    """CPU and memory of the daemon with twenty tasks running and nothing happening."""
+    """Measure the daemon's CPU and memory use while its 20 tasks are idle."""
     node.until(lambda service: service.converged)
     pids = family(node.process.pid)
     before = process_times(pids)
@@ -254,13 +256,13 @@ def idle(node: OurNode) -> None:
 
 
 def idle_per_task(node: OurNode) -> None:
-    """Memory of all that runs besides the daemon, for each task."""
+    """Measure the memory per task of all the daemon's descendant processes."""
     node.until(lambda service: service.converged)
     figure("idle_mb_per_task", pss_megabytes(family(node.process.pid)[1:]) / TASKS, "MiB", tasks=TASKS)
 
 
 def commands(node: OurNode) -> None:
-    """Wall time of whole commands, the median of several."""
+    """Measure the median wall time of `stackd version` and `stackd service ls`."""
     host = f"unix://{node.data_dir}/stackd.sock"
 
     def wall(*arguments: str) -> float:
@@ -274,7 +276,9 @@ def commands(node: OurNode) -> None:
 
 
 def measure_peer(*, briefly: bool) -> dict[str, float]:
-    """The floor and Swarm, on an engine in a namespace of its own; `briefly`: what our own images are compared with."""
+    """Measure bare Docker Engine calls and Swarm on an isolated dockerd. With `briefly`, Swarm is only timed for creation and
+    one update.
+    """
     with private_dockerd(isolated=True) as engine:
         image = prepare_image(engine)
         floor = {**measure_floor(engine.url, image, parallel=(4,)), **measure_floor_roll(engine.url, image)}
@@ -282,13 +286,13 @@ def measure_peer(*, briefly: bool) -> dict[str, float]:
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    """Measure the peer, then us, and print a figure per line."""
+    """Measure the baselines, then stackd, and print one JSON line per figure."""
     parser = argparse.ArgumentParser(prog="single-node", description=__doc__)
-    parser.add_argument("--ours-only", action="store_true", help="skip the peer: print our seconds without ratios")
-    parser.add_argument("--images-only", action="store_true", help="measure us without an engine only")
     parser.add_argument(
-        "--briefly", action="store_true", help="on an engine only, and there only to create and to update one by one"
+        "--ours-only", action="store_true", help="skip the baselines, and print stackd's figures without ratios"
     )
+    parser.add_argument("--images-only", action="store_true", help="measure stackd only without Docker Engine")
+    parser.add_argument("--briefly", action="store_true", help="measure only creation and a serial update, on Docker Engine")
     options = parser.parse_args(arguments)
     peer = {} if options.ours_only else measure_peer(briefly=options.images_only or options.briefly)
 
@@ -315,7 +319,7 @@ def main(arguments: Sequence[str] = ()) -> int:
 
 
 def on_engine(compare: Callable[[str, str, float], None]) -> None:
-    """The figures of a node with Docker."""
+    """Measure all figures of a node that uses the Docker executor."""
     with our_node() as node:
         compare("create_20_over_floor", "floor_create_20_par4", create(node))
         idle(node)
@@ -330,7 +334,7 @@ def on_engine(compare: Callable[[str, str, float], None]) -> None:
 
 
 def briefly_on_engine(compare: Callable[[str, str, float], None]) -> None:
-    """The first figures of the two kinds of networks."""
+    """Measure only creation and a serial update, on Docker's bridge network and on a stack network."""
     create_and_roll(compare, "", IN_THE_ENGINES_NETWORK)
     create_and_roll(compare, "networks_", "")
 

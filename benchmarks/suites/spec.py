@@ -1,7 +1,7 @@
-"""What checking stack files costs: `make bench NAME=spec`. Prints one JSON object per figure; needs no daemon.
+"""Benchmark of stack file validation: `make bench NAME=spec`. Prints one JSON object per figure, and needs no daemon.
 
-The loader runs in this process, as in a daemon that follows a source; `validate_200_stacks_s` is the whole command on a
-directory, start of the interpreter included, as a CI job runs it.
+The loader runs in this process, as it does in a daemon that syncs a source. `validate_200_stacks_s` times the whole command on
+a directory, including interpreter startup, as in a CI job.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def a_large_file() -> str:
 
 
 def a_usual_file() -> str:
-    """About 5 KB with most keys that people use."""
+    """Return a typical stack file: about 5 KB, with the most common keys."""
     return "services:\n" + "".join(_DETAILS.format(name=f"web{number}") for number in range(7)) + "volumes:\n  data: {}\n"
 
 
@@ -88,7 +88,7 @@ def whole_command() -> float:
 
 def main(arguments: Sequence[str] = ()) -> int:
     large, usual = a_large_file(), a_usual_file()
-    load(usual)  # imports and caches
+    load(usual)  # warm up imports and caches
     cpu = []
     for _ in range(3):
         start = time.process_time()

@@ -1,12 +1,12 @@
-"""`make bench NAME=take-over`: what it costs to come from Swarm or Compose.
+"""Benchmark of migration from Swarm or Compose: `make bench NAME=take-over`. It has three parts.
 
-*Import*: each stack file of a corpus is deployed by the official client on a real swarm of its own, imported, removed, and
-deployed again from the imported files. Then the swarm has to hold the same services, networks and configs as before.
+*Import*: the Docker CLI deploys each stack file of a corpus on a private swarm. The stack is imported, removed and redeployed
+from the imported files. The swarm must then have the same services, networks and configs as before.
 
-*In place*: a web server that Compose runs is taken over, and given back, while requests go on. Then the same with a file that
-says something else, so that the container is replaced, and comes back.
+*In place*: stackd takes over a web server from Compose and releases it again, under load. This is repeated with a changed stack
+file, so that the container is replaced and later restored.
 
-*Hosts*: see `take_over_hosts.py`.
+*Hosts*: see `benchmarks/support/swarm_migration.py`.
 
     make bench NAME=take-over ARGS='--corpus FOLDER --only NAME --show'
     make bench NAME=take-over ARGS=--in-place
@@ -37,7 +37,7 @@ TARGET = 0.98
 
 
 def measure_in_place() -> None:
-    """Two rounds: the container that runs is equal, and it is not."""
+    """Measure an in-place takeover twice: with a stack file that matches the running container, and with one that differs."""
     with private_dockerd() as dockerd, running_node("docker", dockerd) as node:
         dockerd.import_image(IMAGE, busybox_archive())
         for name, more in (("in_place", ""), ("replaced", "environment: {ROOM: new}")):
@@ -61,15 +61,15 @@ def measure_in_place() -> None:
 
 
 def main(arguments: list[str]) -> int:
-    """Compare all stacks of the corpus; exit code 1 if too few come back equal."""
+    """Run the migration benchmark. Return 1 if too few stacks of the corpus are unchanged after import and redeployment."""
     options = argparse.ArgumentParser(prog="take-over")
-    options.add_argument("--corpus", type=Path, default=CORPUS, help="folder with a folder for each stack.yml")
+    options.add_argument("--corpus", type=Path, default=CORPUS, help="directory with one subdirectory per stack.yml")
     options.add_argument(
-        "--only", action="append", default=[], metavar="NAME", help="only the stack in this folder (repeatable)"
+        "--only", action="append", default=[], metavar="NAME", help="import only the stack in this subdirectory (repeatable)"
     )
-    options.add_argument("--show", action="store_true", help="tell each stack that is refused")
-    options.add_argument("--in-place", action="store_true", help="only the second part, which needs no corpus")
-    options.add_argument("--hosts", action="store_true", help="only the third part, on three hosts in namespaces")
+    options.add_argument("--show", action="store_true", help="print each stack that cannot be deployed")
+    options.add_argument("--in-place", action="store_true", help="run only the in-place takeover, which needs no corpus")
+    options.add_argument("--hosts", action="store_true", help="run only the Swarm migration on three simulated hosts")
     given = options.parse_args(arguments)
     if not given.in_place:
         measure_hosts()

@@ -1,8 +1,8 @@
-"""Updates under load: `make bench NAME=updates`; needs root and nftables, takes some minutes. Ends with 1 if a request failed.
+"""Benchmark of rolling updates under load: `make bench NAME=updates`. Exits with 1 if a request fails.
 
-Three web servers on one node are replaced again and again, while clients ask at their published port and, in a task of the same
-stack, at their name. Servers that die at once when they are told to stop get a new connection for each request; those that end
-each connection with an answer are asked over connections that are kept.
+Three web servers on one node are replaced repeatedly. Clients send requests to the published port and, from a task of the same
+stack, to the service name. Servers that exit immediately on SIGTERM get a new connection for each request. Servers that shut
+down gracefully get keep-alive connections. Needs root and nftables, and takes several minutes.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ PROGRAMS = Path(__file__).parents[2] / "tests" / "support"
 
 STACK = """\
 name: shop
-x-stackd: {{drain_time: 10s}}  # a busy machine may take longer than the usual second for an answer
+x-stackd: {{drain_time: 10s}}  # a busy machine may need more than the default second to respond
 services:
   web:
     image: host
@@ -45,7 +45,9 @@ services:
 
 
 class Kind(NamedTuple):
-    """`connections`: new or kept; `farewell`: abrupt or graceful."""
+    """An update scenario. `connections` is "new" or "kept" (keep-alive); `farewell` is the server's shutdown, "abrupt" or
+    "graceful".
+    """
 
     order: str
     connections: str
@@ -61,7 +63,7 @@ KINDS = (
 
 
 class Outcome(NamedTuple):
-    """`failed` says for each request that failed through which way it went, and why."""
+    """Request counts of one scenario. `failed` has the client's location and the error for each failed request."""
 
     updates: int
     answered: int
@@ -70,7 +72,9 @@ class Outcome(NamedTuple):
 
 
 def update_under_load(node: RunningNode, kind: Kind, requests: int) -> Outcome:
-    """Replace all servers again and again until each way has seen half of the requests."""
+    """Update the service repeatedly until the client in the stack and the client on the host have each completed half of
+    `requests`.
+    """
     port, file = free_port(), node.home / "shop.yaml"
     counts = node.home / "counts"
     counts.mkdir(exist_ok=True)
@@ -81,12 +85,12 @@ def update_under_load(node: RunningNode, kind: Kind, requests: int) -> Outcome:
     updates = 0
     _apply(node, file, STACK.format(release=updates, **settings))
     with _asking(port, kind.connections, ways["outside"]):
-        node.eventually(lambda: all(_counts(path)["answered"] > 20 for path in ways.values()), "both ways have answers")
+        node.eventually(lambda: all(_counts(path)["answered"] > 20 for path in ways.values()), "both clients get responses")
         while not updates or min(_counts(path)["answered"] for path in ways.values()) < requests / 2:
             updates += 1
             _apply(node, file, STACK.format(release=updates, **settings))
         found = {name: _counts(path) for name, path in ways.items()}
-    node.cli("stack", "rm", "shop")  # else the next clients would meet servers of this kind
+    node.cli("stack", "rm", "shop")  # otherwise the next scenario's clients would reach these servers
     return Outcome(
         updates,
         sum(one["answered"] for one in found.values()),
@@ -104,7 +108,7 @@ def _apply(node: RunningNode, file: Path, text: str) -> None:
 
 @contextlib.contextmanager
 def _asking(port: int, connections: str, file: Path) -> Iterator[None]:
-    """Clients on the host."""
+    """Run HTTP clients on the host for the duration of the block."""
     command = (sys.executable, PROGRAMS / "clients" / "page_clients.py", "127.0.0.1", str(port), connections, file)
     with subprocess.Popen(command) as clients:
         try:
@@ -122,7 +126,9 @@ def _counts(file: Path) -> dict[str, Any]:
 
 def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="make bench NAME=updates", description=__doc__)
-    parser.add_argument("--requests", type=int, default=20_000, help="for each kind of update (default: %(default)s)")
+    parser.add_argument(
+        "--requests", type=int, default=20_000, help="number of requests for each scenario (default: %(default)s)"
+    )
     wanted = parser.parse_args(arguments)
     failures: list[str] = []
     with running_node("process") as node:

@@ -1,8 +1,8 @@
-"""`make bench NAME=updates-between-nodes`: requests while the tasks of three nodes are replaced; needs root and nftables, and
-takes some four minutes. Ends with 1 if one failed.
+"""Benchmark of requests while tasks on three nodes are replaced: `make bench NAME=updates-between-nodes`.
 
-Clients ask at published ports, also of nodes that lead them on, and at a virtual address, each time on a new connection. The
-servers die at once when they are told to stop. Network namespaces stand for hosts.
+Clients open a new connection for each request, to a virtual IP and to published ports, including those of nodes that forward
+the connection. The servers exit immediately on SIGTERM. Exits with 1 if a request fails. Needs root and nftables, and takes
+about four minutes. Hosts are network namespaces.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from tests.support.hosts.cross_node_load import (
 )
 
 ASKERS = 2
-"""Beside each other in each place. More take the processor away from the tasks that are to start."""
+"""Number of concurrent clients at each location. More clients would starve starting tasks of CPU."""
 
 Change = Callable[[Cluster, str], None]
 
@@ -62,9 +62,9 @@ CHANGES: tuple[Change, ...] = (stop_first, start_first, rollback, scaling, drain
 
 def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="make bench NAME=updates-between-nodes", description=__doc__)
-    parser.add_argument("--requests", type=int, default=20_000, help="in all (default: %(default)s)")
-    parser.add_argument("--only", choices=[change.__name__ for change in CHANGES], help="one kind of change")
-    parser.add_argument("--docker", action="store_true", help="the third node's tasks are containers")
+    parser.add_argument("--requests", type=int, default=20_000, help="total number of requests (default: %(default)s)")
+    parser.add_argument("--only", choices=[change.__name__ for change in CHANGES], help="run only this kind of change")
+    parser.add_argument("--docker", action="store_true", help="run the third node's tasks as Docker containers")
     wanted = parser.parse_args(arguments)
     changes = [change for change in CHANGES if wanted.only in (None, change.__name__)]
     releases = map(str, count(1))
@@ -82,7 +82,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def measure(cluster: Cluster, asked: Askers, change: Change, releases: map[str], requests: int) -> None:
-    """Change the service again and again until so many requests were answered."""
+    """Repeat `change` until `requests` requests have succeeded, and print the number that failed."""
     changes, before = 0, asked.counted()
     answered = failed = 0
     while answered < requests:

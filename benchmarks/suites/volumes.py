@@ -1,10 +1,10 @@
-"""`make bench NAME=volumes`: backups and moves of a volume of 384 MB; needs root and restic, and takes two minutes.
+"""Benchmark of backing up and moving a 384 MB volume: `make bench NAME=volumes`. Needs root and restic, and takes two minutes.
 
-held_ms_384mb                   how long a service is held for a backup, while it writes 1 MB a second; the longest of three
-backup_unchanged_over_restic    `stackd volume backup` of a volume that hasn't changed, over restic alone, in turns
-move_outage_s_384mb             between the last thing that the service does on one node and the first on the other
+held_ms_384mb                   time that a backup pauses a service that writes 1 MB/s; the longest of three
+backup_unchanged_over_restic    duration of `stackd volume backup` for an unchanged volume, relative to plain restic
+move_outage_s_384mb             time between the service's last write on the old node and its first on the new one
 
-The repository is a directory. Network namespaces stand for hosts.
+The restic repository is a local directory. Hosts are network namespaces.
 """
 
 from __future__ import annotations
@@ -82,13 +82,13 @@ def measure_holding(manager: ClusterNode) -> None:
     typed(manager, "volume", "backup", "bench_data")
     held = []
     for _ in range(ROUNDS):
-        time.sleep(3)  # something has to be new
+        time.sleep(3)  # let the service write new data
         held.append(json.loads(typed(manager, "volume", "backup", "bench_data", "-o", "json"))["held_seconds"] * 1000)
     figure("held_ms_384mb", max(held), "ms", median=statistics.median(held))
 
 
 def measure_unchanged(manager: ClusterNode, place: Path, repository: Path) -> None:
-    """Both have read the volume before."""
+    """Compare stackd's backup of an unchanged volume with plain restic. The first round of each is a warm-up."""
     (place / "quiet").touch()
     time.sleep(0.5)
     environment = {

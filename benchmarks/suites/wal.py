@@ -1,6 +1,6 @@
-"""How long a durable entry takes, and how long a restart: `python -m benchmarks.suites.wal [DIRECTORY]`.
+"""Benchmark of the write-ahead log's append latency and replay time: `python -m benchmarks.suites.wal [DIRECTORY]`.
 
-Prints one JSON object per figure. The directory should be on the disk whose figures are wanted; it is left empty.
+Prints one JSON object per figure. DIRECTORY selects the disk to measure; no files are left in it.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def append_one_by_one(path: Path) -> None:
 
 
 def sync_alone(path: Path) -> None:
-    """What the disk takes for the same without us: the floor of the figures above."""
+    """Measure a plain write and fsync of the same size, as the lower bound for the append latency."""
     path.mkdir()
     file = SystemDisk(path).create("floor")
     seconds = []
@@ -78,7 +78,7 @@ def replay(path: Path) -> None:
     found = read_log(SystemDisk(path), SEALER, IDENTITY)
     report("replay_100k_s", time.perf_counter() - start, "s")
     if len(found.entries) != REPLAYED:
-        raise SystemExit("the log lost entries")
+        raise SystemExit("the replayed log is missing entries")
 
 
 async def propose(path: Path) -> None:
@@ -99,7 +99,7 @@ async def propose(path: Path) -> None:
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    """Measure in a temporary directory, below the one that is given if one is."""
+    """Run the log benchmark in a temporary directory, created under the first argument if there is one."""
     with tempfile.TemporaryDirectory(dir=arguments[0] if arguments else None) as directory:
         path = Path(directory)
         sync_alone(path / "floor")

@@ -1,8 +1,8 @@
-"""The page of `stackd ui` on a large cluster: `make bench NAME=web`. Needs root, for network namespaces as hosts, and Chromium.
+"""Benchmark of the dashboard (`stackd ui`) on a large cluster: `make bench NAME=web`. Needs root and Chromium.
 
-One manager runs as a daemon. Its nodes are real agents with simulated hosts, and have 1,000 tasks. Services are scaled up and
-down all the time, so that some twenty records of tasks change in a second. What is measured: how much a browser loads, how many
-pictures a second it draws meanwhile, and what ten more viewers cost the manager.
+One manager runs as a daemon. Its nodes are real agents with simulated executors, and run 1,000 tasks. Services are scaled up
+and down continuously, so that about 20 task records change per second. The benchmark measures the download size, the browser's
+frame rate, and the manager's CPU cost for ten more viewers. Hosts are network namespaces.
 """
 
 from __future__ import annotations
@@ -63,12 +63,12 @@ def stack(name: str) -> str:
 
 
 class Watcher:
-    """One who watches: counts what it is told."""
+    """A subscriber to the dashboard stream that counts the task updates it receives."""
 
     def __init__(self, node: ClusterNode) -> None:
         self.first = b""
         self.tasks = 0
-        """Records of tasks since the first message."""
+        """Number of task records received after the initial snapshot."""
         self._client = Client(node.host)
         self._thread = threading.Thread(target=self._read)
         self._thread.start()
@@ -87,7 +87,7 @@ class Watcher:
 
 @contextmanager
 def changing(node: ClusterNode) -> Iterator[None]:
-    """Scale one service after the other down by a task, and up again: each makes half a dozen records change."""
+    """Scale each service down by one task and up again, for the duration of the block. Each step changes about six records."""
     ended = threading.Event()
     names = cycle([f"stack{place}_part{number}" for place in range(STACKS) for number in range(SERVICES)])
     replicas = cycle([REPLICAS - 1] * STACKS * SERVICES + [REPLICAS] * STACKS * SERVICES)
@@ -109,7 +109,7 @@ def changing(node: ClusterNode) -> Iterator[None]:
 
 
 def cpu_percent(node: ClusterNode) -> float:
-    """What the manager uses from now on, for a while."""
+    """Return the manager's CPU use over the next SECONDS, in percent."""
     before, began = cpu_seconds(node.pid), time.monotonic()
     time.sleep(SECONDS)
     return 100 * (cpu_seconds(node.pid) - before) / (time.monotonic() - began)
@@ -120,13 +120,13 @@ def all_have_it(watchers: Sequence[Watcher]) -> bool:
 
 
 def viewers(node: ClusterNode) -> None:
-    """What ten of them cost beside what happens anyway."""
+    """Measure the manager's additional CPU use for ten dashboard viewers, on an idle and on a changing cluster."""
     for name, load in (("", False), ("_busy", True)):
         with changing(node) if load else nullcontext():
             time.sleep(2)
             without = cpu_percent(node)
             watchers = [Watcher(node) for _ in range(VIEWERS)]
-            seconds_until(partial(all_have_it, watchers), "all have the picture")
+            seconds_until(partial(all_have_it, watchers), "all viewers have received the snapshot")
             time.sleep(2)
             told = watchers[0].tasks
             with_them = cpu_percent(node)
@@ -138,7 +138,7 @@ def viewers(node: ClusterNode) -> None:
 
 
 def frames(node: ClusterNode, picture: str) -> None:
-    """The slower of the two views that show all tasks."""
+    """Measure the frame rate of the two dashboard views that show all tasks, and report the lower one."""
     with (
         tempfile.TemporaryDirectory() as home,
         node.cli_in_background("ui", "--no-browser") as ui,
@@ -159,9 +159,9 @@ def frames(node: ClusterNode, picture: str) -> None:
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    """Print a figure per line."""
+    """Run the dashboard benchmark and print one JSON line per figure."""
     parser = argparse.ArgumentParser(prog="web", description=__doc__)
-    parser.add_argument("--picture", default="", metavar="FILE", help="Keep a picture of all nodes.")
+    parser.add_argument("--picture", default="", metavar="FILE", help="save a screenshot of the nodes view")
     picture = parser.parse_args(arguments).picture
     files = page_files()
     figure("page_kb_gzip", sum(len(gzip.compress(text, LEVEL)) for text in files.values()) / 1024, "KiB", files=len(files))
@@ -178,7 +178,7 @@ def main(arguments: Sequence[str] = ()) -> int:
                 done = manager.cli("apply", "--resolve-image", "never", *waits, "-f", file, seconds=120)
                 assert done.code == 0, done.err
             watcher = Watcher(manager)
-            seconds_until(lambda: bool(watcher.first), "the first picture is there")
+            seconds_until(lambda: bool(watcher.first), "the initial snapshot has arrived")
             watcher.close()
             size = len(gzip.compress(watcher.first, LEVEL)) / 1024
             figure("first_state_1000_tasks_kb_gzip", size, "KiB", whole_kb=len(watcher.first) / 1024)

@@ -1,5 +1,7 @@
-"""Five hosts with an engine each, for Swarm and for us, and how both are looked at: what runs is counted in the machine's
-process table, where a look costs neither side anything."""
+"""Five hosts with one dockerd each, shared by Swarm and stackd in the cluster benchmark.
+
+Running tasks are counted in /proc, so that polling puts no load on either orchestrator.
+"""
 
 from __future__ import annotations
 
@@ -28,13 +30,15 @@ _SCRIPT = "trap 'exit 0' TERM; sleep 1000000 & wait; : release"
 
 
 def command_of(release: str) -> list[str]:
-    """Runs until it is asked to end, then ends at once; a release called `bad` ends with 1 a moment after it has started."""
+    """Return a task command that exits immediately on SIGTERM. The release `bad` instead exits with 1 shortly after it
+    starts.
+    """
     return ["/bin/sh", "-c", "sleep 0.2; exit 1" if release == "bad" else f"{_SCRIPT} {release}"]
 
 
 @dataclass(frozen=True)
 class Running:
-    """What runs at a moment: tasks by release, and by host."""
+    """Counts of running tasks at one moment, by release and by host."""
 
     by_release: Counter[str]
     by_host: Counter[int]
@@ -45,7 +49,7 @@ class Running:
 
 
 class Engines:
-    """The hosts and their engines."""
+    """The benchmark's hosts, with their Docker Engines and API clients."""
 
     def __init__(self, network: Network, engines: Sequence[PrivateDockerd], image: str) -> None:
         self.network = network
@@ -58,7 +62,7 @@ class Engines:
         return self.network.hosts
 
     def running(self) -> Running:
-        """The tasks whose process is there, by the control group of their engine."""
+        """Count the running task processes. A task's host is identified by its dockerd's cgroup."""
         by_release: Counter[str] = Counter()
         by_host: Counter[int] = Counter()
         groups = {f"/{engine.group}/": number for number, engine in enumerate(self.engines)}
@@ -76,7 +80,7 @@ class Engines:
         return Running(by_release, by_host)
 
     def containers(self) -> int:
-        """How many containers there are on all engines, also those that have ended."""
+        """Return the number of containers on all hosts, including stopped ones."""
 
         def count(client: Any) -> int:
             return len(client.containers(all=True))
@@ -106,7 +110,7 @@ def engines_on_hosts() -> Iterator[Engines]:
 
 @dataclass
 class Watched:
-    """How long something took, and the fewest and the most tasks that ran meanwhile."""
+    """The duration of an operation, and the minimum and maximum number of tasks that ran during it."""
 
     seconds: float
     lowest: int
@@ -114,26 +118,26 @@ class Watched:
 
 
 def watch(engines: Engines, done: Callable[[Running], bool], began: float | None = None) -> Watched:
-    """Look until `done`. Raises TimeoutError."""
+    """Poll the running tasks until `done` returns True. Raises TimeoutError."""
     began = time.monotonic() if began is None else began
     lowest, highest = TASKS, 0
     while True:
         running = engines.running()
-        if running.total < lowest:  # a look takes a while, and may miss what starts in the middle of it
+        if running.total < lowest:  # a scan of /proc is not atomic, and can miss a task that starts during it
             lowest = min(lowest, max(running.total, engines.running().total))
         highest = max(highest, running.total)
         if done(running):
             return Watched(time.monotonic() - began, lowest, highest)
         if time.monotonic() - began > LIMIT_SECONDS:
-            raise TimeoutError(f"not done after {LIMIT_SECONDS:.0f} s: {running}")
+            raise TimeoutError(f"timed out after {LIMIT_SECONDS:.0f} s: {running}")
         time.sleep(POLL_SECONDS)
 
 
 def wait(is_so: Callable[[], Any], began: float | None = None, pause: float = POLL_SECONDS) -> float:
-    """Ask until it is so; the seconds since `began`. Raises TimeoutError."""
+    """Poll until `condition` is true, and return the seconds since `began`. Raises TimeoutError."""
     began = time.monotonic() if began is None else began
     while not is_so():
         if time.monotonic() - began > LIMIT_SECONDS:
-            raise TimeoutError(f"not done after {LIMIT_SECONDS:.0f} s")
+            raise TimeoutError(f"timed out after {LIMIT_SECONDS:.0f} s")
         time.sleep(pause)
     return time.monotonic() - began

@@ -1,7 +1,7 @@
-"""How long a newcomer waits: from typing `make demo` to its first answer, where environment and image are there already.
+"""Time from running `make demo` to its first HTTP response, with the virtual environment and the image already present.
 
-Root with Docker and root with nftables alone are on this machine; root with neither and a normal user are on a bare Debian
-(`tests/support/hosts/bare_debian.py`), whose tree is made by debootstrap the first time.
+Two setups run on this machine: root with Docker, and root with only nftables. Two run in a minimal Debian: root with neither,
+and a normal user. `tests/support/hosts/bare_debian.py` creates that tree with debootstrap on first use.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from tests.support.hosts.node import free_port
 from tests.support.images.rootfs import python_archive
 
 IMAGE = "python:3-alpine"
-"""The one that the hello stack names."""
+"""The image that the demo's hello stack uses."""
 
 ROUNDS = 3
 LIMIT_SECONDS = 120.0
 
 Shell = Callable[[str], str]
-"""Types a line in a checkout; what it says."""
+"""A function that runs a shell command in a checkout and returns its output."""
 
 
 def demo_answers() -> None:
-    """The figure is that of the slowest kind of machine; the others stand beside it."""
+    """Print the demo's time to first response. The main value is the slowest setup's, and each setup is an extra field."""
     kinds = {"nftables": median(here, "--executor process"), "docker": with_docker()}
     with bare_debian() as machine:
         made = machine.run("make env", seconds=600)
@@ -50,7 +50,7 @@ def here(line: str) -> str:
 
 
 def median(shell: Shell, options: str = "") -> float:
-    """Seconds to the first answer."""
+    """Return the median seconds until the demo's first response."""
     return statistics.median(first_answer(shell, options) for _ in range(ROUNDS))
 
 
@@ -61,5 +61,5 @@ def first_answer(shell: Shell, options: str) -> float:
     try:
         start, answered = map(int, said.split())
     except ValueError:
-        raise RuntimeError(f"no answer: {said}") from None
+        raise RuntimeError(f"the demo printed no response: {said}") from None
     return (answered - start) / 1e9

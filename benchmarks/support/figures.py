@@ -1,4 +1,4 @@
-"""The one form in which benchmarks speak: a JSON object per figure, one a line."""
+"""The output format of the benchmarks: one JSON object per figure, on its own line."""
 
 from __future__ import annotations
 
@@ -12,5 +12,5 @@ def figure(name: str, value: float, unit: str, **more: float | str) -> None:
 
 
 def ratio(name: str, ours: float, base: float, **more: float | str) -> None:
-    """Print how our seconds compare with the base's, measured in the same run."""
+    """Print the ratio of stackd's measurement to a baseline from the same run."""
     figure(name, ours / base, "ratio", ours=ours, base=base, **more)

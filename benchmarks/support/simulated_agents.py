@@ -1,10 +1,10 @@
-"""Many agents in one process: real sessions over gRPC and TLS, each node with a key and certificate of its own, and hosts that
-are simulated. `agents.py` starts some of these beside real managers.
+"""Many agents in one process, with simulated executors. Each has its own key, certificate and real gRPC session over TLS.
 
     python -m benchmarks.support.simulated_agents TOKEN JOIN_ADDRESS NAME NUMBER
 
-It lets NUMBER nodes join, prints a JSON line whenever the number of agents that a manager has welcomed has changed
-({"at": seconds of the machine's monotonic clock, "welcomed": how many}), and ends when its standard input does.
+The program joins NUMBER nodes to a real cluster, and runs until its standard input is closed. Whenever the number of agents
+with a session changes, it prints a JSON line: {"at": monotonic seconds, "welcomed": count}. `benchmarks/suites/agents.py`
+starts several of these processes.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ from stackd.simulation.executor import FakeExecutor
 from stackd.simulation.host import FakeHost
 
 JOINING_AT_ONCE = 8
-"""Handshakes and signatures are the manager's work: more at once would only wait there."""
+"""Maximum number of concurrent joins. The manager's handshakes and signing are the bottleneck, so more would only queue."""
 LOOK_SECONDS = 0.1
 
 
 class Member:
-    """One node: how it gets to managers, and whether one has welcomed it."""
+    """A simulated node's credentials, known managers and session state."""
 
     def __init__(self, node_id: NodeId, material: TlsMaterial, managers: tuple[str, ...]) -> None:
         self.node_id = node_id
@@ -65,11 +65,11 @@ class Member:
         for address in filter(None, (first, *others)):
             with contextlib.suppress(Unavailable):
                 return await open_node_stream(address, self._material)
-        raise Unavailable("crowd.no_manager", "no manager answers")
+        raise Unavailable("crowd.no_manager", "cannot connect to any manager")
 
 
 async def enter(token: JoinToken, address: str, name: str) -> Member:
-    """Join as a node of that name."""
+    """Join the cluster with the given hostname, retrying temporary errors."""
     key = NodeKey.create()
     request = JoinRequest(secret=token.secret, request=key.request(), hostname=name, address="10.0.0.0:2377")
     while True:

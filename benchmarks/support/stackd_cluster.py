@@ -1,4 +1,4 @@
-"""stackd on the five hosts of `cluster_ground.py`, with the same operations as `peer_swarm_cluster.Swarm`."""
+"""stackd on the five hosts of `cluster_testbed.py`, with the same operations as `benchmarks.peers.swarm_cluster.Swarm`."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ from tests.support.hosts.cluster import Cluster
 
 SERVICE = "bench_web"
 MANY = "many"
-"""How the names of those services begin of which there are hundreds."""
+"""Name prefix of the stacks that `create_many` creates."""
 SECONDS = 30.0
-"""How long a call may take: the peer's callers wait as long."""
+"""Timeout of one API call to a manager, in seconds."""
 
 
 def stack_text(
     image: str, release: str, name: str = "bench", replicas: int = TASKS, settings: Mapping[str, object] = {}
 ) -> str:
-    """The same service as the peer's, in the engine's own network."""
+    """Return a stack file that is equivalent to the Swarm benchmark service, on Docker's bridge network."""
     command = "".join(f"\n      - {word!r}" for word in command_of(release)).replace("$", "$$")
     update = ", ".join(f"{key}: {value}" for key, value in settings.items())
     script = command.replace("\\'", "''")
@@ -52,7 +52,7 @@ networks:
 
 
 class OurCluster:
-    """Daemons on the hosts, each on the engine there."""
+    """A stackd cluster with one daemon per host, each using that host's dockerd."""
 
     name = "stackd"
 
@@ -153,7 +153,7 @@ class OurCluster:
             return len(client.call(SERVICES, ListRequest()).items)
 
     def remove_many(self, asked: int) -> None:
-        """All that `create_many` has made."""
+        """Remove the stacks that `create_many` created."""
         with self._client(asked) as client:
             wait(lambda: _all_removed(client))
 
@@ -173,7 +173,7 @@ def our_cluster(engines: Engines) -> Iterator[OurCluster]:
 
 
 def _applied(client: Client, spec: StackSpec) -> bool:
-    """Whether it went through; on a busy machine the leader may change in the middle."""
+    """Apply the stack, and return True on success. On a busy machine, a leader change can make the call fail."""
     try:
         client.call(APPLY, ApplyRequest(stacks=(spec,), files=("bench.yaml",)))
     except StackdError:
@@ -182,7 +182,9 @@ def _applied(client: Client, spec: StackSpec) -> bool:
 
 
 def _all_removed(client: Client) -> bool:
-    """Have what is left of the many removed; whether nothing is. Here too the leader may change in the middle."""
+    """Remove the remaining stacks of `create_many`. Return True if all are gone, and False on an error such as a leader
+    change.
+    """
     try:
         for stack in client.call(STACKS, Empty()).items:
             if stack.name.startswith(MANY):

@@ -1,8 +1,7 @@
-"""Part of `take-over`: three hosts move from a real swarm to stackd, stack by stack, while people ask for pages all the time,
-and back.
+"""Part of the `take-over` benchmark: migrate three hosts from Swarm to stackd and back, one stack at a time, under HTTP load.
 
-`front` serves pages from every host and keeps no data; `back` is a single task with a volume. Each request is a new connection:
-from a host outside, which asks all hosts in turn, and from one of the hosts itself.
+`front` is a stateless web service on every host, and `back` is a single task with a volume. Each request uses a new connection.
+One client is on an external host and calls all nodes in turn; another is on one of the nodes.
 """
 
 from __future__ import annotations
@@ -18,11 +17,11 @@ from tests.support.hosts.swarm_hosts import DB, WEB, SwarmHosts, answers, asking
 
 HOSTS = 3
 STACKS = {"front": "web", "back": "db"}
-"""In this order, each with its service."""
+"""The stacks in migration order, each with the name of its service."""
 
 
 def measure_hosts() -> None:
-    """No request to `front` may fail."""
+    """Measure failed requests and downtime during the migration. No request to `front` should fail."""
     with tempfile.TemporaryDirectory() as place, swarm_hosts(HOSTS) as hosts:
         for name, service in STACKS.items():
             file = Path(place, f"{name}.yaml")
@@ -50,7 +49,7 @@ def _move_all(hosts: SwarmHosts, outside: Host, stacks: Path) -> None:
         with asking(outside, DB, address) as db:
             for command in commands:
                 hosts.do(*command)
-            wait_until(lambda: answers(outside, DB, address), 60, "the last stack is there again")
+            wait_until(lambda: answers(outside, DB, address), 60, "the database stack did not become reachable again")
             time.sleep(1)
         figure(f"stateful_{name}_gap_s", db["gap_seconds"], "s", answered=db["answered"])
         figure(f"{name}_s", time.monotonic() - began, "s", hosts=HOSTS, stacks=len(STACKS))

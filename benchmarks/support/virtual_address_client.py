@@ -1,6 +1,7 @@
-"""What a virtual address costs, measured by a client in the network namespace of a task: `virtual_address.py DIRECT VIRTUAL`.
+"""Client and server that measure the overhead of a virtual IP from inside a task's network namespace.
 
-Both lead to the server (`virtual_address.py ADDRESS`). They are used in turn, so that other work on the machine meets both.
+With one address as argument, this script is the server. With two (direct and virtual), it is the client. The client alternates
+between them, so that other load on the machine affects both.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ PIECE = bytes(1 << 20)
 
 
 def serve(address: str) -> None:
-    """Take all that clients send."""
+    """Accept connections and discard all received data."""
     with socket.create_server((address, PORT), backlog=1024) as listener:
         print("listens", flush=True)
         while True:
@@ -33,7 +34,7 @@ _taken = bytearray(PIECE)
 
 
 def connect(address: str) -> float:
-    """Seconds until a connection is there."""
+    """Return the seconds needed to open a TCP connection."""
     with socket.socket() as client:
         began = time.perf_counter()
         client.connect((address, PORT))
@@ -41,7 +42,7 @@ def connect(address: str) -> float:
 
 
 def send(address: str) -> float:
-    """Bytes per second."""
+    """Send data for TURN_SECONDS, and return the throughput in bytes per second."""
     with socket.create_connection((address, PORT)) as client:
         sent, began = 0, time.perf_counter()
         while time.perf_counter() - began < TURN_SECONDS:
@@ -50,7 +51,7 @@ def send(address: str) -> float:
 
 
 def ask(*addresses: str) -> dict[str, list[float]]:
-    """Median seconds for a connection, and bytes per second, for each address."""
+    """Return the median connect time in seconds ("took") and throughput in bytes per second ("sent") for each address."""
     took = [[connect(address) for address in addresses] for _ in range(CONNECTIONS)]
     sent = [[send(address) for address in addresses] for _ in range(TURNS)]
     return {
