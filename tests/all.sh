@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# All tests: `tests/all.sh PYTEST`. First come those that only compute, since they would keep the others from the processor. Then
-# come those with daemons and engines, which mostly wait. Each time two groups run at once; the report of the one in the background
-# is shown when both are done. Ctrl-C lets both tidy up.
-set -uo pipefail -m # with job control, Ctrl-C is for the group in the foreground, and the other one can be interrupted
+# Run all tests: `tests/all.sh PYTEST`. The CPU-bound tests run first, because they would starve the others. The tests with
+# daemons and dockerd, which mostly wait, run second. Each phase runs two groups in parallel, and prints the background group's
+# output when both have finished. On Ctrl-C, both groups clean up.
+set -uo pipefail -m # job control: Ctrl-C reaches only the foreground group, and the background group doesn't ignore SIGINT
 pytest=$1
 with_hosts=(tests/released tests/integration/{api,cli,cluster,daemon,first_hour,manager,raft})
 others=(tests/unit tests/property tests/simulation "${with_hosts[@]}")
@@ -10,18 +10,18 @@ report=$(mktemp)
 background=
 failed=0
 
-tidy_up() {
+clean_up() {
   [ -z "$background" ] || kill -INT "$background" 2>/dev/null
   wait
   rm "$report"
 }
 
-beside() { # TEST...: start these in the background
+run_in_background() { # TEST...: start these tests in the background
   "$pytest" "$@" >"$report" 2>&1 </dev/null &
   background=$!
 }
 
-run() { # TEST...: run these now, and return when both groups are done
+run() { # TEST...: run these tests, then wait for the background group
   "$pytest" "$@"
   local code=$?
   [ "$code" -ne 2 ] || exit 2 # interrupted
@@ -32,10 +32,10 @@ run() { # TEST...: run these now, and return when both groups are done
   cat "$report"
 }
 
-trap tidy_up EXIT
+trap clean_up EXIT
 trap 'exit 143' TERM
-beside --timeout=600 tests/simulation
+run_in_background --timeout=600 tests/simulation
 run --timeout=600 tests/unit tests/property
-beside "${with_hosts[@]}"
+run_in_background "${with_hosts[@]}"
 run tests "${others[@]/#/--ignore=}"
 exit "$failed"

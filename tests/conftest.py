@@ -1,6 +1,7 @@
-"""What a machine must have for a test: `@pytest.mark.needs("root", "docker", "net", "git")`.
+"""Shared pytest setup, and the marker for a test's prerequisites: `@pytest.mark.needs("root", "docker", "net", "git")`.
 
-Elsewhere such a test is skipped with the reason; where STACKD_REQUIRE names the need (as CI does), the lack is an error.
+A test with a missing prerequisite is skipped with the reason. It fails instead if STACKD_REQUIRE lists that prerequisite, as in
+CI.
 """
 
 from __future__ import annotations
@@ -14,10 +15,11 @@ import pytest
 from tests.support.needs import lack_of
 from tests.support.registry_isolation import ask_none_but_own
 
-# In CI the same examples every time: a red build has to be about the change. New ones are looked for everywhere else.
+# CI uses the same Hypothesis examples every time, so that a failure is caused by the change. Other runs search for new
+# examples.
 hypothesis.settings.register_profile("ci", derandomize=True, deadline=None)
 hypothesis.settings.register_profile("search", deadline=None)
-# For code that is known to be wrong: that it fails is all one wants to know.
+# Mutation tests only need to know that a test fails, so this profile skips shrinking.
 hypothesis.settings.register_profile(
     "mutants", derandomize=True, deadline=None, database=None, phases=(hypothesis.Phase.explicit, hypothesis.Phase.generate)
 )
@@ -25,14 +27,14 @@ hypothesis.settings.load_profile("ci" if os.environ.get("CI") else "search")
 
 ask_none_but_own()
 
-# Programs that run as another user are forked from here. gRPC would go on with its threads there, and end the program before it
-# has begun, once their files are closed.
+# Tests fork to run programs as another user. With fork support, gRPC restarts its threads in the child, and they abort it
+# before exec when their file descriptors are closed.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
-# What a script starts in the background ignores Ctrl-C, and so would all that is started here.
+# Background jobs of a shell script ignore SIGINT. Restore the handler, or every subprocess of the tests would ignore it too.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
-# Whoever ends a run, as `timeout` does, has it take down what it has started.
+# Treat SIGTERM (from `timeout`, for example) like Ctrl-C, so that fixtures clean up.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
@@ -42,6 +44,6 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         for need in mark.args:
             lack = lack_of(need)
             if lack and need in required:
-                pytest.fail(f"STACKD_REQUIRE names {need}, but: {lack}", pytrace=False)
+                pytest.fail(f"{need} is required by STACKD_REQUIRE, but unavailable: {lack}", pytrace=False)
             if lack:
                 pytest.skip(f"needs {need}: {lack}")

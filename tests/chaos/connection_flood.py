@@ -1,8 +1,9 @@
-"""Ten thousand silent connections against each port of a manager: `make attack`. Needs root, for network namespaces as hosts.
+"""Flood each port of a test manager with 10,000 idle connections: `make attack`. Needs root, because hosts are network
+namespaces.
 
-As many of them as can be opened in ten seconds; half begin a TLS handshake and leave it at that. Meanwhile a worker that is
-connected has to stay ready, a node that comes now has to get in, and the manager's memory has to stay bounded. Exits with 1 if
-any of it isn't so.
+The test opens as many of the connections as it can in ten seconds. Half of them start a TLS handshake and then stall. During
+the flood, a connected worker must stay ready, a new node must be able to join, and the manager's memory must stay bounded.
+Exits with 1 otherwise.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from tests.support.hosts.namespaces import Host
 
 PORTS = (2377, 2378, 2379)
 MOST_MEGABYTES = 400.0
-"""By which the manager may grow: the limit of the nodes' port times what a silent connection costs there."""
+"""Maximum growth of the manager's memory: the connection limit of the node port times the cost of one idle connection."""
 WATCH_SECONDS = 15.0
 JOIN_SECONDS = 30.0
 _HELLO = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"
@@ -50,7 +51,7 @@ sys.stdin.read()
 
 @contextlib.contextmanager
 def attackers(host: Host, address: str, number: int) -> Iterator[None]:
-    """One process for each port, which opens its connections and holds them inside the block."""
+    """Start one process per port, which opens idle connections and holds them for the duration of the block."""
     command = [*host.enter, sys.executable, "-c", _ATTACKER, address]
     processes = [
         subprocess.Popen(
@@ -70,7 +71,7 @@ def attackers(host: Host, address: str, number: int) -> Iterator[None]:
 
 
 class Watch:
-    """What is seen of the manager during the attack, ten times a second."""
+    """Samples the manager's memory, its response time and the worker's state ten times a second during the flood."""
 
     def __init__(self, manager: ClusterNode, worker: ClusterNode) -> None:
         self._manager = manager
@@ -98,7 +99,7 @@ class Watch:
 
 
 def join_late(cluster: Cluster) -> float:
-    """How long a new node takes that comes during the attack."""
+    """Join a new node during the flood, and return the seconds until it is ready."""
     began = time.monotonic()
     cluster[2].join(cluster.token(Role.WORKER), cluster[0].join_address)
     cluster.eventually(lambda: cluster[0].nodes()[cluster[2].name].state == "ready", "the new node is ready", JOIN_SECONDS)
@@ -106,9 +107,9 @@ def join_late(cluster: Cluster) -> float:
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    """Print a figure per line; 1 if the attack did harm."""
+    """Run the flood test and print one JSON line per figure. Return 1 if the worker was lost or the manager grew too much."""
     parser = argparse.ArgumentParser(prog="attack", description=__doc__)
-    parser.add_argument("--connections", type=int, default=10_000, help="to each port")
+    parser.add_argument("--connections", type=int, default=10_000, help="number of connections to each port")
     number = parser.parse_args(arguments).connections
     with cluster_of(3) as cluster:
         manager, worker, _ = cluster.nodes

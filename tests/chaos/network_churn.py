@@ -1,12 +1,11 @@
-"""Tasks on networks come and go, and their daemon is killed at any moment: is anything left behind?
+"""Leak test: start and remove networked tasks while their daemon is killed at random times.
 
     network_churn.py process|docker STATE_DIR CYCLES [SEED]        `make churn EXECUTOR=docker CYCLES=500 SEED=7`
 
-Goes on until so many tasks have come and gone. With `docker` the engine is killed too. The seed decides what is tried, not
-exactly when.
+The test runs until CYCLES tasks have been started and removed. With `docker`, dockerd is killed too. The seed determines the
+operations, but not their exact timing.
 
-Run in a network namespace of its own, so that each object in it is one that a task or daemon has left. Ends with 0 if there is
-none.
+Run it in a new network namespace, so that any remaining network object must be a leak. Exits with 0 if there is none.
 """
 
 from __future__ import annotations
@@ -37,10 +36,10 @@ from tests.support.images.rootfs import busybox_archive
 NETWORKS = ("back", "front", "third")
 AT_ONCE = 3
 LONGEST_LIFE_SECONDS = 8.0
-"""Of a daemon. Most are killed much earlier, many while they tidy up after the one before."""
+"""Maximum lifetime of a daemon. Most are killed much earlier, often while they clean up after their predecessor."""
 
 ENGINE_EVERY = 3
-"""The engine is killed in the life of the first daemon, and then of each third."""
+"""dockerd is killed during the first daemon's lifetime, and then during every third."""
 
 OBJECTS = (
     ("ip", "-oneline", "-details", "link"),
@@ -50,11 +49,11 @@ OBJECTS = (
     ("nft", "--stateless", "list", "ruleset"),
     ("ss", "--all", "--no-header", "--tcp", "--udp"),
 )
-"""What shows all that there is in a network namespace."""
+"""Commands that list all network objects in a network namespace."""
 
 
 def objects(engine: PrivateDockerd | None) -> list[str]:
-    """Without the engine's bridge and the interfaces that it makes: one that is killed leaves some of these behind."""
+    """List the namespace's network objects, except dockerd's bridge and veth interfaces, which a killed dockerd can leak."""
     said = [subprocess.run(command, check=True, capture_output=True, text=True).stdout for command in OBJECTS]
     lines = [line for text in said for line in text.splitlines()]
     return [line for line in lines if engine is None or not re.search(rf"{engine.group}|\bveth[0-9a-f]{{7}}\b", line)]
@@ -67,7 +66,7 @@ def waits_at_entrance(pid: int) -> bool:
 
 
 async def remove(task: Controller, *, is_patient: bool) -> None:
-    """`is_patient`: try again while the engine is away, as a worker does."""
+    """Remove a task. With `retry`, keep trying while dockerd is down, as the agent's task runner does."""
     while True:
         try:
             return await task.remove()
@@ -78,7 +77,9 @@ async def remove(task: Controller, *, is_patient: bool) -> None:
 
 
 async def come_and_go(executor: Executor, lane: int, dice: random.Random, gone: int) -> None:
-    """Start and remove one task after the other. Each that has run and is gone is a byte in the file `gone`."""
+    """Start and remove tasks forever. Append one byte to the file descriptor `counter` for each task that ran and was
+    removed.
+    """
     has_engine = executor.name == "docker"
     for number in itertools.count():
         chosen = dice.sample(range(len(NETWORKS)), dice.randint(1, len(NETWORKS)))
@@ -100,7 +101,7 @@ async def _live(executor: Executor, gone: int, seed: str) -> None:
     await executor.start()
     left = None
     while left is None:
-        with contextlib.suppress(TaskFault):  # the engine is away
+        with contextlib.suppress(TaskFault):  # dockerd is down
             left = await executor.known_tasks()
         await asyncio.sleep(0.1 if left is None else 0)
     for task_id in left:
@@ -112,16 +113,18 @@ async def _live(executor: Executor, gone: int, seed: str) -> None:
 
 
 def live(engine: str, state_dir: Path, gone: Path, seed: str) -> None:
-    """One daemon, on the engine at this address if there is one: first it removes what the one before left; without a `seed`
-    that is all."""
+    """Run one daemon, on the dockerd at the URL `engine`, or with the process executor if that is empty.
+
+    The daemon first removes its predecessor's tasks. With an empty `seed`, it then exits.
+    """
     executor = DockerExecutor(engine, state_dir) if engine else ProcessExecutor(state_dir)
     asyncio.run(_live(executor, os.open(gone, os.O_WRONLY | os.O_APPEND | os.O_CREAT), seed))
 
 
 def churn(engine: PrivateDockerd | None, state_dir: Path, cycles: int, seed: int) -> str:
-    """What has happened, in words."""
+    """Start and kill daemons until `cycles` tasks have been started and removed. Return a summary."""
     processes = multiprocessing.get_context("forkserver")
-    processes.set_forkserver_preload(["network_churn"])
+    processes.set_forkserver_preload(["tests.chaos.network_churn"])
     dice, gone = random.Random(seed), state_dir.with_suffix(".gone")
     gone.touch()
     place = (engine.url if engine is not None else "", state_dir, gone)
@@ -136,11 +139,11 @@ def churn(engine: PrivateDockerd | None, state_dir: Path, cycles: int, seed: int
             engines += 1
         time.sleep(dice.random() ** 2 * LONGEST_LIFE_SECONDS)
         lives += 1
-        assert daemon.is_alive(), f"daemon {lives} has ended by itself"
-        assert lives < 40 + 2 * gone.stat().st_size, "hardly any task runs"
+        assert daemon.is_alive(), f"daemon {lives} exited unexpectedly"
+        assert lives < 40 + 2 * gone.stat().st_size, "too few tasks have run for the number of daemon restarts"
         daemon.kill()
         daemon.join()
-    if engine is not None:  # else it may still be making a container for the last daemon
+    if engine is not None:  # restart dockerd, which may still be creating a container for the last daemon
         engine.stop()
         engine.start()
     last = processes.Process(target=live, args=(*place, ""), daemon=True)
@@ -149,7 +152,7 @@ def churn(engine: PrivateDockerd | None, state_dir: Path, cycles: int, seed: int
     assert last.exitcode == 0
     tasks = gone.stat().st_size
     gone.unlink()
-    return f"{tasks} tasks came and went, {lives} daemons and {engines} engines were killed"
+    return f"started and removed {tasks} tasks, killed the daemon {lives} times and dockerd {engines} times"
 
 
 def main(executor: str, state_dir: Path, cycles: int, seed: int = 7) -> None:
@@ -165,12 +168,16 @@ def main(executor: str, state_dir: Path, cycles: int, seed: int = 7) -> None:
             happened = churn(engine, state_dir, cycles, seed)
         deadline = time.monotonic() + 10
         while sorted(after := objects(engine)) != sorted(before) and time.monotonic() < deadline:
-            time.sleep(0.05)  # the kernel takes interfaces down in the background
+            time.sleep(0.05)  # the kernel removes interfaces asynchronously
         assert sorted(after) == sorted(before), set(after) ^ set(before)
         if engine is not None:
             assert not engine.docker("ps", "--all", "--quiet")
-            wait_until(lambda: not any(map(waits_at_entrance, engine.processes())), 10, "a container still waits for us")
-    print(f"{happened}, nothing is left")
+            wait_until(
+                lambda: not any(map(waits_at_entrance, engine.processes())),
+                10,
+                "a container is still waiting at the start gate",
+            )
+    print(f"{happened}; no leaks found")
 
 
 if __name__ == "__main__":

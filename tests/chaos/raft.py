@@ -1,12 +1,12 @@
-"""Chaos for a real cluster: `make chaos-raft SEED=7 DURATION=120`. Exits with 1 if anything acknowledged is lost.
+"""Chaos test of Raft with real processes: `make chaos-raft SEED=7 DURATION=120`. Exits with 1 if an acknowledged write is lost.
 
-Three members run as processes in network namespaces, each on a small file system of its own, one of them behind a relay
-that can be slow. Clients outside of it all write keys that nobody wrote before and note which were acknowledged. Meanwhile
-members are killed (half of the time the leader, now and then all of them), cut off by pulling their cable or one way only,
-slowed down; their disks fill up and fail. In the end everything is healed, and then every replica must have the same state
-with every acknowledged key in it, and what was read and written to a few registers must be linearizable.
+Three members run in network namespaces, each on its own small file system. One is behind a relay that can add latency. External
+clients write unique keys and record which writes were acknowledged. Meanwhile members are killed (often the leader, sometimes
+all), partitioned in one or both directions, and slowed down, and their disks fill up and fail. After the faults end, all
+replicas must have the same state, including every acknowledged key. The reads and writes of a few shared registers must be
+linearizable.
 
-What happens follows the seed; when it happens to hit depends on the machine, so a seed doesn't repeat a run exactly.
+The seed determines the faults, but their timing depends on the machine, so a seed doesn't reproduce a run exactly.
 """
 
 from __future__ import annotations
@@ -39,19 +39,19 @@ DISK = "size=48m"
 WRITERS = 6
 REGISTER_CLIENTS = 3
 REGISTER_SECONDS = 1.0
-"""Clients share a register for so long, then another: the search for an order is short when histories are."""
+"""Seconds after which the clients switch to a new register. Short histories keep the linearizability check fast."""
 PATIENCE_SECONDS = 2.0
 HEAL_SECONDS = 30.0
-"""In which everybody must have the same state once the faults are over."""
+"""Time allowed for all replicas to converge after the faults end, in seconds."""
 
 
 class Violation(Exception):
-    """Something happened that must not."""
+    """An invariant of the Raft chaos run was violated."""
 
 
 @dataclass
 class Recorder:
-    """What clients were told. It is outside of everything that fails."""
+    """The responses that the clients received, stored out of reach of the faults."""
 
     acknowledged: set[str] = field(default_factory=set)
     unknown: int = 0
@@ -72,12 +72,12 @@ class Recorder:
         self.refused += not lost.unknown
 
     def place(self) -> int:
-        """The next place in the order of all calls and returns."""
+        """Return the next logical timestamp, which orders all calls and returns."""
         return next(self._places)
 
 
 class Clients:
-    """Those who write and read all the time, whoever answers."""
+    """Clients that read and write continuously, and switch to another member after a failure."""
 
     def __init__(self, members: Sequence[MemberProcess], recorder: Recorder, seed: int) -> None:
         self._members = members
@@ -91,7 +91,7 @@ class Clients:
         for count in itertools.count():
             key, target = f"w{number}-{count}", self._target
             changes = [(key, b"")]
-            if chance.random() < 0.25:  # large ones under few names: the state stays far below what the disk holds
+            if chance.random() < 0.25:  # large values reuse a few keys, so that the state stays well below the disk size
                 changes.append((f"large{number}-{count % 20}", chance.randbytes(20_000)))
             try:
                 await target.kv.put(changes, PATIENCE_SECONDS)
@@ -132,7 +132,7 @@ class Clients:
 
 
 class SlowLink:
-    """The relay before one member, in that member's host."""
+    """A TCP relay that adds latency in front of one Raft member, on that member's host."""
 
     def __init__(self, host: Host) -> None:
         command = [*host.enter, sys.executable, "-m", "tests.support.raft.slow_link"]
@@ -151,7 +151,7 @@ class SlowLink:
 
 @dataclass
 class Ground:
-    """Hosts, disks, processes."""
+    """The hosts, relay and member processes of a Raft chaos run."""
 
     network: Network
     relay: SlowLink
@@ -161,7 +161,7 @@ class Ground:
         return self.network.hosts[MEMBERS.index(member.name)]
 
     def revive(self) -> None:
-        """Start those again that ended by themselves, as a daemon's supervisor does."""
+        """Restart the members that exited on their own, as a service supervisor would."""
         for member in self.cluster.members:
             if member.has_given_up:
                 member.start()
@@ -173,7 +173,7 @@ class Ground:
 
 @contextlib.asynccontextmanager
 async def prepared(directory: Path) -> AsyncIterator[Ground]:
-    """A running cluster; all of it is gone after the block."""
+    """Start a Raft cluster in network namespaces, and remove it on exit."""
     authority = Authority(directory)
     with contextlib.ExitStack() as stack:
         network = stack.enter_context(network_of_hosts(len(MEMBERS)))
@@ -214,7 +214,7 @@ def _small_disk(path: Path) -> Iterator[Path]:
 
 
 class Chaos:
-    """The faults. One after the other begins; some last while the next ones happen."""
+    """Injects random faults into the Raft cluster. Faults start one at a time, but may overlap."""
 
     def __init__(self, ground: Ground, recorder: Recorder, chance: random.Random) -> None:
         self._ground = ground
@@ -245,7 +245,7 @@ class Chaos:
             await task
 
     async def _victim(self) -> tuple[MemberProcess, bool]:
-        """Half of the time the leader."""
+        """Choose the member for the next fault, preferring the leader. Return it, and True if it was chosen as the leader."""
         leader = None
         if self._chance.random() < 0.6:
             with contextlib.suppress(TimeoutError):
@@ -293,7 +293,8 @@ class Chaos:
         with contextlib.suppress(OSError), ballast.open("ab", buffering=0) as file:
             while file.write(bytes(65536)):
                 pass
-        self._later(self._chance.uniform(0.3, 2.0), lambda: ballast.unlink(missing_ok=True))  # it may be full twice
+        # overlapping faults share the file
+        self._later(self._chance.uniform(0.3, 2.0), lambda: ballast.unlink(missing_ok=True))
 
     async def _fail_disk(self) -> None:
         victim, _ = await self._victim()
@@ -318,7 +319,7 @@ class Chaos:
 
 
 async def run(seed: int, seconds: float, directory: Path) -> dict[str, object]:
-    """One run in `directory`; returns its figures. Raises Violation."""
+    """Run one Raft chaos test in `directory`, and return its statistics. Raises Violation."""
     recorder = Recorder()
     async with prepared(directory) as ground:
         members = ground.cluster.members
@@ -332,7 +333,11 @@ async def run(seed: int, seconds: float, directory: Path) -> dict[str, object]:
             ground.heal()
             ground.revive()
             written = len(recorder.acknowledged)
-            await until(lambda: _more_than(recorder, written), HEAL_SECONDS, lambda: _said("no write goes through", members))
+            await until(
+                lambda: _more_than(recorder, written),
+                HEAL_SECONDS,
+                lambda: _said("no write succeeded after the faults ended", members),
+            )
         except TimeoutError as error:
             raise Violation(str(error)) from error
         finally:
@@ -341,7 +346,7 @@ async def run(seed: int, seconds: float, directory: Path) -> dict[str, object]:
             ended = await asyncio.gather(*running, return_exceptions=True)
         defects = [error for error in ended if not isinstance(error, asyncio.CancelledError)]
         if defects:
-            raise Violation(f"a client ended: {defects}")
+            raise Violation(f"a client crashed: {defects}")
         await check(ground.cluster, recorder)
     failovers = sorted(recorder.failovers)
     return {
@@ -359,7 +364,9 @@ async def run(seed: int, seconds: float, directory: Path) -> dict[str, object]:
 
 
 async def check(cluster: Cluster, recorder: Recorder) -> None:
-    """All replicas are alike, hold every acknowledged key, and the registers were registers. Raises Violation."""
+    """Check that all replicas are equal and have every acknowledged key, and that the registers are linearizable. Raises
+    Violation.
+    """
     try:
         await cluster.agreed(HEAL_SECONDS)
     except TimeoutError as error:
@@ -377,12 +384,14 @@ async def _more_than(recorder: Recorder, written: int) -> bool | None:
 
 
 def _said(what: str, members: Sequence[MemberProcess]) -> str:
-    return "\n".join([what, *(f"--- {member.name} said\n{member.said()}" for member in members)])
+    return "\n".join([what, *(f"--- log of {member.name}\n{member.said()}" for member in members)])
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    """Print the figures of one run as a JSON object; 1 if there is a violation."""
-    parser = argparse.ArgumentParser(prog="chaos-raft", description="kill, cut off and starve a real cluster")
+    """Run one Raft chaos test and print its statistics as JSON. Return 1 on a violation."""
+    parser = argparse.ArgumentParser(
+        prog="chaos-raft", description="inject crashes, partitions and disk faults into a real Raft cluster"
+    )
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--duration", type=float, default=60.0, help="seconds")
     options = parser.parse_args(arguments)

@@ -1,4 +1,4 @@
-"""The command, as people type it at one node or another while chaos goes on, and what may come of it."""
+"""Runs stackd CLI commands against a node during a chaos run, and classifies their results."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from tests.support.hosts.cluster import ClusterNode
 from tests.support.hosts.node import STACKD
 
 COMMAND_SECONDS = 6.0
-"""A command that takes longer is ended; what became of it is unknown. On a slow machine it has more."""
+"""Timeout of a CLI command, scaled up on a slow machine. A command that exceeds it is killed, and its outcome is unknown."""
 USUAL_CODES = frozenset({0, 1, 3, 4, 5, 6, 7})
-"""What a command that is written correctly may end with: see the list in README.md."""
+"""Exit codes that a well-formed command may return. README.md lists their meanings."""
 CRASHES = ("Traceback (most recent call last)", "internal error")
 
 
 @dataclass(frozen=True)
 class Ended:
-    """How a command ended; `code` is None if it had to be ended."""
+    """The result of a CLI command. `code` is None if the command timed out and was killed."""
 
     code: int | None
     out: str
@@ -35,7 +35,7 @@ class Ended:
 
     @property
     def is_refused(self) -> bool:
-        """The cluster has decided against it."""
+        """Return True if the cluster rejected the request, as opposed to this one daemon being unable to serve it."""
         return self.code == 3 and "[daemon." not in self.said
 
     @property
@@ -55,7 +55,7 @@ class Ended:
 
 
 async def command(node: ClusterNode, *arguments: str, seconds: float = COMMAND_SECONDS) -> Ended:
-    """Run the command against a node. Raises Violation if it crashes instead of saying what is wrong."""
+    """Run a stackd command against a node. Raises Violation if the command crashes instead of reporting an error."""
     process = await asyncio.create_subprocess_exec(
         *STACKD,
         *arguments,
@@ -76,5 +76,5 @@ async def command(node: ClusterNode, *arguments: str, seconds: float = COMMAND_S
             await process.wait()
     ended = Ended(process.returncode, out.decode(), said.decode())
     if ended.code not in USUAL_CODES or any(word in ended.said for word in CRASHES):
-        raise Violation(f"`stackd {' '.join(arguments)}` on {node.name} ended with {ended.code}: {ended.said}")
+        raise Violation(f"`stackd {' '.join(arguments)}` on {node.name} crashed with exit code {ended.code}: {ended.said}")
     return ended

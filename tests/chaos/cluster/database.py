@@ -1,7 +1,7 @@
-"""A database while chaos goes on: it counts in a volume, and tells the outside each number that it has written.
+"""A stateful workload for chaos runs: a task that increments a counter in a volume, and reports each value outside the cluster.
 
-Whenever it starts, it has to find at least what it has told; and nobody else may write to its volume while it runs. It is
-updated and drained like everything else.
+At every start, the task must find at least the last value that it reported. No other task may write to its volume while it
+runs. The service is updated and drained like the others.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ PROGRAM = """
         trap 'exit 0' TERM
         row=$$(cat /data/row 2>/dev/null || echo 0)
         told=$$(cat {records}/told 2>/dev/null || echo 0)
-        [ "$$row" -ge "$$told" ] || echo "$$TASK on $$NODE finds row $$row, and $$told was written" >> {records}/broken
+        [ "$$row" -ge "$$told" ] || echo "$$TASK on $$NODE found row $$row, but row $$told was written" >> {records}/broken
         echo "$$TASK" > /data/owner || exit 1
         while :; do
           sleep 0.2 & wait
           owner=$$(cat /data/owner)
-          [ "$$owner" = "$$TASK" ] || echo "$$TASK on $$NODE writes beside $$owner" >> {records}/broken
+          [ "$$owner" = "$$TASK" ] || echo "$$TASK on $$NODE shares its volume with $$owner" >> {records}/broken
           next=$$((row + 1))
           echo "$$next" > /data/next && mv /data/next /data/row && row=$$next && echo "$$row" > {records}/told
         done"""
 
 
 def text(release: int, records: Path) -> str:
-    """The stack file of one release."""
+    """Return the stack file for one release of the database."""
     return f"""\
 name: {STACK}
 services:
@@ -58,7 +58,7 @@ volumes:
 
 
 class Database:
-    """The stack, and whoever works with it."""
+    """Deploys the database stack repeatedly and checks its data."""
 
     def __init__(self, ground: Ground, recorder: Recorder, seed: int) -> None:
         self._ground = ground
@@ -70,14 +70,14 @@ class Database:
 
     @property
     def told(self) -> int:
-        """The last row that the database has said to have written."""
+        """Return the last row number that the database reported as written."""
         try:
             return int((self._records / "told").read_text() or 0)
         except FileNotFoundError:
             return 0
 
     async def work(self) -> None:
-        """One release after the other, and a look at what the database says."""
+        """Deploy new releases forever, and check the database's reports between deployments."""
         while True:
             await self.deploy()
             for _ in range(self._chance.randint(4, 30)):
@@ -85,7 +85,7 @@ class Database:
                 self.check()
 
     async def deploy(self) -> bool:
-        """Deploy the next release; whether it was acknowledged."""
+        """Deploy the next release of the database. Return True if the command succeeded."""
         self._release += 1
         file = self._ground.directory / f"{STACK}.yaml"
         file.write_text(text(self._release, self._records))
@@ -95,13 +95,13 @@ class Database:
         return ended.is_acknowledged
 
     def check(self) -> None:
-        """Raises Violation if a row was lost, or two wrote at once."""
+        """Raise Violation if the database lost a row, or if two tasks wrote to its volume at once."""
         broken = self._records / "broken"
         if broken.exists():
-            raise Violation(f"the data of {STACK}: {broken.read_text().strip()}")
+            raise Violation(f"data check of {STACK} failed: {broken.read_text().strip()}")
 
     async def writes(self) -> bool:
-        """Whether it goes on counting."""
+        """Return True if the database writes a new row within one second."""
         before = self.told
         await asyncio.sleep(1.0)
         self.check()

@@ -1,5 +1,7 @@
-"""Those who deploy all the while chaos goes on. Each owns a stack and deploys one release of it after the other, to whichever
-manager comes, and looks now and then whether it is there."""
+"""Simulated users that deploy continuously during a chaos run.
+
+Each deployer owns one stack, applies successive releases through a random manager, and periodically reads the release back.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,7 @@ from tests.chaos.cluster.testbed import IMAGE, NODES, Ground
 STEADY_REPLICAS = 4
 STEADY_PARALLELISM = 1
 MISSES = 2
-"""Looks in a row that may find too few: one takes a while, and misses what starts in the middle of it."""
+"""Number of consecutive polls that may count too few tasks. A scan of /proc can miss a task that starts during it."""
 
 RUNS = """
         trap 'exit 0' TERM
@@ -36,7 +38,9 @@ UNTIL_IT_HAS_BEGUN = """
 
 @dataclass(frozen=True, kw_only=True)
 class Release:
-    """What is deployed. `program` is what the tasks do; `shell` runs it, if there is such a thing."""
+    """The settings of one release of a test service. `program` is the tasks' script, and `shell` is its interpreter, which may
+    not exist.
+    """
 
     replicas: int = 3
     parallelism: int = 2
@@ -48,8 +52,9 @@ class Release:
     health: str = ""
 
     def text(self, stack: str, number: int, records: Path) -> str:
-        """One service of tasks that run until they are told to end, not on the node `elsewhere`. Each leaves a line when it
-        starts."""
+        """Return the stack file: one service whose tasks log their start and run until SIGTERM, on any node but
+        `excluded_node`.
+        """
         return f"""\
 name: {stack}
 services:
@@ -88,12 +93,15 @@ STEADY = Release(
     program=BEGINS_SLOWLY,
     health=UNTIL_IT_HAS_BEGUN,
 )
-"""Not on the node with the engine: one that was killed ends its containers when it starts again. A task counts from when it has
-left its line, which takes a while: so an update that goes on before a task runs is seen."""
+"""The release of the service whose availability is monitored.
+
+It avoids the Docker node, because a killed dockerd stops its containers when it restarts. A task only counts as running once it
+has written its start record, after a delay. This exposes an update that continues before the new task is ready.
+"""
 
 
 class Deployer:
-    """One person with one stack. `goes_back`: what this person deploys may be rolled back."""
+    """A simulated user who deploys one stack. With `may_roll_back`, the stack may revert to an earlier release."""
 
     def __init__(self, ground: Ground, recorder: Recorder, stack: str, seed: int, *, goes_back: bool = False) -> None:
         self._ground = ground
@@ -105,13 +113,16 @@ class Deployer:
         self._records.mkdir(exist_ok=True)
 
     async def at_random(self) -> None:
-        """Releases of all kinds, and all of them run."""
+        """Deploy working releases with random settings, forever."""
         while True:
             await self.deploy(self._any_release("continue"))
             await self._rest_and_look()
 
     async def with_mistakes(self) -> None:
-        """Half of the releases can't be started or end at once; their updates pause or go back. A later deploy wins."""
+        """Deploy releases forever, half of which fail to start or exit immediately.
+
+        Failed updates pause or roll back, and a later deployment must supersede them.
+        """
         while True:
             shell, program = self._chance.choice((("sh", RUNS), ("sh", RUNS), ("sh", FAILS), ("no-such-shell", RUNS)))
             release = self._any_release(self._chance.choice(("pause", "rollback")), shell=shell, program=program)
@@ -119,13 +130,13 @@ class Deployer:
             await self._rest_and_look()
 
     async def steadily(self) -> None:
-        """Releases of a service that is never to fall below its floor."""
+        """Keep redeploying the service that must never drop below its minimum number of running tasks."""
         while True:
             await self.deploy(STEADY)
             await asyncio.sleep(self._chance.uniform(1.0, 5.0))
 
     async def deploy(self, release: Release) -> bool:
-        """Deploy the next release; whether it was acknowledged."""
+        """Deploy the next release of the stack. Return True if the command succeeded."""
         asked, number = self._recorder.next_release(self._stack, goes_back=self._goes_back)
         if release.shell != "sh":
             self._recorder.failing.add((self._stack, number))
@@ -140,7 +151,7 @@ class Deployer:
         return ended.is_acknowledged
 
     async def look(self) -> None:
-        """Ask any manager which release the stack has. Raises Violation if an acknowledged one is gone."""
+        """Read the stack's release from a random manager. Raises Violation if an acknowledged release was lost."""
         manager = self._ground.one_of(self._recorder.managers(), self._chance)
         ended = await self._ground.command(manager, "service", "inspect", f"{self._stack}_job", "-o", "json")
         if ended.is_acknowledged:
@@ -163,11 +174,14 @@ class Deployer:
 
 
 async def watch_the_floor(recorder: Recorder, stack: str, records: Path) -> None:
-    """Count the steady stack's slots that run, four times a second. There may never be fewer than its updates leave
-    running, but for those that have to move."""
+    """Count the steady stack's running slots four times a second.
+
+    Raises Violation if fewer run than its update parallelism allows, not counting tasks that had to leave their node.
+    """
     floor, misses = STEADY_REPLICAS - STEADY_PARALLELISM, 0
     while True:
-        started = latest_starts(records) if misses else {}  # first: what has left its line by now is found, if it runs
+        # read first, so that the scan below sees every recorded task that still runs
+        started = latest_starts(records) if misses else {}
         running = set(processes_of(stack, records).values())
         misses = misses + 1 if len(running) < floor else 0
         if misses > MISSES:

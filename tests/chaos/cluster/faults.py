@@ -1,5 +1,8 @@
-"""What happens to the hosts in chaos: daemons are killed, paused and cut off, disks fill up, clocks jump, the engine is killed
-or hangs. One fault after the other begins; some last while the next ones happen."""
+"""Fault injection for chaos runs: killed, paused and partitioned daemons, full disks, clock jumps, and a killed or hung
+dockerd.
+
+Faults start one at a time, but may overlap.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +22,11 @@ from tests.support.hosts.cluster import ClusterNode
 
 ASK_SECONDS = 1.0
 LONG_CUT_SECONDS = 20.0
-"""More than it takes until a node that was cut off is given up."""
+"""Duration of a long outage, in seconds. It exceeds the time after which an unreachable node is marked down."""
 
 
 class Faults:
-    """All of it follows `chance`, but for which node leads."""
+    """Injects random faults into the cluster. All choices come from the seeded generator, except which node is the leader."""
 
     def __init__(self, ground: Ground, recorder: Recorder, chance: random.Random) -> None:
         self._ground = ground
@@ -46,8 +49,11 @@ class Faults:
             self._kinds["hang-engine"] = (1, self._hang_engine)
 
     async def run(self, until_time: float) -> None:
-        """Let things happen until then, and come to their end. On a slow machine less happens: a daemon needs the time to be
-        back before the next thing hits it, or nothing but beginnings would be looked at."""
+        """Inject faults until the monotonic time `until_time`, then wait for all of them to end.
+
+        Faults are less frequent on a slow machine. A daemon needs time to recover before the next one, or only startup is
+        tested.
+        """
         weights = [weight for weight, _ in self._kinds.values()]
         while time.monotonic() < until_time:
             await self._ground.measure()
@@ -67,7 +73,7 @@ class Faults:
             task.result()
 
     async def _victim(self) -> ClusterNode:
-        """Half of the time the leader, if it is known."""
+        """Choose the node for the next fault: the leader half of the time, if it is known, and otherwise a random node."""
         if self._chance.random() < 0.5:
             leader = await asyncio.to_thread(leader_of, self._managers())
             if leader is not None and leader.is_running:
@@ -105,9 +111,9 @@ class Faults:
         victim = await self._victim()
         seconds = self._chance.choice((1.0, 4.0, LONG_CUT_SECONDS))
         if time.monotonic() < self._cut_until:
-            seconds = min(seconds, 4.0)  # two that are away for long would leave nobody to work with
+            seconds = min(seconds, 4.0)  # two long partitions at once could leave the cluster without a quorum
         self._cut_until = max(self._cut_until, time.monotonic() + seconds)
-        self._recorder.tell(f"pull the cable of {victim.name} for {seconds:.0f} s")
+        self._recorder.tell(f"disconnect {victim.name} from the network for {seconds:.0f} s")
         self._ground.cluster.network.pull(victim.host_of)
 
         def plug() -> None:
@@ -120,21 +126,21 @@ class Faults:
     async def _block(self) -> None:
         one, other = self._chance.sample(list(self._ground.nodes), 2)
         seconds = self._chance.uniform(1.0, 8.0)
-        self._recorder.tell(f"nothing from {one.name} arrives at {other.name} for {seconds:.1f} s")
+        self._recorder.tell(f"drop packets from {one.name} to {other.name} for {seconds:.1f} s")
         self._ground.cluster.network.block(one.host_of, other.host_of)
         self._later(seconds, lambda: self._ground.cluster.network.unblock(other.host_of))
 
     async def _set_clock(self) -> None:
         victim = await self._victim()
         off, seconds = self._chance.choice((-300.0, -20.0, -2.0, 2.0, 20.0, 300.0)), self._chance.uniform(1.0, 10.0)
-        self._recorder.tell(f"the clock of {victim.name} is off by {off:.0f} s for {seconds:.1f} s")
+        self._recorder.tell(f"shift the clock of {victim.name} by {off:.0f} s for {seconds:.1f} s")
         self._ground.set_clock(victim, off)
         self._later(seconds, lambda: self._ground.set_clock(victim, 0))
 
     async def _fill_disk(self) -> None:
         victim = await self._victim()
         seconds = self._chance.uniform(0.5, 4.0)
-        self._recorder.tell(f"the disk of {victim.name} is full for {seconds:.1f} s")
+        self._recorder.tell(f"fill the disk of {victim.name} for {seconds:.1f} s")
 
         async def fill() -> None:
             with self._ground.full_disk(victim):
@@ -143,7 +149,7 @@ class Faults:
         self._lasting.add(asyncio.create_task(fill()))
 
     async def _kill_engine(self) -> None:
-        """Unless it is away, or about to be back, by the last time."""
+        """Kill dockerd and restart it later. Do nothing if it has not recovered from the previous fault."""
         engine, seconds = self._ground.engine, self._chance.uniform(0.5, 3.0)
         assert engine is not None
         if self._engine_is_away:
@@ -154,12 +160,12 @@ class Faults:
             self._engine_is_away = False
 
         self._engine_is_away = True
-        self._recorder.tell(f"kill the engine for {seconds:.1f} s")
+        self._recorder.tell(f"kill dockerd for {seconds:.1f} s")
         await asyncio.to_thread(engine.kill)
         self._later(seconds, revive)
 
     async def _hang_engine(self) -> None:
-        """It stands still, for a moment or for longer than its node may keep its tasks."""
+        """Pause dockerd with SIGSTOP, either briefly or for long enough that its node loses its tasks."""
         engine, seconds = self._ground.engine, self._chance.choice((4.0, LONG_CUT_SECONDS))
         assert engine is not None
         if self._engine_is_away:
@@ -172,7 +178,7 @@ class Faults:
             self._engine_is_away = False
 
         self._engine_is_away = True
-        self._recorder.tell(f"the engine stands still for {seconds:.0f} s")
+        self._recorder.tell(f"pause dockerd for {seconds:.0f} s")
         engine.signal(signal.SIGSTOP)
         self._later(seconds, resume)
 
@@ -185,13 +191,13 @@ class Faults:
 
 
 def _resume(node: ClusterNode, pid: int) -> None:
-    """Let the daemon go on, unless it was killed meanwhile."""
+    """Resume a paused daemon, unless it was killed in the meantime."""
     if node.is_running and node.pid == pid:
         node.resume()
 
 
 def leader_of(nodes: Iterable[ClusterNode]) -> ClusterNode | None:
-    """The first of these that says that it leads."""
+    """Return the first of the nodes that reports itself as leader, or None."""
     for node in nodes:
         if not node.is_running:
             continue
@@ -200,5 +206,5 @@ def leader_of(nodes: Iterable[ClusterNode]) -> ClusterNode | None:
                 if any(one.self_ and one.manager_status == "leader" for one in client.call(NODES, Empty()).items):
                     return node
         except StackdError:
-            pass  # it doesn't lead, or can't say so
+            pass  # the node is not a manager, or is unreachable
     return None

@@ -1,7 +1,7 @@
-"""Networks while chaos goes on: a service that every node asks for, and what `stackd doctor` says of networks after each heal.
+"""Network checks for chaos runs: a service that clients call from all nodes, and `stackd doctor` after each recovery.
 
-Clients find the service by its name and reach it through its virtual address, on whichever nodes its tasks are. Each writes
-down when it was last answered.
+The clients resolve the service by name and connect to its virtual IP, wherever its tasks run. Each client records the time of
+its last successful request.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from tests.chaos.cluster.testbed import ENGINE_NODE, IMAGE, Ground
 STACK = "talk"
 
 _CHECKS = ("networks", "all nodes")
-"""What doctor calls its findings of networks: of the node itself, and of all."""
+"""Names of the network checks of `stackd doctor`: one for the local node and one for the whole cluster."""
 
 TEXT = """\
 name: {stack}
@@ -47,11 +47,13 @@ services:
       restart_policy: {{delay: 200ms}}
       placement: {{constraints: ["node.hostname != {elsewhere}"]}}
 """
-"""Not on the node with the engine, which isn't in that node's own network: there such a network ends."""
+"""The stack file of the network check. It avoids the Docker node, whose dockerd is outside that node's network namespace and
+cannot join the overlay network.
+"""
 
 
 class Networks:
-    """The service, its clients, and whoever looks at the networks of a node."""
+    """Deploys a web service with clients, and checks the networks of each node."""
 
     def __init__(self, ground: Ground, recorder: Recorder) -> None:
         self._ground = ground
@@ -61,7 +63,7 @@ class Networks:
         (self._place / "word").write_text("hello\n")
 
     async def deploy(self) -> bool:
-        """Whether it was acknowledged."""
+        """Deploy the web service and its clients. Return True if the command succeeded."""
         file = self._ground.directory / f"{STACK}.yaml"
         elsewhere = self._ground.nodes[ENGINE_NODE].name
         file.write_text(TEXT.format(stack=STACK, image=IMAGE, place=self._place, elsewhere=elsewhere))
@@ -70,26 +72,28 @@ class Networks:
         return ended.is_acknowledged
 
     async def are_clean(self, name: str, but: str = "") -> bool:
-        """Whether doctor finds nothing wrong with the networks of this node; on a manager, of all. The tasks of the stack `but`
-        come and go all the time, and its networks with them."""
+        """Return True if `stackd doctor` finds no network problem on the node or, on a manager, in the cluster.
+
+        Problems of `ignored_stack` don't count, because its tasks and networks are constantly created and removed.
+        """
         node = next(node for node in self._ground.nodes if node.name == name)
         ended = await self._ground.command(node, "doctor", "--data-dir", str(node.data), "-o", "json")
         if not ended.out:
-            return False  # it took too long
+            return False  # the command timed out
         found = [one for one in ended.json()["items"] if one["name"] in _CHECKS]
         faults = [one["message"] for one in found if one["level"] != "ok"]
         faults = [fault for fault in faults if not (but and fault.startswith(f"{but}_"))]
         is_silent = name in self._recorder.sure_managers() and not any(one["name"] == _CHECKS[1] for one in found)
-        for fault in faults or (["no word of the networks of all nodes"] if is_silent else []):
+        for fault in faults or (["the cluster-wide network check is missing"] if is_silent else []):
             self._recorder.tell(f"doctor on {name}: {fault}")
         return not faults and not is_silent
 
     async def lead_everywhere(self) -> bool:
-        """Whether the clients on all nodes have just been answered."""
+        """Return True if the client on every node got a response within the last five seconds."""
         now = time.time()
         silent = [node.name for node in self._ground.nodes[:ENGINE_NODE] if now - self._answered_at(node.name) > 5]
         if silent:
-            self._recorder.tell(f"{STACK} doesn't answer {' '.join(silent)}")
+            self._recorder.tell(f"{STACK} is unreachable from {' '.join(silent)}")
         return not silent
 
     def _answered_at(self, node: str) -> float:

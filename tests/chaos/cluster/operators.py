@@ -1,5 +1,7 @@
-"""Those who look after the nodes while chaos goes on: they drain and activate, promote and demote, and look at everything from
-anywhere. What they ask for they insist on until they know what became of it."""
+"""Simulated operators for chaos runs. They drain, activate, promote and demote nodes, and run read-only commands on any node.
+
+An operator retries each change until its outcome is known.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ LOOKS: Sequence[Sequence[str]] = (
 
 
 class Operator:
-    """One person who changes nodes. Those in `roles` and `availability` of the recorder are the ones there are."""
+    """A simulated operator who changes the nodes listed in the recorder's `roles` and `availability`."""
 
     def __init__(self, ground: Ground, recorder: Recorder, seed: int, what: str) -> None:
         self._ground = ground
@@ -36,7 +38,7 @@ class Operator:
         self._chance = random.Random(f"{seed}-{what}")
 
     async def drain_in_turn(self) -> None:
-        """Drain one node after the other, each for a while."""
+        """Repeatedly drain a random node, and reactivate it after a pause."""
         while True:
             await asyncio.sleep(self._chance.uniform(*PAUSE_SECONDS))
             node = self._chance.choice(sorted(self._recorder.availability))
@@ -45,7 +47,7 @@ class Operator:
             await self._insist(partial(self.activate, node))
 
     async def change_roles(self) -> None:
-        """Promote and demote. There are never to be fewer managers than there were at first."""
+        """Promote and demote random nodes forever, keeping at least the initial number of managers."""
         while True:
             await asyncio.sleep(self._chance.uniform(*PAUSE_SECONDS))
             sure = self._recorder.sure_managers()
@@ -56,7 +58,7 @@ class Operator:
                 await self._insist(partial(self._change_role, self._chance.choice(workers), "manager"))
 
     async def look_around(self) -> None:
-        """Ask any node anything: it answers, or says why it doesn't."""
+        """Run random read-only commands on random nodes. Each must succeed or report an error without crashing."""
         while True:
             await asyncio.sleep(self._chance.uniform(*PAUSE_SECONDS))
             node = self._ground.one_of({node.name for node in self._ground.nodes}, self._chance)
@@ -64,7 +66,7 @@ class Operator:
             self._recorder.count(f"looks-{ended.word}")
 
     async def activate(self, node: str) -> bool:
-        """Let the node have tasks again; whether that was acknowledged."""
+        """Set the node's availability to active. Return True if the command succeeded."""
         asked = self._recorder.availability[node]
         ended = await self._ask(asked, "active", "node", "update", "--availability", "active", "--detach", node)
         if ended.is_acknowledged:
@@ -79,7 +81,7 @@ class Operator:
         return ended.is_acknowledged
 
     async def _change_role(self, node: str, role: str) -> bool:
-        """Whether it is decided: a demotion may be refused."""
+        """Promote or demote a node. Return True if the outcome is known, which includes a refused demotion."""
         asked, word = self._recorder.roles[node], "promote" if role == "manager" else "demote"
         ended = await self._ask(asked, role, "node", word, "--detach", node)
         await self._look(node, "role", asked)
@@ -90,7 +92,7 @@ class Operator:
             await asyncio.sleep(self._chance.uniform(0.5, 2.0))
 
     async def _ask(self, asked: Asked[str], value: str, *arguments: str) -> Ended:
-        """Type a command that asks for this value."""
+        """Run a command that sets a node attribute to `value`, and record its outcome."""
         was_open = value in asked.open
         asked.open.add(value)
         node = self._ground.one_of(self._recorder.managers(), self._chance)
@@ -104,7 +106,7 @@ class Operator:
         return ended
 
     async def _look(self, name: str, what: str, asked: Asked[str]) -> None:
-        """Ask any manager how the node is to be. Raises Violation if that was never asked for."""
+        """Read a node attribute from a random manager. Raises Violation if the value is not one that was requested."""
         manager = self._ground.one_of(self._recorder.managers(), self._chance)
         ended = await self._ground.command(manager, "node", "inspect", name, "-o", "json")
         if ended.is_acknowledged:

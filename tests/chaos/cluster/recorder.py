@@ -1,7 +1,7 @@
-"""What is known outside of the cluster while chaos goes on, and what must never be.
+"""The expected state of a chaos run, kept outside the cluster, and the invariants that are checked against it.
 
-What a command has acknowledged is noted here, where nothing fails. What runs is read off the machine's process table, and every
-task leaves a line when it starts: which release, slot and node it is of. Nothing here asks the cluster.
+The recorder stores what commands have acknowledged, out of reach of the faults. Running tasks are found in /proc, and every
+task writes a start record with its release, slot and node. Nothing in this module queries the cluster.
 """
 
 from __future__ import annotations
@@ -19,17 +19,20 @@ from typing import Any, Generic, TypeVar
 T = TypeVar("T")
 
 MARK = "STACKD_CHAOS"
-"""In the environment of every task: which stack it is of."""
+"""Environment variable that holds the stack's name in every task of a chaos run."""
 
 
 class Violation(Exception):
-    """Something happened that must not."""
+    """An invariant of the chaos run was violated."""
 
 
 @dataclass
 class Asked(Generic[T]):
-    """What was asked for of one thing. `acknowledged` is the latest that a command has confirmed; of those in `open` nobody
-    knows what became; `earlier` is what it may have gone back to by itself, where a failed update does."""
+    """The values that one setting may have, given the requests sent so far.
+
+    `acknowledged` is the last value that a command confirmed. `open` has the values of requests with an unknown outcome.
+    `earlier` has the values that an automatic rollback may restore.
+    """
 
     acknowledged: T
     open: set[T] = field(default_factory=set)
@@ -38,29 +41,32 @@ class Asked(Generic[T]):
 
     @property
     def possible(self) -> set[T]:
-        """What the cluster may show now."""
+        """Return the values that the cluster may report now."""
         return {self.acknowledged, *self.open, *self.earlier}
 
     def note_acknowledged(self, value: T) -> None:
-        """This is it, whatever became of those before."""
+        """Record that a request for `value` succeeded, which supersedes all earlier requests."""
         self.earlier = self.possible - {value} if self.goes_back else set()
         self.acknowledged = value
         self.open.clear()
 
     def note_completed(self, value: T) -> None:
-        """It was seen to be true everywhere: it doesn't go back any more."""
+        """Record that the service converged on `value`, so that it can no longer roll back."""
         if value == self.acknowledged and not self.open:
             self.earlier.clear()
 
 
 @dataclass
 class Recorder:
-    """What is known outside. `releases` by stack, `roles` and `availability` by node. `leaving`: until when the tasks of a node
-    had to leave it (or may have had to), in seconds since the epoch."""
+    """The expected state and the statistics of a chaos run.
+
+    `releases` is keyed by stack, and `roles` and `availability` by node. `leaving` maps a node to the Unix time until which its
+    tasks may have been evicted.
+    """
 
     releases: dict[str, Asked[int]] = field(default_factory=dict)
     failing: set[tuple[str, int]] = field(default_factory=set)
-    """The releases, by stack, of which no task can ever run."""
+    """The (stack, release) pairs whose tasks can never start."""
     roles: dict[str, Asked[str]] = field(default_factory=dict)
     availability: dict[str, Asked[str]] = field(default_factory=dict)
     leaving: dict[str, float] = field(default_factory=dict)
@@ -72,22 +78,24 @@ class Recorder:
         self.counts[what] = self.counts.get(what, 0) + 1
 
     def tell(self, what: str) -> None:
-        """Write down that this happens now, for whoever has to find out why something broke."""
+        """Add a timestamped event to the timeline, which is used to debug a failed run."""
         self.timeline.append(f"{datetime.now(UTC):%H:%M:%S.%f} {what}")
 
     def next_release(self, stack: str, *, goes_back: bool) -> tuple[Asked[int], int]:
-        """The stack, and its next release, which is asked for from now on."""
+        """Allocate the stack's next release number and mark it as requested. Return the stack's expected value and the
+        number.
+        """
         asked = self.releases.setdefault(stack, Asked(0, goes_back=goes_back))
         release = max(asked.possible) + 1
         asked.open.add(release)
         return asked, release
 
     def managers(self) -> set[str]:
-        """The nodes that may be managers."""
+        """Return the names of the nodes that may be managers."""
         return {name for name, role in self.roles.items() if "manager" in role.possible}
 
     def sure_managers(self) -> set[str]:
-        """The nodes that are to be managers as far as anybody has said."""
+        """Return the names of the nodes that are certain to have the manager role."""
         return {name for name, role in self.roles.items() if role.possible == {"manager"}}
 
     def begin_drain(self, node: str) -> None:
@@ -97,13 +105,13 @@ class Recorder:
         self.leaving[node] = time.time()
 
     def note_given_up(self, node: str) -> None:
-        """The node was away for so long that its tasks are elsewhere, or about to be, and is told so now that it is back."""
+        """Record that a node is returning from an outage that was long enough for its tasks to be rescheduled."""
         self.leaving[node] = max(self.leaving.get(node, 0.0), time.time())
 
 
 @dataclass(frozen=True)
 class Start:
-    """What a task has written when it was started; `at` is in seconds since the epoch."""
+    """The record that a task writes when it starts. `at` is a Unix time."""
 
     release: int
     slot: str
@@ -112,50 +120,56 @@ class Start:
 
 
 def check_release(recorder: Recorder, stack: str, detail: Any) -> None:
-    """See that what `service inspect -o json` shows may be, and that a release which can't run isn't said to. Raises
-    Violation."""
+    """Check the output of `service inspect -o json` against the expected release.
+
+    Raises Violation if the release is unexpected, or if a release that cannot start is reported as running.
+    """
     asked, release, service = recorder.releases[stack], release_in(detail), detail["service"]
     if release not in asked.possible:
         raise Violation(
-            f"{stack} has release {release}; {asked.acknowledged} was acknowledged, {sorted(asked.possible)} are possible"
+            f"{stack} has release {release}, expected one of {sorted(asked.possible)} (last acknowledged: {asked.acknowledged})"
         )
     if (stack, release) in recorder.failing and (service["converged"] or service["updated"]):
-        raise Violation(f"release {release} of {stack} can't run, and is said to: {service}")
+        raise Violation(f"release {release} of {stack} can't run, but is reported as running: {service}")
     if service["converged"]:
         asked.note_completed(release)
 
 
 def check_asked(what: str, asked: Asked[str], shown: str) -> None:
-    """See that what is shown was asked for. Raises Violation."""
+    """Raise Violation if the reported value of a setting is not among its expected values."""
     if shown not in asked.possible:
-        raise Violation(f"{what} is {shown}; {asked.acknowledged} was acknowledged, {sorted(asked.possible)} are possible")
+        raise Violation(
+            f"{what} is {shown}, expected one of {sorted(asked.possible)} (last acknowledged: {asked.acknowledged})"
+        )
 
 
 def release_in(detail: Any) -> int:
-    """The release in what `service inspect -o json` shows."""
+    """Return the release number from the output of `service inspect -o json`."""
     environment = detail["spec"]["container"]["env"]
     for variable in environment:
         name, _, value = variable.partition("=")
         if name == "RELEASE":
             return int(value)
-    raise Violation(f"a service without a release: {environment}")
+    raise Violation(f"the service has no RELEASE variable: {environment}")
 
 
 def check_floor(floor: int, running: Collection[str], started: Mapping[str, Start], leaving: Mapping[str, float]) -> None:
-    """See that no fewer slots of a service run than its updates leave running. `running` are the slots that do, `started` has
-    the latest start of each. A slot whose task had to leave its node doesn't count until the next one runs. Raises
-    Violation."""
+    """Raise Violation if fewer than `floor` slots of a service are running.
+
+    `running` has the running slots, and `started` has the latest start record of each slot. A slot whose task was evicted from
+    its node lowers the minimum until its replacement starts.
+    """
     left = {slot: start for slot, start in started.items() if slot not in running}
     moved = {slot for slot, start in left.items() if start.at <= leaving.get(start.node, -math.inf)}
     if len(running) < floor - len(moved):
         raise Violation(
-            f"{len(running)} slots run, {sorted(running)}; the updates leave {floor} running, {sorted(moved)} had to move. "
-            f"Latest starts in the others: {left}"
+            f"only {len(running)} slots run ({sorted(running)}), expected at least {floor} minus the evicted slots "
+            f"{sorted(moved)}; latest starts of the missing slots: {left}"
         )
 
 
 def check_starts(records: Path) -> int:
-    """Every task was started once. Returns how many were. Raises Violation."""
+    """Return the number of tasks that started. Raises Violation unless each started exactly once."""
     count = 0
     for path in records.glob("*/*"):
         lines = path.read_text().splitlines()
@@ -166,19 +180,19 @@ def check_starts(records: Path) -> int:
 
 
 def check_log(log: Path) -> None:
-    """See that a daemon has not logged a bug of its own. Raises Violation."""
+    """Raise Violation if a daemon's log contains a traceback."""
     before, bug, after = log.read_text(errors="replace").partition("Traceback (most recent call last)")
     if bug:
-        raise Violation(f"{log.parent.name} has logged a bug: {before[-300:]}{bug}{after[:3000]}")
+        raise Violation(f"{log.parent.name} logged a traceback: {before[-300:]}{bug}{after[:3000]}")
 
 
 def latest_starts(records: Path) -> dict[str, Start]:
-    """The latest start in each slot of the stack whose records these are."""
+    """Return the latest start record of each slot, from a stack's record directory."""
     found: dict[str, Start] = {}
     for path in records.iterdir():
         words = path.read_text().split()
         if len(words) < 3:
-            continue  # it is being written
+            continue  # the task is still writing the file
         start = Start(int(words[0]), words[1], words[2], path.stat().st_mtime)
         if start.slot not in found or found[start.slot].at < start.at:
             found[start.slot] = start
@@ -186,7 +200,7 @@ def latest_starts(records: Path) -> dict[str, Start]:
 
 
 def processes_of(stack: str, records: Path) -> dict[str, str]:
-    """What runs of that stack on this machine and has left its line: the slots of its tasks, by the tasks' ids."""
+    """Return the slot, by task ID, of each task of the stack that is running and has written its start record."""
     found: dict[str, str] = {}
     mark, ours = f"{MARK}={stack}".encode(), os.fsencode(records)
     for place in Path("/proc").glob("[0-9]*"):

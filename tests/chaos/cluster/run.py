@@ -1,22 +1,20 @@
-"""Chaos for a whole cluster: `make chaos SEED=7 DURATION=120`. Exits with 1 if a promise is broken.
+"""Chaos test of a whole cluster: `make chaos SEED=7 DURATION=120`. Exits with 1 if an invariant is violated.
 
-Three managers and two workers run as daemons in network namespaces, each on a small disk of its own; one node's tasks are
-containers of a real engine. People work all the while with the command (`chaos_deployers.py`, `chaos_operators.py`): they
-deploy what runs and what can't, drain nodes and take them back, promote and demote. Meanwhile daemons are killed (half of the
-time the leader, now and then all managers), paused, cut off; disks fill up, clocks jump, the engine is killed
-(`chaos_faults.py`). A recorder outside (`chaos_recorder.py`) holds:
+Three managers and two workers run as daemons in network namespaces, each with its own small disk. One node runs its tasks on a
+real dockerd. Simulated users (`deployers.py`, `operators.py`) deploy working and broken releases, drain and activate nodes, and
+promote and demote them. Meanwhile `faults.py` kills, pauses and partitions daemons (often the leader, sometimes all managers),
+fills disks, shifts clocks and kills dockerd. These invariants are checked from outside the cluster (`recorder.py`):
 
-    what the command has acknowledged is there, whoever is asked
-    a release that can't run is never said to run; a later one wins
-    a task is started once, ever, whatever happens to its agent
-    a database finds every row that it has written, wherever and whenever it starts, and nobody writes beside it
-    a service never has fewer tasks than its updates leave running, but for what has to leave a node: no daemon's trouble is the
-    tasks' trouble
-    after each heal networks are as they are to be on every node, as `stackd doctor` says, and lead to services on all nodes
-    no command crashes: it answers, or says why it doesn't; no daemon ends by itself or logs a bug
-    when the faults are over, everything comes to be exactly what was asked for last, on record and on the machine
+- Every manager reports each change that a command has acknowledged.
+- A release that cannot start is never reported as running, and a later release supersedes it.
+- Each task starts exactly once, whatever happens to its agent.
+- A database finds every row that it wrote, wherever it restarts, and no other task writes to its volume.
+- A service never runs fewer tasks than its update settings allow, except for evicted tasks. Daemon failures don't stop tasks.
+- After each recovery, `stackd doctor` finds no network problem, and every node can reach a service.
+- No command crashes, and no daemon exits unexpectedly or logs a traceback.
+- After the last fault, the stored state and the running tasks converge to the last requested state.
 
-What happens follows the seed; when it happens to hit depends on the machine, so a seed doesn't repeat a run exactly.
+The seed determines the faults, but their timing depends on the machine, so a seed doesn't reproduce a run exactly.
 """
 
 from __future__ import annotations
@@ -51,19 +49,21 @@ RANDOM_STACKS = ("red", "green", "blue")
 MISTAKEN = "grey"
 STEADY_STACK = "steady"
 SETTLE_SECONDS = 90.0
-"""In which everything has to be right once the faults are over: a node that was cut off is down after 15 seconds, a paused
-deploy goes on with the next one. On a slow machine it is more."""
+"""Time allowed for convergence after the faults end, scaled up on a slow machine.
+
+It covers the 15 seconds until a partitioned node is marked down, and the deployment that supersedes a paused one.
+"""
 HEAL_SECONDS = 80.0
-"""So long faults and people go on before everything has to come right."""
+"""Length of one fault phase, in seconds. After each phase, the cluster must recover."""
 
 TOLD_LAST = 40
 LAST = Release(replicas=3, parallelism=2)
-"""What every stack is deployed with in the end."""
+"""The final release that is deployed to every stack."""
 
 
 @dataclass
 class People:
-    """Everybody who uses the command, by what they care for."""
+    """All simulated users of a chaos run, grouped by their role."""
 
     deployers: dict[str, Deployer]
     operators: dict[str, Operator]
@@ -81,7 +81,7 @@ class People:
         )
 
     def work(self) -> list[Coroutine[Any, Any, None]]:
-        """What they do until they are stopped."""
+        """Return the coroutines of all simulated users. Each runs until it is cancelled."""
         return [
             *(self.deployers[stack].at_random() for stack in RANDOM_STACKS),
             self.deployers[MISTAKEN].with_mistakes(),
@@ -96,8 +96,10 @@ class People:
 async def run(
     seed: int, seconds: float, directory: Path, *, with_engine: bool = True, logs: Path | None = None
 ) -> dict[str, object]:
-    """One run in `directory`; returns its figures, and leaves what happened and the daemons' logs in `logs`. Raises
-    Violation."""
+    """Run one chaos test in `directory`, and return its statistics. Raises Violation.
+
+    The timeline and the daemon logs are copied to `logs`, if it is given.
+    """
     recorder = Recorder()
     with prepared(directory, with_engine=with_engine) as ground:
         for place, node in enumerate(ground.nodes):
@@ -130,11 +132,11 @@ async def run(
 
 
 async def _chaos(ground: Ground, recorder: Recorder, people: People, seed: int, seconds: float) -> None:
-    """Troubled times, and after each of them a moment in which everything has to come right."""
+    """Alternate between fault phases and recovery checks for `seconds`."""
     faults, steady = Faults(ground, recorder, random.Random(seed)), people.deployers[STEADY_STACK]
     await until(ground, partial(steady.deploy, STEADY), "the first deploy is accepted")
     await until(ground, partial(_runs, ground, STEADY_STACK), "the steady service runs")
-    await until(ground, people.networks.deploy, "a service for all nodes is accepted")
+    await until(ground, people.networks.deploy, "the deploy of the network check is accepted")
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         await _trouble(ground, recorder, people, faults, min(end, time.monotonic() + HEAL_SECONDS))
@@ -142,7 +144,7 @@ async def _chaos(ground: Ground, recorder: Recorder, people: People, seed: int, 
 
 
 async def _trouble(ground: Ground, recorder: Recorder, people: People, faults: Faults, until_time: float) -> None:
-    """Faults and people side by side; the first thing that breaks ends both."""
+    """Run the faults and the simulated users concurrently. The first violation cancels both."""
     try:
         async with asyncio.TaskGroup() as group:
             working = [group.create_task(work) for work in people.work()]
@@ -156,8 +158,8 @@ async def _trouble(ground: Ground, recorder: Recorder, people: People, faults: F
 
 
 async def _heal(ground: Ground, recorder: Recorder, people: People, but: str = MISTAKEN) -> None:
-    """The faults are over and all nodes active: networks have to be as they are to be on each of them, and lead everywhere."""
-    recorder.tell("the faults are over")
+    """End all faults and activate all nodes, then wait until every node's networks are correct and reach the test service."""
+    recorder.tell("all faults have ended")
     await asyncio.to_thread(ground.heal)
     for name, asked in recorder.availability.items():
         if asked.possible != {"active"}:
@@ -165,25 +167,25 @@ async def _heal(ground: Ground, recorder: Recorder, people: People, but: str = M
     await until(ground, people.networks.lead_everywhere, "every node reaches a service by its name")
     for node in ground.nodes:
         clean = partial(people.networks.are_clean, node.name, but)
-        await until(ground, clean, f"the networks of {node.name} are as they are to be")
+        await until(ground, clean, f"doctor finds no network problem on {node.name}")
 
 
 async def _settle(ground: Ground, recorder: Recorder, people: People) -> float:
-    """There is a last release of each stack, and everything has to come to be just that. Returns how long it took."""
+    """Deploy a final release of each stack, and wait until the cluster has converged on it. Return the elapsed seconds."""
     began = time.monotonic()
     for stack in recorder.releases:
         await until(ground, partial(people.deployers[stack].deploy, LAST), f"a deploy of {stack} is accepted")
     for stack in recorder.releases:
-        await until(ground, partial(_is_right, ground, recorder, stack), f"{stack} is what was deployed last")
+        await until(ground, partial(_is_right, ground, recorder, stack), f"{stack} runs its final release")
     await until(ground, people.database.deploy, f"a deploy of {DATABASE} is accepted")
     await until(ground, people.database.writes, f"{DATABASE} writes to its volume")
-    await until(ground, partial(_roles_are_right, ground, recorder), "all nodes have the roles that were asked for")
+    await until(ground, partial(_roles_are_right, ground, recorder), "all nodes have their requested roles")
     await _heal(ground, recorder, people, but="")
     return time.monotonic() - began
 
 
 async def _is_right(ground: Ground, recorder: Recorder, stack: str) -> bool:
-    """The service has its last release on record, and these tasks and no others run."""
+    """Return True if the service has its final release, and its tasks in the store match the running processes exactly."""
     ended = await _ask(ground, recorder, "service", "inspect", f"{stack}_job", "-o", "json")
     if not ended.is_acknowledged or release_in(ended.json()) != recorder.releases[stack].acknowledged:
         return False
@@ -196,7 +198,7 @@ async def _is_right(ground: Ground, recorder: Recorder, stack: str) -> bool:
 
 
 async def _roles_are_right(ground: Ground, recorder: Recorder) -> bool:
-    """Every node is ready and active, and is the manager or worker that it was asked to be."""
+    """Return True if every node is ready, is active and has its requested role."""
     ended = await _ask(ground, recorder, "node", "ls", "-o", "json")
     if not ended.is_acknowledged:
         return False
@@ -210,7 +212,7 @@ async def _roles_are_right(ground: Ground, recorder: Recorder) -> bool:
 
 
 async def _ask(ground: Ground, recorder: Recorder, *arguments: str) -> Ended:
-    """Ask one manager after the other until one of them knows."""
+    """Run a command on each manager in turn until it succeeds, and return the last result."""
     for node in ground.nodes:
         if node.name in recorder.managers():
             ended = await ground.command(node, *arguments)
@@ -224,22 +226,22 @@ async def _runs(ground: Ground, stack: str) -> bool:
 
 
 async def until(ground: Ground, is_so: Callable[[], Awaitable[bool]], what: str) -> None:
-    """Look until it is so. Raises Violation if that takes too long, as slow as the machine is."""
+    """Poll until `condition` returns True. Raises Violation after SETTLE_SECONDS, scaled by the machine's slowness."""
     began = time.monotonic()
     while not await is_so():
         ground.check_daemons()
         await ground.measure()
         if time.monotonic() - began > (seconds := SETTLE_SECONDS * ground.slowness):
-            raise Violation(f"not within {seconds:.0f} s: {what}")
+            raise Violation(f"timed out after {seconds:.0f} s waiting until {what}")
         await asyncio.sleep(0.2)
 
 
 def _report(ground: Ground, recorder: Recorder) -> str:
-    """What the nodes say of themselves, and then what happened last."""
+    """Return a failure report with the state of each node and the end of the timeline."""
     for node in ground.nodes:
         if node.is_running:
             node.resume()
-    return "\n".join([ground.cluster.report(), "===== what happened last", *recorder.timeline[-TOLD_LAST:]])
+    return "\n".join([ground.cluster.report(), "===== end of the timeline", *recorder.timeline[-TOLD_LAST:]])
 
 
 def _keep_logs(ground: Ground, recorder: Recorder, logs: Path) -> None:
@@ -250,19 +252,21 @@ def _keep_logs(ground: Ground, recorder: Recorder, logs: Path) -> None:
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    """Print the figures of one run as a JSON object; 1 if there is a violation, or if the machine lacks what it needs."""
-    parser = argparse.ArgumentParser(prog="chaos", description="kill, cut off, pause and starve a real cluster")
+    """Run one chaos test and print its statistics as JSON. Return 1 on a violation, or if the machine lacks a prerequisite."""
+    parser = argparse.ArgumentParser(
+        prog="chaos", description="inject crashes, partitions, pauses and full disks into a real cluster"
+    )
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--duration", type=float, default=60.0, help="seconds")
     parser.add_argument("--without-engine", action="store_true", help="run all tasks as processes")
-    parser.add_argument("--logs", type=Path, help="what happened and the daemons' logs go here, also if all is well")
+    parser.add_argument("--logs", type=Path, help="directory for the timeline and the daemon logs, also written on success")
     options = parser.parse_args(arguments)
     needs = ("root", "net") if options.without_engine else ("root", "net", "docker")
     lacks = [lack for need in needs if (lack := lack_of(need))]
     if lacks:
-        print(f"chaos can't run here: {'; '.join(lacks)}", file=sys.stderr)
+        print(f"cannot run the chaos test on this machine: {'; '.join(lacks)}", file=sys.stderr)
         return 1
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # and everything that runs here is taken down
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # SystemExit unwinds the stack, which tears down the cluster
     with tempfile.TemporaryDirectory(prefix="stackd-chaos-") as directory:
         logs = options.logs or Path(directory) / "logs"
         work = run(options.seed, options.duration, Path(directory), with_engine=not options.without_engine, logs=logs)
@@ -272,8 +276,8 @@ def main(arguments: Sequence[str] = ()) -> int:
             print(*getattr(violation, "__notes__", ()), file=sys.stderr, sep="\n")
             if options.logs is None:
                 logs = shutil.copytree(logs, tempfile.mkdtemp(prefix="stackd-chaos-logs-"), dirs_exist_ok=True)
-            print(f"what happened when is in {logs}/timeline.log, beside the daemons' logs", file=sys.stderr)
-            print(f"seed {options.seed}: VIOLATION: {violation}", file=sys.stderr)  # last, where it is looked for
+            print(f"the timeline (timeline.log) and the daemon logs are in {logs}", file=sys.stderr)
+            print(f"seed {options.seed}: VIOLATION: {violation}", file=sys.stderr)  # printed last, to be easy to find
             return 1
     return 0
 

@@ -1,5 +1,4 @@
-"""What chaos happens on: hosts with a daemon each, small disks for what they keep, clocks that can be set, and one real
-engine."""
+"""The environment of a chaos run: hosts with one daemon each, small disks, adjustable clocks and one real dockerd."""
 
 from __future__ import annotations
 
@@ -22,19 +21,21 @@ from tests.support.images.rootfs import busybox_archive
 MANAGERS = 3
 NODES = 5
 ENGINE_NODE = NODES - 1
-"""The node whose tasks are containers of a real engine; the others run them as processes."""
+"""Index of the node that runs its tasks on dockerd. The other nodes use the process executor."""
 IMAGE = "chaos:1"
 DISK = "size=64m"
 WRONG_CLOCK = Path(__file__).parents[2] / "support" / "wrong_clock"
 QUICK_SECONDS = 0.6
-"""In which a command that asks nobody is done on a machine that isn't slow, with all daemons on it."""
+"""Duration of `stackd version` on a machine of normal speed while all daemons run. It is the reference for `slowness`."""
 SLOWNESS_MAX = 5.0
 
 
 @dataclass
 class Ground:
-    """The cluster below `directory`, and `records`, the directory in which every task leaves a line when it starts. `down` are
-    the nodes whose daemon is to stay away for a while."""
+    """The cluster of a chaos run, with its files under `directory`.
+
+    `records` is the directory where tasks write their start records. `down` has the nodes whose daemon was killed on purpose.
+    """
 
     cluster: Cluster
     engine: PrivateDockerd | None
@@ -42,37 +43,37 @@ class Ground:
     records: Path
     down: set[str] = field(default_factory=set)
     is_over: bool = False
-    """Nothing is started any more."""
+    """True once teardown has begun. Daemons are then no longer restarted."""
     slowness: float = 1.0
-    """How many times longer than usual things take on this machine at the moment."""
+    """Factor by which the machine is currently slower than normal. Timeouts are multiplied by it."""
 
     @property
     def nodes(self) -> Sequence[ClusterNode]:
         return self.cluster.nodes
 
     async def command(self, node: ClusterNode, *arguments: str) -> Ended:
-        """Type a command at a node; see `chaos_commands.command`."""
+        """Run a stackd command against a node, with a timeout scaled by the machine's slowness."""
         return await command(node, *arguments, seconds=COMMAND_SECONDS * self.slowness)
 
     def one_of(self, names: Set[str], chance: random.Random) -> ClusterNode:
-        """Any of the nodes of these names."""
+        """Return a random node among those with the given names."""
         return chance.choice([node for node in self.nodes if node.name in names])
 
     async def measure(self) -> None:
-        """See how slow the machine is at the moment, by a command that asks nobody."""
+        """Update `slowness` by timing `stackd version`, which contacts no daemon."""
         began = time.monotonic()
         await command(self.nodes[0], "version", seconds=COMMAND_SECONDS * SLOWNESS_MAX)
         now = (time.monotonic() - began) / QUICK_SECONDS
         self.slowness = min(max((self.slowness + now) / 2, 1.0), SLOWNESS_MAX)
 
     def set_clock(self, node: ClusterNode, seconds: float) -> None:
-        """Let the node's clock be off by so much."""
-        with _clock(node).open("r+b") as file:  # never shorter: a daemon that has it mapped would be ended by that
+        """Offset the node's clock from real time by `seconds`."""
+        with _clock(node).open("r+b") as file:  # don't truncate: a daemon that has the file mapped would get SIGBUS
             file.write(struct.pack("<q", int(seconds * 1e9)))
 
     @contextlib.contextmanager
     def full_disk(self, node: ClusterNode) -> Iterator[None]:
-        """Nothing more fits on the node's disk inside the block."""
+        """Keep the node's disk full for the duration of the block."""
         ballast = node.data / "ballast"
         try:
             with contextlib.suppress(OSError), ballast.open("ab", buffering=0) as file:
@@ -83,7 +84,7 @@ class Ground:
             ballast.unlink(missing_ok=True)
 
     def kill(self, node: ClusterNode) -> None:
-        """Kill the node's daemon; it stays away until `bring_back`."""
+        """Kill the node's daemon. It stays down until `restart` is called."""
         self.down.add(node.name)
         if node.is_running:
             node.kill()
@@ -94,7 +95,7 @@ class Ground:
         self.down.discard(node.name)
 
     def heal(self) -> None:
-        """All cables in, all clocks right, all daemons and the engine up."""
+        """Reconnect all hosts, reset all clocks, and restart dockerd and any stopped daemon."""
         self.cluster.network.heal()
         for node in self.nodes:
             self.set_clock(node, 0)
@@ -104,15 +105,15 @@ class Ground:
             self.bring_back(node)
 
     def check_daemons(self) -> None:
-        """See that no daemon has ended by itself. Raises Violation."""
+        """Raise Violation if a daemon has exited without being killed by a fault."""
         for node in self.nodes:
             if node.name not in self.down and not node.is_running:
-                raise Violation(f"the daemon of {node.name} has ended by itself, with exit code {node.exit_code}")
+                raise Violation(f"the daemon of {node.name} exited unexpectedly with code {node.exit_code}")
 
 
 @contextlib.contextmanager
 def prepared(directory: Path, *, with_engine: bool) -> Iterator[Ground]:
-    """A cluster of NODES with MANAGERS that is ready; all of it is gone after the block."""
+    """Start a cluster of NODES nodes with MANAGERS managers, wait until it is ready, and remove it on exit."""
     records = directory / "records"
     records.mkdir()
     with contextlib.ExitStack() as stack:
