@@ -1,6 +1,7 @@
-"""The state that a manager of this version makes of its directory: `python applied.py DATA_DIR UNLOCK_KEY INDEX > state`.
+"""Replay a manager's Raft log and write the resulting state: `python applied.py DATA_DIR UNLOCK_KEY INDEX > state`.
 
-Managers of several versions read the same log. Whether they come to the same state shows when each version applies its own.
+Managers of different versions share one log. The upgrade test replays it with each version's own copy of this script, and
+compares the states. The script therefore must not import other test modules.
 """
 
 from __future__ import annotations
@@ -9,24 +10,20 @@ import sys
 from pathlib import Path
 
 from stackd.daemon.state.data_dir import Home
+from stackd.engine.state.store import Store
 from stackd.raft.backup import Content, content_of
 from stackd.raft.frame import Kind
 from stackd.raft.membership import Membership, decode_membership
 
-try:
-    from stackd.engine.state.store import Store
-except ModuleNotFoundError:  # the first release has it elsewhere
-    from stackd.engine.store import Store
-
 
 def last_entry(data_dir: Path, unlock_key: str) -> int:
-    """Where the manager's log ends."""
+    """Return the index of the last entry in the manager's Raft log."""
     content = _content(data_dir, unlock_key)
     return max([content.position.index, *(entry.index for entry in content.entries)])
 
 
 def state_at(data_dir: Path, unlock_key: str, index: int) -> bytes:
-    """The state after the entry `index`, as a snapshot holds it."""
+    """Return the state after applying the log up to `index`, encoded as a snapshot."""
     content = _content(data_dir, unlock_key)
     snapshot = b"".join(content.chunks)
     store = Store.restore(snapshot) if snapshot else Store()

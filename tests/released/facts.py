@@ -1,7 +1,7 @@
-"""A fact of a release: something that can be relied on, and what it is. `stackd apply --timeout: duration`.
+"""Facts: named properties of a release's public interface, such as `stackd apply --timeout: duration`.
 
-All that a release offers is a list of them, each under another name. A later release may know more facts; those that were
-recorded have to be there, and the same. What has to be given (`... requires: NAME`) is the only fact that may become less.
+A release's interface is a list of facts with unique names. A later release may add facts, but must keep the recorded ones
+unchanged. The exception is a list of required items (`... requires: NAME`), which may shrink.
 """
 
 from __future__ import annotations
@@ -12,37 +12,37 @@ from collections.abc import Iterable, Iterator, Mapping
 Fact = tuple[str, str]
 
 REQUIRES = " requires"
-"""Ends the names of facts that list what can't be left out."""
+"""Suffix of the name of a fact that lists required arguments or fields."""
 
 
 def gathered(facts: Iterable[Fact]) -> dict[str, str]:
-    """The facts by name. Raises ValueError if one name says two things."""
+    """Return the facts as a dict by name. Raises ValueError if a name has two different values."""
     found: dict[str, str] = {}
     for name, what in facts:
         if found.setdefault(name, what) != what:
-            raise ValueError(f"{name} is both {found[name]!r} and {what!r}")
+            raise ValueError(f"fact {name} has conflicting values: {found[name]!r} and {what!r}")
     return found
 
 
 def written(facts: Mapping[str, str]) -> str:
-    """A line for each, in alphabetical order, 2 before 10."""
+    """Format the facts one per line, in natural sort order (2 before 10)."""
     return "".join(f"{name}: {facts[name]}".rstrip() + "\n" for name in sorted(facts, key=_by_number))
 
 
 def read(text: str) -> dict[str, str]:
-    """What `written` wrote."""
+    """Parse facts in the format of `format_facts`."""
     return {name: what.strip() for name, _, what in (f"{line} ".partition(": ") for line in text.splitlines())}
 
 
 def taken_away(before: Mapping[str, str], now: Mapping[str, str]) -> Iterator[str]:
-    """A sentence for each fact that holds no more."""
+    """Yield a message for each recorded fact that was removed or changed incompatibly."""
     for name, what in before.items():
         present = now.get(name)
         if present is None:
             yield f"{name} is gone; it was: {what}" if what else f"{name} is gone"
         elif name.endswith(REQUIRES):
             if more := [one for one in present.split() if one not in what.split()]:
-                yield f"{name} what it did not: {' '.join(more)}"
+                yield f"{name} new items: {' '.join(more)}"
         elif present != what:
             yield f"{name} was {what!r} and is {present!r}"
 

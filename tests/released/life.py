@@ -1,7 +1,8 @@
-"""One short life of a node, typed as a person types it, and the pages that it shows afterwards as JSON.
+"""A scripted CLI session on one node, and the commands whose JSON output is recorded afterwards.
 
-`record.py` has a release live it and keeps the data directory and the pages; the test has the present code open that
-directory and show the same. So nothing here may go on by itself: tasks have ended, can't be placed, or aren't wanted.
+`record.py` runs the session with a release, and saves the data directory and the output. The compatibility test opens that
+directory with the current code and expects the same output. The state must therefore be stable: every task has finished or
+cannot be scheduled, or its service has no replicas.
 """
 
 from __future__ import annotations
@@ -97,7 +98,7 @@ PAGES: Mapping[str, Sequence[str]] = {
     "error-usage": ("service", "ls", "--nonsense"),
     "errors-of-a-file": ("apply", "-f", "wrong.yaml"),
 }
-"""The commands whose JSON is kept, by the name of the page. Files are those of `FILES`."""
+"""The commands whose JSON output is recorded, by their key in pages.json. File arguments refer to `FILES`."""
 
 FILES = {
     "shop.yaml": STACK.replace("${TAG}", "welcome"),
@@ -107,11 +108,13 @@ FILES = {
 
 
 LABELS = 130
-"""Changes that are made on the way, one entry of the log each: for a snapshot and several segments behind it."""
+"""Number of node label updates in the session. Each adds a log entry, to produce a snapshot followed by several log
+segments.
+"""
 
 
 def live(node: ClusterNode) -> None:
-    """Everything that leaves its mark on disk; `ann.json` and `shop.backup` are left beside the data directory."""
+    """Run the commands that fill the node's data directory. Also write `ann.json` and `shop.backup` next to that directory."""
     run(node, "cluster", "init", "--listen-addr", node.address, "--advertise-addr", node.address)
     run(node, "cluster", "update", "--history", "3", "--cert-expiry", "2000h", "--default-addr-pool", "10.64.0.0/12")
     run(node, "network", "create", "--subnet", "10.9.0.0/16", "-l", "by=hand", "common")
@@ -120,7 +123,7 @@ def live(node: ClusterNode) -> None:
     for greeting in ("hello", "welcome"):
         files = (node.write("shop.yaml", STACK.replace("${TAG}", greeting)), node.write("trial.yaml", FAILING))
         run(node, "apply", "--detach", "--yes", "-f", files[0], "-f", files[1])
-        node.eventually(lambda: _is_still(node), "all tasks are where they stay")
+        node.eventually(lambda: _is_still(node), "all tasks have reached their final state")
     run(node, "cluster", "ca", "user", "ann", "--role", "deployer", "--expiry", "80000h", "--out", node.home / "ann.json")
     with node.client() as client:
         for number in range(LABELS):
@@ -129,7 +132,7 @@ def live(node: ClusterNode) -> None:
 
 
 def pages(node: ClusterNode, names: Iterable[str] = PAGES) -> dict[str, Any]:
-    """What the node shows, by page, and the exit code with which the command ends."""
+    """Run the named commands of `PAGES`, and return the JSON output and exit code of each."""
     files = {name: node.write(name, text) for name, text in FILES.items()}
     shown = {}
     for name in names:
@@ -139,7 +142,7 @@ def pages(node: ClusterNode, names: Iterable[str] = PAGES) -> dict[str, Any]:
 
 
 def run(node: RunningNode, *arguments: Any) -> str:
-    """What the command says that did its work."""
+    """Run a stackd command, assert that it succeeds, and return its output."""
     done = node.cli(*arguments)
     assert done.code == 0, f"stackd {' '.join(map(str, arguments))}: {done}\n{node.report()}"
     return done.out

@@ -1,6 +1,6 @@
-"""Everything that a release of stackd offers to programs, scripts and its own other versions, as a list of facts.
+"""A release's public interface as a list of facts: everything that programs, scripts and other stackd versions rely on.
 
-`python tests/released/offer.py` prints the list of the stackd that this Python imports; `make release-record` keeps it.
+`python -m tests.released.offer` prints the list for the stackd that the interpreter imports. `make release-record` saves it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ PROJECT = SOURCE.parent
 
 
 def offer() -> dict[str, str]:
-    """The facts by name."""
+    """Return all facts about the imported stackd's interface, by name."""
     return gathered(
         (
             *command_facts(),
@@ -35,14 +35,14 @@ def offer() -> dict[str, str]:
 
 
 def stack_file_facts(schema: dict[str, Any]) -> Iterator[Fact]:
-    """The keys of a stack file with the kinds, words and defaults that each has: `services.*.deploy.replicas`."""
+    """Yield the types, enum values and default of each stack file key, such as `services.*.deploy.replicas`."""
     yield from _keys(schema, "", schema["definitions"], ())
 
 
 def _keys(schema: dict[str, Any], path: str, definitions: dict[str, Any], within: tuple[str, ...]) -> Iterator[Fact]:
     if reference := schema.get("$ref"):
         name = reference.rpartition("/")[2]
-        if name not in within:  # one that holds itself has been told once
+        if name not in within:  # expand a recursive definition only once
             yield from _keys(definitions[name], path, definitions, (*within, name))
     for other in ("anyOf", "oneOf", "allOf"):
         for variant in schema.get(other, ()):
@@ -67,7 +67,7 @@ def _keys(schema: dict[str, Any], path: str, definitions: dict[str, Any], within
 
 
 def _document_facts() -> Iterator[Fact]:
-    """What the manual lists and tests compare with the code: error codes and metrics."""
+    """Yield the error codes and metrics that the manual lists. Other tests compare those lists with the code."""
     for code in re.findall(r"^\| `([a-z._]+)` \|", (PROJECT / "stackd/cli/errors.md").read_text(), re.MULTILINE):
         yield f"error code {code}", ""
     for metric, kind in re.findall(
@@ -77,7 +77,7 @@ def _document_facts() -> Iterator[Fact]:
 
 
 def _named_facts() -> Iterator[Fact]:
-    """Names that live outside of the daemon: variables of the environment, labels of containers."""
+    """Yield the names that are visible outside the daemon: environment variables and container labels."""
     for path in SOURCE.rglob("*.py"):
         for variable in re.findall(r'"(_?STACKD_[A-Z_]+)"', path.read_text()):
             yield f"variable ${variable}", ""

@@ -1,4 +1,6 @@
-"""What the command line offers, read off click's tree: commands, arguments, options with their forms, kinds and defaults."""
+"""Facts about the CLI, read from click's command tree: commands, arguments, and options with their spellings, types and
+defaults.
+"""
 
 from __future__ import annotations
 
@@ -12,16 +14,16 @@ from stackd.cli.main import cli
 from tests.released.facts import REQUIRES, Fact
 
 _TEXTS = ("path", "file", "directory", "filename")
-"""Kinds that differ from text only in what is checked."""
+"""click parameter types that are recorded as text, because they differ from it only in validation."""
 
 
 def command_facts() -> Iterator[Fact]:
-    """The whole tree; its root is `stackd`."""
+    """Yield the facts of `stackd` and all its subcommands."""
     yield from _command(cli, click.Context(cli, info_name="stackd"))
 
 
 def exit_code_facts() -> Iterator[Fact]:
-    """What ends with which exit code."""
+    """Yield the exit code of each kind of error."""
     from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 
     errors = (StackdError, NotFound, Unavailable, Refused, RolloutTimedOut, RolloutFailed, RolledBack)

@@ -1,8 +1,8 @@
-"""What stackd's records look like on disk and on the wire, read off their classes: form, tags, fields in their order, types,
-defaults, the values of enums.
+"""Facts about stored and transmitted records, read from their classes: encoding, tags, field order, types, defaults and enum
+values.
 
-A record is called by its package and class (`engine.Task`), wherever in the package it stands. Fields of array-like records
-are told by their place, since that is all that tells them apart in the bytes.
+A record is identified by its top-level package and class (`engine.Task`), so it may move within the package. Fields of
+array-like records are recorded with their position, because only the position identifies them in the encoded bytes.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ FILES = {
     "a move from Swarm": "stackd.agent.executor.docker.adoption.swarm_migration:Move",
     "a context": "stackd.cli.core.contexts:Context",
 }
-"""What is stored, and by which record."""
+"""The record type of each kind of stored data."""
 
 WIRES = {
     "agent to manager": "stackd.api.agent.messages:FromAgent",
@@ -44,7 +44,7 @@ WIRES = {
     "an error of a call": "stackd.api.rpc.codec:Failure",
     "whom a manager calls for": "stackd.api.rpc.method:Caller",
 }
-"""What is said, apart from the calls."""
+"""The message types that are sent over the network, other than RPC requests and responses."""
 
 METHODS = (
     "stackd.api.control.service:METHODS",
@@ -73,11 +73,11 @@ CALLED: dict[str, str] = {
     "ingress.Answer": "entry.Answer",
     "ingress.NodeEntry": "entry.NodeEntry",
 }
-"""The name in the lists for a record that has another name in the code by now: {"engine.Run": "engine.Task"}."""
+"""Maps the current name of a renamed record to its name in the recorded releases, for example {"engine.Run": "engine.Task"}."""
 
 
 def record_facts() -> Iterator[Fact]:
-    """Everything that is stored or sent, with all records that it is made of."""
+    """Yield the facts of all stored and transmitted types, including nested records."""
     seen = Records()
     for what, where in (FILES | WIRES).items():
         yield from seen.typed(what, inspect.type_info(at(where)))
@@ -90,13 +90,13 @@ def record_facts() -> Iterator[Fact]:
 
 
 def at(where: str) -> Any:
-    """What stands at `module:name`."""
+    """Import and return the object at `module:name`."""
     module, _, name = where.partition(":")
     return getattr(importlib.import_module(module), name)
 
 
 class Records:
-    """Names types, and remembers the records and enums in them, to tell of those later."""
+    """Formats type names, and collects the records and enums that it meets so that `facts` can describe them."""
 
     def __init__(self) -> None:
         self._found: dict[str, inspect.StructType | inspect.EnumType | inspect.NamedTupleType] = {}
@@ -107,7 +107,7 @@ class Records:
                 name = f"{kind.cls.__module__.split('.')[1]}.{kind.cls.__name__.lstrip('_')}"
                 name = CALLED.get(name, name)
                 other = self._found.setdefault(name, kind)
-                assert other.cls is kind.cls, f"two records are called {name}: give one another name in CALLED"
+                assert other.cls is kind.cls, f"two records are named {name}: add one of them to CALLED"
                 return name
             case inspect.UnionType(types):
                 return " or ".join(sorted({self.name(one) if _is_plain(one) else "tagged records" for one in types}))
@@ -123,7 +123,9 @@ class Records:
                 return type(kind).__name__.removesuffix("Type").lower()
 
     def typed(self, subject: str, kind: inspect.Type) -> Iterator[Fact]:
-        """What `subject` holds. Each tagged record that it may be is a fact of its own: there may be more later."""
+        """Yield the type of `subject`. Each tagged member of a union is a separate fact, so that a later release can add
+        members.
+        """
         yield subject, self.name(kind)
         while isinstance(kind, inspect.VarTupleType):
             kind = kind.item_type
@@ -132,7 +134,7 @@ class Records:
                 yield f"{subject} may be {self.name(one)}", ""
 
     def facts(self) -> Iterator[Fact]:
-        """Of all that was named, and of what that is made of."""
+        """Yield the facts of every record and enum collected so far, including nested ones."""
         told: set[str] = set()
         while rest := [name for name in self._found if name not in told]:
             for name in rest:
@@ -164,7 +166,7 @@ def _is_plain(kind: inspect.Type) -> bool:
 
 
 def _plain(value: Any) -> str:
-    """A default as text; of a record only what is not its own default, so that it may get more fields."""
+    """Format a default value. A record shows only its non-default fields, so that a new field doesn't change the text."""
     if isinstance(value, enum.Enum):
         return repr(value.value)
     if isinstance(value, Struct):

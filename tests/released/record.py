@@ -1,13 +1,13 @@
-"""Keep what a release offers, for ever: `make release-record COMMIT=...`, once, when it is released. Needs root.
+"""Record a release for the compatibility tests: run `make release-record COMMIT=...` once per release. Needs root.
 
-It goes into a folder of the commit's name:
+The files go into a directory named after the commit:
 
-    offer.txt          every fact that programs, scripts and other versions rely on (offer.py)
-    samples.json       bytes of every record that is stored or sent (samples.py)
+    offer.txt          the facts that programs, scripts and other versions rely on (offer.py)
+    samples.json       an encoded sample of every stored or transmitted record (samples.py)
     python_names.txt   the public names of `stackd.api` and `stackd.spec` (python_names.py)
-    data.tar.gz        the data directory of a manager that has lived a little (life.py), ann.json and shop.backup
-    pages.json         what that manager showed with `-o json`
-    requirements.txt   the packages that it ran with
+    data.tar.gz        a manager's data directory after a scripted session (life.py), ann.json and shop.backup
+    pages.json         the `-o json` output of commands on that manager
+    requirements.txt   the versions of the release's dependencies
 """
 
 from __future__ import annotations
@@ -30,8 +30,9 @@ settings.DEFAULT_SETTINGS = settings.Settings(segment_bytes=8192, snapshot_entri
 from stackd.cli.main import main
 main()
 """
-"""The release's daemon, except that it begins a segment after 8 KiB and takes a snapshot after 100 entries: whoever clones the
-repository has these files."""
+"""Script that runs the release's daemon with 8 KiB log segments and a snapshot every 100 entries, to keep the committed files
+small.
+"""
 
 
 def record(commit: str, parent: Path) -> Path:
@@ -63,8 +64,8 @@ def _keep(node: ClusterNode, archive: Path) -> None:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description="Keep what a release offers.")
-    parser.add_argument("commit", help="as it is to be called: seven letters")
+    parser = argparse.ArgumentParser(description="Record a release's interfaces and data for the compatibility tests.")
+    parser.add_argument("commit", help="commit ID in seven characters, which also names the directory")
     parser.add_argument("--out", type=Path, default=RECORDED, help="write the release's folder below this directory")
     options = parser.parse_args()
     print(record(options.commit, options.out))

@@ -1,8 +1,7 @@
-"""The releases that are recorded here, each in a folder that its commit names, and how one is installed beside the present
-code.
+"""Lists the recorded releases, and installs them next to the current code.
 
-An environment of a release lies in `build/released`: its source as the history has it, and the packages that it ran with
-when it was recorded, at those very versions. It is made when it is first needed.
+A release is installed under `build/released` on first use. Its source comes from git, and its dependencies are pinned to the
+versions that it was recorded with.
 """
 
 from __future__ import annotations
@@ -19,20 +18,21 @@ from pathlib import Path
 RECORDED = Path(__file__).parent
 PROJECT = RECORDED.parents[1]
 BUILD = PROJECT / "build/released"
+_GIT = ("git", "-C", str(PROJECT), "-c", f"safe.directory={PROJECT}")
 
 RELEASES = sorted(path.parent.name for path in RECORDED.glob("*/offer.txt"))
-"""The commits."""
+"""The commit IDs of the recorded releases."""
 
 
 class NotToBeHad(Exception):
-    """The repository lacks the commit, or the packages that it needs can't be installed."""
+    """A release cannot be installed, because the repository lacks its commit or pip cannot install its dependencies."""
 
 
 class Release:
-    """One release, installed."""
+    """A release of stackd, installed in its own virtual environment."""
 
     def __init__(self, commit: str) -> None:
-        """Installs it, unless that was done before. Raises NotToBeHad."""
+        """Install the release, unless it is already installed. Raises ReleaseUnavailable."""
         self.commit = commit
         self.source = BUILD / commit / "source"
         self.python = BUILD / commit / "environment/bin/python"
@@ -44,22 +44,28 @@ class Release:
 
     @property
     def program(self) -> tuple[str, ...]:
-        """Its `stackd`."""
+        """Return the command that runs this release's `stackd`."""
         return (str(self.python), str(self.python.with_name("stackd")))
 
     @property
     def feature_level(self) -> int:
-        """What it can read of the state (`stackd/base/levels.py`)."""
+        """Return the highest feature level that this release can read (see `stackd/base/levels.py`)."""
         asked = "from stackd.raft.settings import DEFAULT_SETTINGS; print(DEFAULT_SETTINGS.feature_level)"
         return int(subprocess.run([self.python, "-I", "-c", asked], stdout=subprocess.PIPE, check=True).stdout)
 
     def script(self, module: str) -> tuple[str, ...]:
-        """Return the command that runs a module of today's tests against this release's stackd."""
+        """Return the command that runs a module of the current tests against this release's stackd."""
         runner = f"import runpy, sys; sys.path.append({str(PROJECT)!r}); runpy.run_module({module!r}, run_name='__main__')"
         return (str(self.python), "-I", "-c", runner)
 
+    def replay_command(self) -> tuple[str, ...]:
+        """Return the command that runs this release's own `applied.py`, which depends on the release's internal names."""
+        commit = "e7d1e62" if self.commit == "9bf87d6" else self.commit  # 9bf87d6 has none, and e7d1e62's supports it
+        script = subprocess.check_output([*_GIT, "show", f"{commit}:tests/released/applied.py"], text=True)
+        return (str(self.python), "-I", "-c", script)
+
     def packages(self) -> str:
-        """What it runs with, as a file of requirements."""
+        """Return the release's installed packages in requirements format."""
         return self._pip("freeze")
 
     def _install(self) -> None:
@@ -79,12 +85,11 @@ class Release:
         (place / "complete").touch()
 
     def _check_out(self) -> None:
-        """The files of the commit, without its history."""
-        git = ("git", "-C", str(PROJECT), "-c", f"safe.directory={PROJECT}")
-        if subprocess.run([*git, "cat-file", "-e", f"{self.commit}^{{commit}}"], capture_output=True, check=False).returncode:
-            why = f"the repository has no commit {self.commit}; a clone that lacks history gets it with `git fetch --unshallow`"
+        """Extract the commit's files, except its tests, into the source directory."""
+        if subprocess.run([*_GIT, "cat-file", "-e", f"{self.commit}^{{commit}}"], capture_output=True, check=False).returncode:
+            why = f"cannot find commit {self.commit} in the repository; in a shallow clone, run `git fetch --unshallow`"
             raise NotToBeHad(why)
-        archive = subprocess.run([*git, "archive", self.commit], stdout=subprocess.PIPE, check=True).stdout
+        archive = subprocess.run([*_GIT, "archive", self.commit], stdout=subprocess.PIPE, check=True).stdout
         subprocess.run(
             ["tar", "--extract", "--anchored", "--exclude=tests", "--directory", str(self.source)], input=archive, check=True
         )
@@ -93,7 +98,7 @@ class Release:
         command = [sys.executable, "-m", "pip", "--python", str(self.python), "--disable-pip-version-check", "--quiet"]
         done = subprocess.run([*command, *arguments], capture_output=True, text=True, check=False, env=_environment())
         if done.returncode:
-            raise NotToBeHad(f"the packages of {self.commit} can't be installed: {done.stderr.strip()[-1000:]}")
+            raise NotToBeHad(f"cannot install the dependencies of {self.commit}: {done.stderr.strip()[-1000:]}")
         return done.stdout
 
 

@@ -1,6 +1,6 @@
-"""One example of every record that is stored or sent, with a value in each field: its bytes, and what they say by name.
+"""Samples of every stored or transmitted record, with all fields set, both encoded and as values by field name.
 
-`record.py` has a release write them; the test has the present code read them.
+`record.py` encodes them with a release, and the compatibility test decodes them with the current code.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from tests.released.offer_records import FILES, WIRES, at
 
 
 def written_samples() -> dict[str, Any]:
-    """By what is stored or sent: the bytes of each example (there are several where it may be one of several records), and what
-    it says."""
+    """Return the encoded bytes and field values of the samples for each entry of FILES and WIRES. A union has one sample per
+    member.
+    """
     return {
         what: [
             {"bytes": base64.b64encode(msgpack.encode(sample)).decode(), "says": named(sample)} for sample in _samples(where)
@@ -28,12 +29,12 @@ def written_samples() -> dict[str, Any]:
 
 
 def read_sample(what: str, data: str) -> Any:
-    """What the present code reads in the bytes, by name. Raises msgspec.DecodeError."""
+    """Decode a sample with the current code, and return its values by field name. Raises msgspec.DecodeError."""
     return named(msgpack.decode(base64.b64decode(data), type=at((FILES | WIRES)[what])))
 
 
 def named(value: Any) -> Any:
-    """A record as a mapping of its fields, and so for all in it."""
+    """Convert a record recursively to builtin types, with a dict by field name for each record."""
     if isinstance(value, Struct):
         return {field.name: named(getattr(value, field.name)) for field in structs.fields(value)}
     if isinstance(value, tuple) and hasattr(value, "_asdict"):
@@ -52,7 +53,7 @@ def _samples(where: str) -> Iterator[Any]:
 
 
 def _filled(kind: inspect.Type, name: str, numbers: Iterator[int]) -> Any:
-    """A value of that type that is no default: names and numbers that don't come twice."""
+    """Return a non-default value of the given type. Every string and number in it is unique."""
     match kind:
         case inspect.StructType(cls, fields) | inspect.NamedTupleType(cls, fields):
             return cls(**{field.name: _filled(field.type, field.name, numbers) for field in fields})
@@ -80,7 +81,7 @@ def _filled(kind: inspect.Type, name: str, numbers: Iterator[int]) -> Any:
             return next(numbers) + 0.5
         case inspect.BoolType():
             return True
-    raise TypeError(f"no example for {name}: {kind}")
+    raise TypeError(f"cannot generate a sample for {name}: {kind}")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""Released is released: whatever a recorded release offered is still there and means the same.
+"""Backward compatibility: every interface of a recorded release still exists and is unchanged.
 
-A failure names what was taken away. Put it back; what is new stands beside it. `docs/testing.md` has the whole way.
+A failure names what was removed. Restore it, and add the new interface alongside. `docs/testing.md` describes the procedure.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from tests.released.offer_records import Records
 from tests.released.releases import RECORDED, RELEASES
 
 CORRECTED = {
-    "call /stackd.v1.Control/Logs": "lines come one by one as before, and in blocks for who asks for those",
-    "error code demo.example.missing": "the demo's example is a part of the package",
-    "error code net.nftables.missing": "ports are published without nftables as well",
+    "call /stackd.v1.Control/Logs": "log lines are still streamed singly, unless the client requests batches",
+    "error code demo.example.missing": "the demo's example is now shipped in the package",
+    "error code net.nftables.missing": "ports can now be published without nftables",
 }
-"""Facts whose loss breaks nobody, by name, and why: a wrong result was put right, an error can't happen any more."""
+"""Recorded facts that may change without breaking users, each with the reason, such as an error that can no longer occur."""
 
 
 @pytest.fixture(scope="module")
@@ -33,17 +33,17 @@ def present() -> dict[str, str]:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_everything_that_a_release_offered_is_there_and_means_the_same(release: str, present: dict[str, str]) -> None:
+def test_every_interface_of_a_recorded_release_still_exists_unchanged(release: str, present: dict[str, str]) -> None:
     before = read((RECORDED / release / "offer.txt").read_text())
     gone = list(taken_away({name: what for name, what in before.items() if name not in CORRECTED}, present))
-    assert not gone, "\n".join((f"{len(gone)} facts of {release} hold no more (docs/testing.md says what to do):", *gone))
+    assert not gone, "\n".join((f"{len(gone)} facts of {release} were removed or changed (see docs/testing.md):", *gone))
 
 
-def test_a_list_reads_back_as_it_was_written(present: dict[str, str]) -> None:
+def test_interface_facts_survive_formatting_and_parsing(present: dict[str, str]) -> None:
     assert read(written(present)) == present
 
 
-# That the list can fail: each of these takes one thing away.
+# The following tests check that the comparison detects incompatible changes.
 
 
 def without(command: click.Command, name: str) -> list[click.Parameter]:
@@ -65,11 +65,11 @@ def with_default(command: click.Command, name: str, default: str) -> list[click.
         ),
         (
             lambda command: [*command.params, click.Option(["--reason"], required=True)],
-            "stackd apply requires what it did not: reason",
+            "stackd apply requires new items: reason",
         ),
     ],
 )
-def test_a_changed_command_is_told(
+def test_compatibility_check_reports_a_removed_changed_or_newly_required_cli_option(
     change: Callable[[click.Command], list[click.Parameter]], sentence: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = gathered(command_facts())
@@ -101,17 +101,19 @@ def facts_of(kind: type[Struct]) -> dict[str, str]:
         ),
         ([*FIELDS[:2], ("order", str, "start-first")], ["order, by default was \"'stop-first'\" and is \"'start-first'\""]),
         ([*FIELDS[:1], ("slot", str), *FIELDS[2:]], ["slot was 'int' and is 'str'"]),
-        ([*FIELDS, ("more", int)], ["requires what it did not: more"]),
+        ([*FIELDS, ("more", int)], ["requires new items: more"]),
         ([*FIELDS, ("more", int, 0)], []),
     ],
 )
-def test_a_changed_record_is_told_unless_it_only_gets_more_at_the_end(fields: list[Any], sentences: list[str]) -> None:
+def test_compatibility_check_reports_record_changes_except_an_appended_optional_field(
+    fields: list[Any], sentences: list[str]
+) -> None:
     told = "\n".join(taken_away(facts_of(record(*FIELDS)), facts_of(record(*fields))))
     assert [sentence for sentence in sentences if sentence not in told] == []
     assert bool(told) == bool(sentences)
 
 
-def test_a_key_of_the_stack_file_that_lost_a_kind_is_told() -> None:
+def test_compatibility_check_reports_a_stack_file_key_that_accepts_fewer_types() -> None:
     def schema(*kinds: str) -> dict[str, Any]:
         return {"definitions": {}, "properties": {"replicas": {"type": list(kinds)}}}
 

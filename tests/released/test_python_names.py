@@ -30,7 +30,7 @@ def test_every_public_name_of_a_release_still_imports_and_takes_the_same_argumen
     assert [why for name in names if not name.startswith(lost) and (why := why_broken(name))] == []
 
 
-def test_the_current_names_pass_their_own_check():
+def test_python_name_check_accepts_every_current_public_name():
     assert [why for name in public_names() if (why := why_broken(name))] == []
 
 
@@ -45,7 +45,7 @@ def test_the_current_names_pass_their_own_check():
         "stackd.api.client:Client.call(self, method, request, *absent=)",
     ],
 )
-def test_a_removed_name_or_a_changed_signature_is_reported(name):
+def test_python_name_check_reports_a_removed_name_or_a_changed_signature(name):
     assert why_broken(name).startswith(name)
 
 
@@ -59,5 +59,5 @@ def test_a_removed_name_or_a_changed_signature_is_reported(name):
         "from stackd.api.control import Caller, why; assert why.__name__ == 'stackd.api.control.why'",
     ],
 )
-def test_every_form_of_import_finds_a_former_name_in_a_fresh_interpreter(program):
+def test_former_stackd_api_names_import_in_a_fresh_interpreter_with_every_import_form(program):
     subprocess.run([sys.executable, "-c", program], check=True)

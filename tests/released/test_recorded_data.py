@@ -1,4 +1,4 @@
-"""What a release has written is read whole, and its commands show what they showed then."""
+"""The current code reads all data that a recorded release wrote, and its commands print the same JSON for that data."""
 
 from __future__ import annotations
 
@@ -28,26 +28,26 @@ OF_THE_MOMENT = (
     "node*.arch",
     "*.certificate_until",
     "applied.revision",
-    "applied.changed",  # the stack's file lies elsewhere now
+    "applied.changed",  # the stack file has a different path in each run
     "plan.base_version",
     "*.file",
-    # Sentences for people: machines have the codes and states beside them.
+    # Human-readable text may change. Scripts use the accompanying codes and states.
     "*.message",
     "*.error",
     "*.hint",
     "validation.warnings",
 )
-"""What depends on the machine, the hour or the release itself; it has to be there all the same."""
+"""Patterns of JSON fields whose value depends on the machine, the time or the version. The fields must still be present."""
 
 MAY_GROW = ("validation.items", "nodes.items.executors", "node.executors")
-"""Lists to which a later release may add, since it warns of more and runs tasks in more ways; what was there has to stay."""
+"""JSON lists that a later release may extend with new warnings or executors. The recorded items must remain."""
 
 IN_A_BACKUP = ("service", "networks", "network", "configs", "config", "secrets", "secret", "users")
-"""Pages that say nothing of nodes: the restored one is another."""
+"""The recorded commands to compare after a restore. They show no nodes, because the restored node has a new identity."""
 
 
 def missing(recorded: Any, now: Any, place: str, of_the_moment: Sequence[str] = ()) -> Iterator[str]:
-    """What was there and isn't any more, a sentence each; what is new doesn't count."""
+    """Yield a message for each recorded value that is now missing or different. New fields are ignored."""
     if type(recorded) is not type(now):
         yield f"{place} was {recorded!r} and is {now!r}"
     elif isinstance(recorded, dict):
@@ -67,13 +67,13 @@ def missing(recorded: Any, now: Any, place: str, of_the_moment: Sequence[str] = 
 
 
 def assert_shown(recorded: dict[str, Any], now: dict[str, Any]) -> None:
-    """Each of these pages says all that it said."""
+    """Assert that each command's current JSON output contains everything in its recorded output."""
     lost = [sentence for name in recorded for sentence in missing(recorded[name], now[name], name, OF_THE_MOMENT)]
     assert not lost, "\n".join(lost)
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_every_record_reads_as_it_was_written(release: str) -> None:
+def test_records_encoded_by_a_release_decode_to_the_same_field_values(release: str) -> None:
     samples = json.loads((RECORDED / release / "samples.json").read_text())
     lost = [
         sentence
@@ -86,7 +86,7 @@ def test_every_record_reads_as_it_was_written(release: str) -> None:
 
 @pytest.fixture(params=RELEASES)
 def node(request: pytest.FixtureRequest) -> Iterator[ClusterNode]:
-    """The node of the recording, not started, with all that was kept of it."""
+    """Yield a stopped node that has the recorded release's data directory, context file and backup."""
     with cluster_of(1, started=False) as cluster:
         with tarfile.open(RECORDED / request.param / "data.tar.gz") as tar:
             tar.extractall(cluster[0].home, filter="tar")
@@ -106,13 +106,13 @@ def start(node: ClusterNode) -> None:
 
 
 def _is_ready(node: ClusterNode) -> bool:
-    with contextlib.suppress(StackdError), node.client() as client:  # until somebody leads
+    with contextlib.suppress(StackdError), node.client() as client:  # fails until a leader is elected
         return any(one.state == "ready" for one in client.call(NODES, Empty()).items if one.id == node.id)
     return False
 
 
 @pytest.mark.needs("root", "net")
-def test_a_data_directory_opens_whole_and_shows_the_same_pages(node: ClusterNode, recorded: dict[str, Any]) -> None:
+def test_daemon_opens_a_released_data_directory_and_prints_the_same_json(node: ClusterNode, recorded: dict[str, Any]) -> None:
     start(node)
     assert_shown(recorded, pages(node))
     context = ("--context", str(node.home / "ann.json"))
@@ -121,7 +121,7 @@ def test_a_data_directory_opens_whole_and_shows_the_same_pages(node: ClusterNode
 
 
 @pytest.mark.needs("root", "net")
-def test_a_backup_is_restored_and_shows_the_same_pages(node: ClusterNode, recorded: dict[str, Any]) -> None:
+def test_cluster_restore_of_a_released_backup_prints_the_same_json(node: ClusterNode, recorded: dict[str, Any]) -> None:
     node.data = node.home / "restored"
     address = ("--listen-addr", node.address, "--advertise-addr", node.address)
     run(node, "cluster", "restore", "--data-dir", node.data, "--executor", "process", *address, node.home / "shop.backup")
@@ -129,7 +129,7 @@ def test_a_backup_is_restored_and_shows_the_same_pages(node: ClusterNode, record
     assert_shown({name: recorded[name] for name in IN_A_BACKUP}, pages(node, IN_A_BACKUP))
 
 
-# That the comparison can fail:
+# The following test checks that the comparison detects incompatible changes.
 
 
 @pytest.mark.parametrize(
@@ -142,5 +142,5 @@ def test_a_backup_is_restored_and_shows_the_same_pages(node: ClusterNode, record
         ({"items": [{"name": "web", "slot": 1, "more": True}], "more": 1}, ""),
     ],
 )
-def test_what_a_page_shows_no_more_is_told(now: dict[str, Any], sentence: str) -> None:
+def test_json_comparison_reports_removed_and_changed_fields_but_not_new_ones(now: dict[str, Any], sentence: str) -> None:
     assert "".join(missing({"items": [{"name": "web", "slot": 1}]}, now, "page")) == sentence

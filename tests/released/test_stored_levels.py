@@ -1,4 +1,4 @@
-"""What the stored state has learnt since a release names its feature level, or managers of both versions drift apart."""
+"""Every addition to the stored state since a release declares a feature level. Otherwise old and new managers would diverge."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ from stackd.base.levels import _WORDS, _kinds_in, _newer_fields
 from stackd.base.records import Record
 from stackd.engine.state.model import Row
 from tests.released.facts import read
+from tests.released.offer_records import CALLED
 from tests.released.releases import RECORDED, RELEASES
 
 
 def stored_kinds() -> set[Any]:
-    """Every record and enumeration that the replicated state is made of."""
+    """Return every record type and enum that occurs in the replicated state."""
     found: set[Any] = set()
     left = list(_kinds_in(Row))
     while left:
@@ -29,27 +30,28 @@ def stored_kinds() -> set[Any]:
 
 
 def named(kind: type) -> str:
-    return f"{kind.__module__.split('.')[1]}.{kind.__name__}"
+    name = f"{kind.__module__.split('.')[1]}.{kind.__name__}"
+    return CALLED.get(name, name)
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_everything_new_in_the_stored_state_has_a_level(release: str) -> None:
+def test_stored_records_fields_and_enum_values_added_since_a_release_declare_a_feature_level(release: str) -> None:
     before = read((RECORDED / release / "offer.txt").read_text())
     unmarked, rows = [], _kinds_in(Row)
     for kind in stored_kinds():
         is_known = any(name.startswith((f"{named(kind)}.", f"{named(kind)} ")) for name in before)
         if issubclass(kind, enum.Enum):
             new = [word for word in kind if is_known and f"{named(kind)} {word.value}" not in before]
-            unmarked += [f"the word {word!r}" for word in new if word not in _WORDS]
+            unmarked += [f"the enum value {word!r}" for word in new if word not in _WORDS]
         elif not is_known:
             unmarked += [f"the record {named(kind)}"] if kind in rows and kind.needs_level == 1 else []
         else:
             levels = {field.name: field.level for field in _newer_fields(kind)}
             new = [field.name for field in structs.fields(kind) if f"{named(kind)}.{field.name}" not in before]
             unmarked += [f"the field {named(kind)}.{name}" for name in new if levels.get(name, 1) == 1]
-    assert sorted(unmarked) == [], "mark them as base/levels.py says"
+    assert sorted(unmarked) == [], "declare their feature level, as described in stackd/base/levels.py"
 
 
-def test_the_test_sees_what_is_stored() -> None:
+def test_stored_type_discovery_finds_nested_records_and_enums() -> None:
     names = {named(kind) for kind in stored_kinds()}
     assert {"engine.Task", "engine.Volume", "spec.TaskSpec", "engine.NodeState", "spec.WhenLost"} <= names

@@ -1,11 +1,10 @@
-"""A cluster that a release has made is brought up to date node by node, with real daemons of both versions.
+"""Rolling upgrade of a cluster from each recorded release, with real daemons of both versions.
 
-Tasks don't notice, clients and nodes of either version go on with the other, and all managers keep the same state.
+Tasks must keep running, old and new clients and nodes must interoperate, and all managers must keep the same state.
 """
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import tempfile
@@ -24,7 +23,7 @@ from stackd.engine.state.store import Store
 from stackd.engine.state.view import TABLE_OF
 from tests.released.applied import last_entry, state_at
 from tests.released.life import run
-from tests.released.releases import RELEASES, NotToBeHad, Release
+from tests.released.releases import Release
 from tests.support.builders.stack_files import web, workers
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.dockerd import NAMED
@@ -35,7 +34,7 @@ pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(400)]
 MANAGERS = 3
 
 REFUSAL = "the cluster is at feature level"
-"""What an old daemon says of a data directory that may hold what it can't read."""
+"""Part of the error that an old daemon reports for a data directory at a newer feature level."""
 
 STEADY = """\
 name: steady
@@ -62,21 +61,11 @@ networks: {front: {}}
 configs: {site: {content: "listen 80"}}
 secrets: {password: {content: "a secret"}}
 """
-"""What a source says all the time: no task of it may be touched."""
-
-
-@pytest.fixture(scope="module", params=RELEASES)
-def release(request: pytest.FixtureRequest) -> Release:
-    try:
-        return Release(request.param)
-    except NotToBeHad as lack:
-        if "git" in os.environ.get("STACKD_REQUIRE", ""):
-            pytest.fail(str(lack), pytrace=False)
-        pytest.skip(str(lack))
+"""A stack that is synced from a source and never changes. The upgrade must not restart its tasks."""
 
 
 class Upgrade:
-    """A cluster of three managers and a worker, all of them old at first. Managers are locked when they start."""
+    """Drives the upgrade of three managers and a worker, which all start on the old release. Autolock is enabled."""
 
     def __init__(self, cluster: Cluster, release: Release) -> None:
         self.cluster = cluster
@@ -85,7 +74,7 @@ class Upgrade:
         self.unlock_key = ""
         self._changes = 0
         self._nodes: dict[str, str] = {}
-        """Where the tasks are that nobody changes."""
+        """The node of each task of the steady stack, by task ID."""
         for node in cluster.nodes:
             node.program = self.old
 
@@ -94,7 +83,7 @@ class Upgrade:
         return self.cluster.nodes[:MANAGERS]
 
     def found(self) -> None:
-        """The first node follows a directory, and founds the cluster then."""
+        """Start the first node with a directory source, form the cluster, and enable autolock."""
         first, *others = self.cluster.nodes
         first.write("steady.yaml", STEADY)
         first.program = (*first.host_of.enter, *NAMED, first.name, *self.old)
@@ -110,21 +99,24 @@ class Upgrade:
         self.cluster.eventually(lambda: len(self.steady()) == 8, "the source's tasks run")
 
     def steady(self) -> dict[str, int]:
-        """The tasks that nobody changes, with their processes. Those of the job end by themselves."""
+        """Return the PID, by task ID, of the steady stack's running tasks. The job is excluded, because its tasks exit."""
         tasks = [task for name in ("steady_web", "steady_everywhere") for task in self.cluster[0].running_tasks(name)]
         self._nodes |= {task.id: task.node for task in tasks}
         return {task.id: task.pid for task in tasks}
 
     def check_untouched(self, before: dict[str, int]) -> None:
-        """See that these tasks run on. On a busy machine a daemon may start so slowly that its node counts as down: that node's
-        tasks run elsewhere then, as they should."""
+        """Assert that the tasks in `before` still run with the same PIDs.
+
+        Tasks of nodes that were marked down are exempt. On a busy machine a daemon can restart so slowly that its tasks are
+        rescheduled.
+        """
         away = {event.subject for event in self.cluster[0].events() if event.kind == "node.down"}
         staying = {task: pid for task, pid in before.items() if self._nodes[task] not in away}
-        assert staying, f"all nodes were down at some time: {away}"
+        assert staying, f"cannot check any task, because every node was marked down: {away}"
         assert staying.items() <= self.steady().items()
 
     def restart(self, node: ClusterNode, program: Sequence[str]) -> None:
-        """Go on with another version on the same data directory."""
+        """Restart a node on the same data directory with the given version, and unlock it if it is a manager."""
         assert node.stop() == 0
         node.program = program
         node.start_soon()
@@ -136,25 +128,28 @@ class Upgrade:
         self.cluster.until_ready(MANAGERS)
 
     def lead_by_a_new_one(self) -> None:
-        """Let an old leader hand over, as it does when it is restarted; there must be one old manager at most."""
+        """Restart the leader if it runs the old release, so that it transfers leadership. At most one manager may be old."""
         if (leader := self.cluster.leader()).program == self.old:
             self.restart(leader, self.old)
 
     def works(self) -> None:
-        """Deploy through every manager, with the commands of both versions in turn."""
+        """Deploy through every manager and read the logs, alternating between the old and the new CLI."""
         for manager in self.managers:
             self._changes += 1
             program = (self.old, STACKD)[self._changes % 2]
             text = workers(str(self._changes), name="changing", replicas=2, update="parallelism: 0, monitor: 1ms")
             typed(manager, program, "apply", "-f", file(manager, text))
-            manager.eventually(partial(self._has_spoken, manager, program), "its words are seen")
+            manager.eventually(partial(self._has_spoken, manager, program), "the logs show the new release")
 
     def _has_spoken(self, manager: ClusterNode, program: Sequence[str]) -> bool:
         return f"release {self._changes}" in typed(manager, program, "service", "logs", "changing_job")
 
     def level(self) -> int:
-        """The feature level in the state, which is the same on all managers: each one's own version applies its own log. A log
-        that was copied in the middle of a write is copied again."""
+        """Assert that all managers have the same state, and return its feature level.
+
+        Each manager's log is replayed by that manager's version. A log that was copied in the middle of a write is copied
+        again.
+        """
         found: int = self.cluster.eventually(self._level, "all logs can be read")
         return found
 
@@ -173,7 +168,7 @@ class Upgrade:
     def _applied(self, node: ClusterNode, data_dir: Path, index: int) -> bytes:
         if node.program == STACKD:
             return state_at(data_dir, self.unlock_key, index)
-        command = [*self.release.script("tests.released.applied"), str(data_dir), self.unlock_key, str(index)]
+        command = [*self.release.replay_command(), str(data_dir), self.unlock_key, str(index)]
         return subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
 
 
@@ -181,13 +176,13 @@ NOT_THE_LOG = shutil.ignore_patterns("process", "agent", "docker", "git", "*.soc
 
 
 def rows(store: Store) -> dict[str, bytes]:
-    """Every stored record, as the present version writes it."""
+    """Return every record in the store, encoded by the current version."""
     assert store.undecodable == 0
     return {f"{name} {row.key}": encode(row) for name in TABLE_OF.values() for row in getattr(store.view, name).values()}
 
 
 def typed(node: RunningNode, program: Sequence[str], *arguments: str | Path) -> str:
-    """What the command of that version says when it asks the node."""
+    """Run a command against the node with the given version of the CLI, and return its output."""
     present, node.program = node.program, program
     try:
         return run(node, *arguments)
@@ -196,13 +191,13 @@ def typed(node: RunningNode, program: Sequence[str], *arguments: str | Path) -> 
 
 
 def file(node: ClusterNode, text: str) -> Path:
-    """A stack file that no source sees."""
+    """Write a stack file outside the node's source directory, and return its path."""
     path = node.home / "by-hand.yaml"
     path.write_text(text)
     return path
 
 
-def test_a_cluster_is_brought_up_to_date_node_by_node(release: Release) -> None:
+def test_rolling_cluster_upgrade_keeps_tasks_running_and_manager_states_equal(release: Release) -> None:
     with cluster_of(MANAGERS + 1, started=False) as cluster:
         upgrade = Upgrade(cluster, release)
         upgrade.found()
@@ -217,7 +212,7 @@ def test_a_cluster_is_brought_up_to_date_node_by_node(release: Release) -> None:
         upgrade.restart(two, STACKD)
         upgrade.works()
         assert upgrade.level() == release.feature_level
-        upgrade.restart(two, upgrade.old)  # second thoughts
+        upgrade.restart(two, upgrade.old)  # downgrade again
         upgrade.works()
         upgrade.restart(one, STACKD)
         upgrade.restart(worker, STACKD)
@@ -228,10 +223,12 @@ def test_a_cluster_is_brought_up_to_date_node_by_node(release: Release) -> None:
         upgrade.check_untouched(before)
 
         upgrade.restart(three, STACKD)
-        cluster.eventually(lambda: upgrade.level() == FEATURE_LEVEL, "the level has risen")
+        cluster.eventually(lambda: upgrade.level() == FEATURE_LEVEL, "the feature level has been raised")
         upgrade.works()
         upgrade.check_untouched(before)
-        cluster.eventually(lambda: all(one.services()[name].converged for name in ("rolling_job", "steady_web")), "all is done")
+        cluster.eventually(
+            lambda: all(one.services()[name].converged for name in ("rolling_job", "steady_web")), "all converge"
+        )
         assert {task.spec_version for task in one.tasks("rolling_job")} == {one.services()["rolling_job"].spec_version}
         for program in (upgrade.old, STACKD):
             assert "steady_web" in one.host_of.run(*program, "service", "ls", "--context", str(context))
@@ -246,7 +243,7 @@ def test_a_cluster_is_brought_up_to_date_node_by_node(release: Release) -> None:
             assert three.ended() == 1
 
 
-def test_a_node_by_itself_is_brought_up_to_date(release: Release) -> None:
+def test_single_node_upgrade_keeps_tasks_running_and_still_syncs_its_source(release: Release) -> None:
     with running_node("process", started=False) as node:
         node.program = release.program
         port = free_port()

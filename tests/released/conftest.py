@@ -1,0 +1,20 @@
+"""Fixtures for the tests that run a recorded release."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from tests.released.releases import RELEASES, NotToBeHad, Release
+
+
+@pytest.fixture(scope="module", params=RELEASES)
+def release(request: pytest.FixtureRequest) -> Release:
+    """Install each recorded release in turn. Skip the test if that fails, unless STACKD_REQUIRE includes git."""
+    try:
+        return Release(request.param)
+    except NotToBeHad as error:
+        if "git" in os.environ.get("STACKD_REQUIRE", ""):
+            pytest.fail(str(error), pytrace=False)
+        pytest.skip(str(error))
