@@ -11,7 +11,7 @@ RESOLVE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile -
   --python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links pyproject.toml
 UPGRADE ?= --upgrade
 
-# The start gate's binaries are committed, so that installing stackd needs no compiler. Another Zig version builds other bytes.
+# The start gate's binaries are committed, so that installing stackd needs no compiler. Builds differ between Zig versions.
 ZIG_VERSION := 0.17.1
 GATE := stackd/agent/executor/docker/gate_binaries
 GATE_BUILDS := build/enter/enter-x86_64 build/enter/enter-aarch64
@@ -22,7 +22,7 @@ define environment
 	$(1)/bin/python $(PIP) install --require-hashes --requirement packaging/$(2)
 	$(1)/bin/python $(PIP) install --no-deps --no-build-isolation --config-settings editable_mode=compat --editable .
 	@$(1)/bin/python -m compileall -q stackd || true  # otherwise a user who can't write the cache compiles at every start
-	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) is older than pyproject.toml: make lock"; exit 1; }
+	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) doesn't match pyproject.toml: run make lock"; exit 1; }
 endef
 
 .PHONY: help env demo test test-lowest test-targets check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
@@ -74,7 +74,7 @@ enter: $(GATE_BUILDS)  ## rebuild the start gate's binaries after a change of en
 	cp $^ $(GATE)/
 
 check-enter: $(GATE_BUILDS)  ## check that the committed binaries of the start gate match enter.c
-	@for built in $^; do cmp $$built $(GATE)/$${built##*/} || { echo "the binaries are out of date: make enter"; exit 1; }; done
+	@for built in $^; do cmp $$built $(GATE)/$${built##*/} || { echo "the binaries are out of date: run make enter"; exit 1; }; done
 
 lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the locked versions where they still fit)
 	$(PYTHON) -m venv build/lock
@@ -95,7 +95,7 @@ fuzz: $(STAMP)   ## N=200000 SEED=1: load mutated stack files; each must load or
 soak-raft: $(STAMP)  ## SEED=1 COUNT=1000 JOBS=1: run seeded simulations of Raft
 	$(BIN)/python -m tests.simulation.raft.soak --seed $(or $(SEED),1) --count $(or $(COUNT),1000) --jobs $(or $(JOBS),1)
 
-chaos-raft: $(STAMP)  ## SEED=7 DURATION=120: kill, partition and starve real Raft members; needs root
+chaos-raft: $(STAMP)  ## SEED=7 DURATION=120: inject crashes, partitions and disk faults into real Raft members; needs root
 	$(BIN)/python -m tests.chaos.raft --seed $(or $(SEED),1) --duration $(or $(DURATION),60)
 
 chaos: $(STAMP)  ## SEED=7 DURATION=120: inject faults into a real cluster during deployments; needs root and dockerd
@@ -115,9 +115,10 @@ soak: $(STAMP)   ## SEED=1 COUNT=1000: run seeded simulations of a cluster on al
 commits: $(STAMP) ## SEED=1 COUNT=10: simulate 200 commits with faults, and check the final state and each commit's status
 	$(BIN)/python -m stackd.simulation.commits --seed $(or $(SEED),1) --count $(or $(COUNT),10) $(ARGS)
 
+# ARGS go to tests/mutants/planted.py, and GENERATED to tests/mutants/generated.py.
 mutants: $(STAMP) ## SEED=1 COUNT=60: check that the tests detect planted bugs (ARGS='--only TEXT') and generated mutations
 	$(BIN)/python -m tests.mutants.planted $(ARGS)
-	$(BIN)/python -m tests.mutants.generated --seed $(or $(SEED),1) --count $(or $(COUNT),60)
+	$(BIN)/python -m tests.mutants.generated --seed $(or $(SEED),1) --count $(or $(COUNT),60) $(GENERATED)
 
 release-record: $(STAMP)  ## COMMIT=1234567: record a release's interfaces and data for the compatibility tests; needs root
 	$(BIN)/python -m tests.released.record $(COMMIT) $(ARGS)

@@ -8,15 +8,16 @@ trap 'rm -rf "$scratch"' EXIT
 
 make help
 make env
-make check ARGS='-k test_backoff'
-make demo ARGS=--once
+make check ARGS='-k test_targets'
+make demo ARGS='--once --executor process'
 make check-enter
 make fuzz N=50
 make soak COUNT=2
 make soak-raft COUNT=2
 make commits COUNT=1 ARGS='--commits 10'
-make mutants COUNT=1 ARGS='--seeds 2 --only "tasks are not spread"' GENERATED='--only allocate.pick --seeds 2'
-make corpus CORPUS=tests/fixtures/oracle
+make mutants COUNT=1 ARGS='--seeds 1 --only "tasks are not spread"' \
+  GENERATED='--only constraints --seeds 1 --processes 1 --tests tests/unit/engine/test_scheduling.py'
+make corpus CORPUS=tests/fixtures/oracle ARGS='-k test_corpus.py'  # the other corpus tests need many real stacks
 make churn CYCLES=3
 make chaos-raft DURATION=5
 make attack CONNECTIONS=50

@@ -1,10 +1,11 @@
-"""Small changes made by a program in the modules that decide, and which of them the tests notice.
+"""Mutation testing of the decision engine: make small automatic changes, and report which ones the tests detect.
 
-    python tests/mutants/generated.py --seed 1 --count 60
+    python -m tests.mutants.generated --seed 1 --count 60
 
-draws mutants with a seed, one changed place each, in a copy of the package, and runs on each the unit and property tests that
-are about such modules, then a few histories. What survives is printed with its place: either no test looks there, or it
-changes nothing. With --first 25 a run that was interrupted after the 24th goes on; --only restart draws in that module alone.
+Each mutant is one change, chosen by the seed and applied to a copy of the package. The related unit and property tests run on
+it, and then a few cluster simulations. A surviving mutant is printed with its location: either no test covers it, or it doesn't
+change behaviour. `--first 25` resumes a run that was interrupted after the 24th mutant. `--only restart` mutates only matching
+modules.
 """
 
 from __future__ import annotations
@@ -44,7 +45,9 @@ PLACEMENT = (
     "state/resources.py",
 )
 TARGETS = (*SERVICES, *PLACEMENT)
-"""Of stackd/engine. Each half has tests that are about it; others would notice more, but no sooner."""
+"""The modules to mutate, relative to stackd/engine. Each group has its own tests; more tests would detect more, but take
+longer.
+"""
 
 _UNIT, _PROPERTY = "tests/unit/engine", "tests/property/engine"
 
@@ -78,7 +81,7 @@ _PLACEMENT_TESTS = (
 )
 HISTORIES = 8
 CPU_SECONDS = 240
-"""A mutant that needs more than this is killed, and counts as noticed: it hangs."""
+"""CPU limit for the tests of one mutant. A mutant that exceeds it is assumed to hang, and counts as detected."""
 
 _SWAPPED: dict[type[ast.AST], type[ast.AST]] = {
     ast.Lt: ast.LtE,
@@ -100,14 +103,14 @@ _SWAPPED: dict[type[ast.AST], type[ast.AST]] = {
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """`number` is the place's number in the file's order."""
+    """One mutation of a module. `number` is the index of the mutation site within the file."""
 
     file: str
     number: int
     line: int
 
     def __str__(self) -> str:
-        """The statement before and after."""
+        """Return the mutant's location, and the changed line before and after."""
         tree = ast.parse(_path(ROOT, self.file).read_text())
         pairs = zip(_unparsed(tree, -1), _unparsed(tree, self.number), strict=False)
         before, after = next(((old, new) for old, new in pairs if old != new), ("", ""))
@@ -115,7 +118,7 @@ class Mutant:
 
 
 class _Places:
-    """Goes through the places of a tree that can be changed, and changes the one with the wanted number."""
+    """AST walker that collects the possible mutation sites, and mutates the one with the index `wanted`."""
 
     def __init__(self, wanted: int = -1) -> None:
         self.found: list[ast.AST] = []
@@ -148,7 +151,7 @@ class _Places:
                 pass
 
     def _statements(self, body: list[ast.stmt]) -> None:
-        """A call for its effect, a `continue`, or an early return is left out."""
+        """Treat each call statement, lone `continue` and early return as a site, whose mutation replaces it with `pass`."""
         for at, statement in enumerate(body):
             is_call = isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Call)
             is_early = isinstance(statement, ast.Return | ast.Continue) and len(body) == 1
@@ -157,8 +160,8 @@ class _Places:
 
 
 def mutants() -> list[Mutant]:
-    """All there are."""
-    return [mutant for file in TARGETS if _path(ROOT, file).exists() for mutant in _mutants_of(file)]
+    """Return every possible mutant of the target modules."""
+    return [mutant for file in TARGETS for mutant in _mutants_of(file)]
 
 
 def _mutants_of(file: str) -> Iterator[Mutant]:
@@ -178,22 +181,26 @@ def _path(root: Path, file: str) -> Path:
     return root / "stackd" / "engine" / file
 
 
-def verdict(mutant: Mutant, copied: Path) -> str:
-    """Who notices the mutant: `tests`, `histories`, or nobody: "". `copied` is a copy of the project to change."""
+def verdict(mutant: Mutant, copied: Path, tests: tuple[str, ...], seeds: int) -> str:
+    """Apply a mutant to the project copy, and return how it was detected: "tests", "simulations", or "" if it survived."""
     path = _path(copied, mutant.file)
     right = path.read_text()
     path.write_text("\n".join(_unparsed(ast.parse(right), mutant.number)) + "\n")
     try:
-        return _noticed(copied, _PLACEMENT_TESTS if mutant.file in PLACEMENT else _SERVICE_TESTS)
+        return _noticed(copied, tests, seeds)
     finally:
         path.write_text(right)
 
 
-def _noticed(copied: Path, tests: tuple[str, ...]) -> str:
+def default_tests(mutant: Mutant) -> tuple[str, ...]:
+    return _PLACEMENT_TESTS if mutant.file in PLACEMENT else _SERVICE_TESTS
+
+
+def _noticed(copied: Path, tests: tuple[str, ...], seeds: int) -> str:
     if _fails(copied, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider", "--hypothesis-profile=mutants", *tests):
         return "tests"
-    if _fails(copied, "-m", "stackd.simulation", "--count", str(HISTORIES), "--processes", "1"):
-        return "histories"
+    if _fails(copied, "-m", "stackd.simulation", "--count", str(seeds), "--processes", "1"):
+        return "simulations"
     return ""
 
 
@@ -206,42 +213,52 @@ def _fails(copied: Path, *arguments: str) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--count", type=int, default=60, help="0 for all")
-    parser.add_argument("--first", type=int, default=1, help="of those drawn, the one to begin with")
-    parser.add_argument("--only", default="", help="modules whose name contains this")
+    parser.add_argument("--count", type=int, default=60, help="number of mutants to test; 0 for all")
+    parser.add_argument("--first", type=int, default=1, help="position in the sample at which to start, to resume a run")
+    parser.add_argument("--only", default="", help="mutate only modules whose path contains this text")
     parser.add_argument("--processes", type=int, default=2)
+    parser.add_argument("--seeds", type=int, default=HISTORIES, help="simulations to run for each mutant")
+    parser.add_argument("--tests", nargs="+", default=(), metavar="PATH", help="tests to run instead of the default ones")
     options = parser.parse_args()
     every = [mutant for mutant in mutants() if options.only in mutant.file]
     drawn = random.Random(options.seed).sample(every, min(options.count or len(every), len(every)))
     chosen = drawn[options.first - 1 :]
-    verdicts = _verdicts(chosen, options.processes)
+    if not chosen:
+        parser.error("no mutant matches --only and --first")
+    verdicts = _verdicts(
+        {mutant: tuple(options.tests) or default_tests(mutant) for mutant in chosen}, options.processes, options.seeds
+    )
     print(f"seed {options.seed}: {len(chosen)} of {len(every)} mutants")
     for file in TARGETS:
         of_file = Counter(verdict for mutant, verdict in zip(chosen, verdicts, strict=True) if mutant.file == file)
-        noticed = of_file["tests"] + of_file["histories"]
-        print(f"{file:<24} {of_file.total():>3} mutants, {noticed:>3} noticed ({of_file['histories']} by histories only)")
+        noticed = of_file["tests"] + of_file["simulations"]
+        print(f"{file:<24} {of_file.total():>3} mutants, {noticed:>3} detected ({of_file['simulations']} by simulation only)")
     survivors = [mutant for mutant, found in zip(chosen, verdicts, strict=True) if not found]
     noticed = len(chosen) - len(survivors)
-    print(f"noticed: {noticed} of {len(chosen)} ({noticed / len(chosen):.0%}); survivors:")
+    print(f"detected: {noticed} of {len(chosen)} ({noticed / len(chosen):.0%}); survivors:")
     for one in survivors:
         print(f"  {one}")
     return 0
 
 
-def _verdicts(chosen: list[Mutant], processes: int) -> list[str]:
-    """One copy of the project per process, each used for one mutant at a time. What fails without any change can't tell."""
+def _verdicts(chosen: dict[Mutant, tuple[str, ...]], processes: int, seeds: int) -> list[str]:
+    """Test each mutant with its tests, and return the verdicts in order.
+
+    Each process has its own copy of the project. Exits if the tests fail without a mutation, since they could then detect
+    nothing.
+    """
     copies: SimpleQueue[Path] = SimpleQueue()
     with tempfile.TemporaryDirectory(prefix="stackd-mutants-") as directory, ThreadPoolExecutor(processes) as pool:
         for number in range(processes):
             copies.put(_copy(Path(directory) / str(number)))
-        for tests in (_SERVICE_TESTS, _PLACEMENT_TESTS):
-            if found := pool.submit(_noticed, Path(directory) / "0", tests).result():
-                raise SystemExit(f"the {found} fail without any change")
+        for tests in set(chosen.values()):
+            if found := pool.submit(_noticed, Path(directory) / "0", tests, seeds).result():
+                raise SystemExit(f"the {found} fail on the unmodified code")
 
         def judge(mutant: Mutant) -> str:
             copied = copies.get()
             try:
-                found = verdict(mutant, copied)
+                found = verdict(mutant, copied, chosen[mutant], seeds)
             finally:
                 copies.put(copied)
             print(f"{found or 'SURVIVED':<10} {mutant}", flush=True)

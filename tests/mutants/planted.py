@@ -1,7 +1,7 @@
-"""Bugs planted by hand, one at a time, and how soon the simulator or the property tests find each: `make mutants`.
+"""Plant known bugs one at a time, and report how quickly the simulator or the tests detect each: `make mutants`.
 
-A bug takes the place of one function, in the module that uses it. It must be found within SEEDS histories, in a corner, or by
-the named tests; one that isn't shows a hole in the checks.
+A bug replaces one function in the module that uses it. It must be detected by one of SEEDS random simulations, by a scripted
+corner case, or by the tests that it lists. An undetected bug reveals a gap in the checks.
 """
 
 from __future__ import annotations
@@ -26,13 +26,15 @@ from stackd.agent.tasks.lease import LeaseNote
 from stackd.base.time import seconds
 
 SEEDS = 60
-"""Histories in which a planted bug must show."""
+"""Default number of seeded simulations within which a planted bug must be detected."""
 
 
 @dataclass(frozen=True, slots=True)
 class Bug:
-    """`change` gets the right function (or value) of `where` and returns the wrong one. `found_by` are tests to run in place
-    of histories."""
+    """A bug to plant. `change` takes the original object at `where` and returns a faulty replacement.
+
+    If `found_by` lists tests, they run instead of the simulations.
+    """
 
     name: str
     where: str
@@ -146,58 +148,58 @@ def _no_wakeups(right: Any) -> Any:
 
 
 BUGS = (
-    Bug("one slot too many is updated at once", "stackd.engine.slots.update:config_of", _one_more_at_once),
-    Bug("ports in use are not looked at", "stackd.engine.schedule.filters:FILTERS", _without("schedule.port_in_use")),
-    Bug("nodes that take no tasks get some", "stackd.engine.schedule.filters:FILTERS", _without("schedule.not_ready")),
+    Bug("updates exceed their parallelism by one", "stackd.engine.slots.update:config_of", _one_more_at_once),
+    Bug("the scheduler ignores port conflicts", "stackd.engine.schedule.filters:FILTERS", _without("schedule.port_in_use")),
+    Bug("the scheduler uses unavailable nodes", "stackd.engine.schedule.filters:FILTERS", _without("schedule.not_ready")),
     Bug("drained nodes keep their tasks", "stackd.engine.slots.slots:why_evicting", _but_for_drains),
     Bug("a new leader forgets the failures of an update", "stackd.engine.admit:_full_pass", _forgets_failures),
     Bug("restarts are not counted", "stackd.engine.slots.advance:attempts_after", _nothing),
-    Bug("a successor doesn't wait for its predecessor", "stackd.engine.slots.tasks:still_stopping", _nobody),
-    Bug("a slot is given out twice", "stackd.engine.slots.replicated:free_numbers", _all_numbers),
-    Bug("what happens to a node is not looked at", "stackd.engine.state.dirty:Dirty.mark_node", _nothing),
-    Bug("a session goes on when it should end", "stackd.manager.dispatcher.session:AgentSession.end", _nothing),
-    Bug("nobody waits for what a service depends on", "stackd.engine.step:is_held_back", _never),
-    Bug("nobody waits for a fenced task", "stackd.engine.slots.fence:_out_of_reach_at", _at_once),
-    Bug("a clock that is set ahead ends a fence", "stackd.manager.core.writer:is_fencing", _never),
-    Bug("a restart of the agent begins its lease anew", "stackd.agent.tasks.lease:Lease.__init__", _begun_anew),
-    Bug("late reports take a task back", "stackd.engine.admit.nodes:may_move", _always),
-    Bug("a revision has converged when it begins", "stackd.engine.admit.revisions:service_health", _as_if_healthy),
+    Bug("a replacement doesn't wait for the old task", "stackd.engine.slots.tasks:still_stopping", _nobody),
+    Bug("a slot number is allocated twice", "stackd.engine.slots.replicated:free_numbers", _all_numbers),
+    Bug("node changes trigger no reconciliation", "stackd.engine.state.dirty:Dirty.mark_node", _nothing),
+    Bug("agent sessions are never closed", "stackd.manager.dispatcher.session:AgentSession.end", _nothing),
+    Bug("updates ignore depends_on", "stackd.engine.step:is_held_back", _never),
+    Bug("a fenced task is replaced without waiting", "stackd.engine.slots.fence:_out_of_reach_at", _at_once),
+    Bug("a forward clock jump ends a fence", "stackd.manager.core.writer:is_fencing", _never),
+    Bug("an agent restart renews the lease", "stackd.agent.tasks.lease:Lease.__init__", _begun_anew),
+    Bug("late reports move a task's state backwards", "stackd.engine.admit.nodes:may_move", _always),
+    Bug("a revision is marked converged immediately", "stackd.engine.admit.revisions:service_health", _as_if_healthy),
     Bug(
-        "reports are lost with an entry that failed",
+        "a failed proposal drops status reports",
         "stackd.manager.core.inbox:Inbox.put_back",
         _without_observations,
         found_by=("tests/unit/manager/core/test_writer.py",),
     ),
-    Bug("nothing is looked at again later", "stackd.manager.core.timers:Timers.add", _no_wakeups),
-    Bug("agents keep what nobody assigns any more", "stackd.agent.tasks.task_set:Workforce._departed", _nothing),
-    Bug("a restarted agent doesn't look at its host", "stackd.agent.tasks.runner:Worker.__init__", _knows_the_host),
+    Bug("timers never fire", "stackd.manager.core.timers:Timers.add", _no_wakeups),
+    Bug("agents keep tasks that are no longer assigned", "stackd.agent.tasks.task_set:Workforce._departed", _nothing),
+    Bug("a restarted agent doesn't inspect its tasks", "stackd.agent.tasks.runner:Worker.__init__", _knows_the_host),
     Bug(
-        "the end of a job's last attempt is not looked at",
+        "the end of a job's last attempt is ignored",
         "stackd.engine.slots.runs:_doubtful",
         _no_slots,
         found_by=("tests/property/engine/test_job_properties.py",),
     ),
     Bug(
-        "a resource that has gone is passed on",
+        "a removed generic resource is assigned again",
         "stackd.engine.schedule.nodes:still_offered",
         _all_it_held,
         found_by=("tests/unit/engine/test_scheduling.py",),
     ),
     Bug(
-        "what is prepared gives way to nothing",
+        "prepared tasks never release their resources",
         "stackd.engine.slots.update:_Turn._make_room",
         _nothing,
         found_by=("tests/unit/engine/test_progress.py",),
     ),
-    Bug("a spec of the past counts as the wanted one", "stackd.engine.slots.slots:Wanted.is_clean", _always),
+    Bug("an outdated spec counts as current", "stackd.engine.slots.slots:Wanted.is_clean", _always),
     Bug(
-        "what was rolled back has converged",
+        "a rolled-back revision counts as converged",
         "stackd.engine.admit.revisions:_was_rolled_back",
         _never,
         found_by=("tests/simulation/test_commit_histories.py",),
     ),
     Bug(
-        "a source that is read again is deployed as it was",
+        "a changed source is deployed from a stale cache",
         "stackd.gitops.snapshot:_Parsed.still_true",
         _always,
         found_by=("tests/simulation/test_commit_histories.py",),
@@ -212,7 +214,7 @@ BUGS = (
 
 
 def is_good(seed: int) -> bool:
-    """Whether a history goes well without any bug of ours: else it tells nothing."""
+    """Return True if the simulation passes without a planted bug. A seed that fails anyway cannot detect one."""
     logging.disable(logging.CRITICAL)
     from stackd.simulation.history import play
 
@@ -220,8 +222,10 @@ def is_good(seed: int) -> bool:
 
 
 def hunt(number: int, seeds: Sequence[int]) -> tuple[int, str]:
-    """Plant a bug and play histories, then the corners, until it shows; returns how many histories that took (-1: it doesn't
-    show), and what showed."""
+    """Plant a bug, and run the simulations and then the corner cases until one fails.
+
+    Return the number of simulations that ran (-1 if the bug was not detected) and the failure message.
+    """
     logging.disable(logging.CRITICAL)
     bug = BUGS[number]
     bug.plant()
@@ -230,7 +234,7 @@ def hunt(number: int, seeds: Sequence[int]) -> tuple[int, str]:
 
         with redirect_stdout(StringIO()):
             failed = pytest.main(["-q", "-x", "-p", "no:cacheprovider", *bug.found_by]) != 0
-        return (0, "the tests named fail") if failed else (-1, "")
+        return (0, "the listed tests fail") if failed else (-1, "")
     from stackd.simulation.corners import CORNERS
     from stackd.simulation.history import play, play_corner
 
@@ -243,16 +247,19 @@ def hunt(number: int, seeds: Sequence[int]) -> tuple[int, str]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--processes", type=int, default=2)
-    parser.add_argument("--only", default="", help="bugs whose name contains this")
+    parser.add_argument("--only", default="", help="plant only bugs whose name contains this text")
+    parser.add_argument("--seeds", type=int, default=SEEDS, help="simulations in which each bug must be detected")
     options = parser.parse_args()
     chosen = [number for number, bug in enumerate(BUGS) if options.only in bug.name]
+    if not chosen:
+        parser.error(f"no planted bug has {options.only!r} in its name")
     missed = 0
     with ProcessPoolExecutor(options.processes, get_context("spawn"), max_tasks_per_child=1) as pool:
-        every = range(1, SEEDS + 1)
+        every = range(1, options.seeds + 1)
         good = [seed for seed, well in zip(every, pool.map(is_good, every, chunksize=SEEDS // 2), strict=True) if well]
-        print(f"{len(good)} of {SEEDS} histories go well without a bug", flush=True)
+        print(f"{len(good)} of {options.seeds} simulations pass without a planted bug", flush=True)
         for number, (seeds, finding) in zip(chosen, pool.map(hunt, chosen, repeat(good)), strict=False):
-            verdict = f"found after {seeds:>2} histories: {finding[:140]}" if seeds >= 0 else "NOT FOUND"
+            verdict = f"found after {seeds:>2} simulations: {finding[:140]}" if seeds >= 0 else "NOT FOUND"
             missed += seeds < 0
             print(f"{BUGS[number].name:<50} {verdict}", flush=True)
     print(f"{len(chosen) - missed} of {len(chosen)} planted bugs were found")
