@@ -124,7 +124,7 @@ def live(engine: str, state_dir: Path, gone: Path, seed: str) -> None:
 def churn(engine: PrivateDockerd | None, state_dir: Path, cycles: int, seed: int) -> str:
     """Start and kill daemons until `cycles` tasks have been started and removed. Return a summary."""
     processes = multiprocessing.get_context("forkserver")
-    processes.set_forkserver_preload(["tests.chaos.network_churn"])
+    processes.set_forkserver_preload([DockerExecutor.__module__, ProcessExecutor.__module__])
     dice, gone = random.Random(seed), state_dir.with_suffix(".gone")
     gone.touch()
     place = (engine.url if engine is not None else "", state_dir, gone)
