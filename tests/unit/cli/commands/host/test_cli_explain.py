@@ -13,8 +13,8 @@ from tests.support.fakes.cli_runner import Stackd
 def test_a_code_is_explained_as_it_was_copied(stackd: Stackd, typed: str) -> None:
     assert stackd("explain", typed).out.splitlines() == [
         "spec.port.bad",
-        "  when: no port, or a range whose halves differ in length",
-        "  what to do: write `8080:80`",
+        "  when: a port is invalid, or two port ranges differ in length",
+        "  what to do: write a mapping such as `8080:80`",
     ]
 
 
