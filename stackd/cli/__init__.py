@@ -1,1 +1,3 @@
-"""The `stackd` command: reads files, asks the daemon, prints. It decides nothing and stores nothing."""
+"""The `stackd` command line. It reads files, calls the daemon and prints the results; all decisions and state are in the
+daemon.
+"""

@@ -1,4 +1,4 @@
-"""`python -m stackd.cli`: the same as the console script."""
+"""Entry point for `python -m stackd.cli`, equivalent to the `stackd` console script."""
 
 from stackd.cli.main import main
 

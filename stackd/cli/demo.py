@@ -1,7 +1,7 @@
-"""`make demo`: a node of its own, the hello stack on it, and nothing left behind.
+"""`make demo`: runs the hello stack on a temporary node, and cleans up afterwards.
 
-It runs the same `stackd up` and `stackd down` that a person types, on a temporary data directory and a copy of the
-example. The URL is shown as soon as it answers. With `--once` it then ends: exit code 0, or the reason.
+The demo runs the real `stackd up` and `stackd down` commands, with a temporary data directory and a copy of the example. It
+prints the URL as soon as the service responds. With `--once`, it then exits with 0, or reports the failure.
 """
 
 from __future__ import annotations
@@ -40,21 +40,21 @@ from stackd.daemon.executors import AUTO, DOCKER, PROCESS
 from stackd.daemon.state.identity import load_identity
 
 EXAMPLE = files("stackd.cli") / "hello.yaml"
-"""As in `examples/stacks/hello`: a copy that is inside of the wheel; a test keeps the two equal."""
+"""A copy of `examples/stacks/hello` that ships in the wheel. A test keeps the two equal."""
 SERVICE = "hello_web"
 EXAMPLE_PORT = 8080
 
 START_SECONDS = 30.0
-"""A daemon that doesn't answer after this time won't."""
+"""Maximum time to wait for the demo's daemon to start."""
 
 CONVERGE = Duration(300 * SECOND)
-"""Leaves time to pull the image over a slow line."""
+"""Maximum time to wait for convergence, including an image pull over a slow connection."""
 
 ANSWER_SECONDS = 20.0
-"""From convergence to the first answer: Python has to start and listen."""
+"""Maximum time from convergence to the first HTTP response, while Python starts and binds its port."""
 
 REQUEST_SECONDS = 1.0
-"""For a request that gets lost while the port is being opened; the next one gets through."""
+"""Timeout of one HTTP request. A request can be lost while the port is being published; the next one succeeds."""
 
 STOP_SECONDS = 60.0
 
@@ -63,16 +63,16 @@ _INTERRUPTIONS = (signal.SIGINT, signal.SIGTERM)
 _LOOK_AGAIN_SECONDS = 0.05
 
 _DIRECTLY = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-"""A proxy that the environment names is for other machines."""
+"""URL opener that ignores proxy environment variables, because the demo connects to localhost."""
 
 
 @click.command(epilog=example("python -m stackd.cli.demo", "python -m stackd.cli.demo --once --executor process"))
-@click.option("--once", is_flag=True, help="Make one request, take everything down and end.")
+@click.option("--once", is_flag=True, help="Send one request, then clean up and exit.")
 @click.option("--executor", type=click.Choice((AUTO, DOCKER, PROCESS)), default=AUTO, show_default=True)
-@click.option("--docker-host", default="", metavar="URL", help="The engine's address.")
+@click.option("--docker-host", default="", metavar="URL", help="Docker Engine address.")
 @click.option("--port", type=click.IntRange(1, 65535), default=EXAMPLE_PORT, show_default=True, help="Port to publish.")
 def demo(once: bool, executor: str, docker_host: str, port: int) -> None:
-    """Run the hello stack on a node of its own and take everything down afterwards."""
+    """Run the hello stack on a temporary node, and clean up afterwards."""
     _check_port(port)
     with _workplace(port) as (source, place):
         try:
@@ -80,20 +80,20 @@ def demo(once: bool, executor: str, docker_host: str, port: int) -> None:
         except RolloutFailed:
             if executor != AUTO or not _ran_containers(place / executor):
                 raise
-            click.echo("\nDocker can't run it, as it says above. Once more, with processes of this machine.\n", err=True)
+            click.echo("\nDocker failed to run the stack (see above). Retrying with the process executor.\n", err=True)
             _run_node(source, place / PROCESS, PROCESS, docker_host, port, once=once)
 
 
 def _run_node(source: Path, data_dir: Path, executor: str, docker_host: str, port: int, *, once: bool) -> None:
-    """Run a node until it has shown what it can; without `once`, until somebody ends it."""
+    """Run a node with the hello stack until the service responds or, without `once`, until interrupted."""
     engine = ("--executor", executor, *(("--docker-host", docker_host) if docker_host else ()))
     with _node(source, data_dir, engine) as node:
         _show(data_dir, node, f"http://127.0.0.1:{port}/")
         if not once:
-            click.echo(f"Edit {source / 'stack.yaml'} and watch it roll. Ctrl-C takes everything down.")
-            while node.poll() is None:  # without `wait`: a Ctrl-C that came just before it wouldn't end it
+            click.echo(f"Edit {source / 'stack.yaml'} to see a rolling update. Press Ctrl-C to stop and clean up.")
+            while node.poll() is None:  # poll, because `wait` would miss a Ctrl-C that arrives just before it
                 time.sleep(_LOOK_AGAIN_SECONDS)
-            raise StackdError("demo.node.ended", "the node has ended by itself")
+            raise StackdError("demo.node.ended", "the node exited unexpectedly")
 
 
 def _ran_containers(data_dir: Path) -> bool:
@@ -108,14 +108,14 @@ def _check_port(port: int) -> None:
             probe.bind(("0.0.0.0", port))
         except OSError as exc:
             taken = exc.errno == errno.EADDRINUSE
-            reason = "is already in use on this machine" if taken else f"can't be used: {exc.strerror}"
-            hint = f"choose another one: make demo ARGS='--port {port + 1}'"
+            reason = "is already in use on this machine" if taken else f"cannot be used: {exc.strerror}"
+            hint = f"choose another port: make demo ARGS='--port {port + 1}'"
             raise StackdError("demo.port.taken", f"port {port} {reason}", hint=hint) from exc
 
 
 @contextmanager
 def _workplace(port: int) -> Iterator[tuple[Path, Path]]:
-    """A copy of the example, publishing `port`, and a place for data directories; both are gone afterwards."""
+    """Yield a copy of the example that publishes `port`, and a parent for data directories. Both are removed afterwards."""
     place = Path(tempfile.mkdtemp(prefix="stackd-demo-"))
     try:
         source = place / "hello"
@@ -129,9 +129,10 @@ def _workplace(port: int) -> Iterator[tuple[Path, Path]]:
 
 @contextmanager
 def _node(source: Path, data_dir: Path, engine: Sequence[str]) -> Iterator[subprocess.Popen[bytes]]:
-    """A running node; afterwards it has ended and all of its tasks are removed.
+    """Start a node and yield its process. Afterwards, stop it and remove all its tasks.
 
-    It has a session of its own, so that Ctrl-C reaches only the demo, which then takes everything down in order."""
+    The node runs in its own session, so that Ctrl-C reaches only the demo, which then shuts it down cleanly.
+    """
     command = _stackd("up", str(source), "--data-dir", str(data_dir), *engine)
     node = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
     try:
@@ -147,7 +148,7 @@ def _stackd(*arguments: str) -> list[str]:
 
 @contextmanager
 def _without_interruptions() -> Iterator[None]:
-    """An impatient second Ctrl-C must not leave half of it standing."""
+    """Ignore SIGINT and SIGTERM inside the block, so that a second Ctrl-C doesn't interrupt the cleanup."""
     before = {number: signal.signal(number, signal.SIG_IGN) for number in _INTERRUPTIONS}
     try:
         yield
@@ -157,7 +158,7 @@ def _without_interruptions() -> Iterator[None]:
 
 
 def _take_down(node: subprocess.Popen[bytes], data_dir: Path, engine: Sequence[str]) -> None:
-    """End the node in order; one that doesn't answer is ended first, and its tasks are then removed without it."""
+    """Shut down the node with `stackd down`. If it doesn't respond, kill it first and then remove its tasks."""
     click.echo("\nTaking everything down.")
     try:
         if node.poll() is None and not socket_path(data_dir).exists():
@@ -178,33 +179,37 @@ def _down(data_dir: Path, engine: Sequence[str]) -> None:
 
 
 def _show(data_dir: Path, node: subprocess.Popen[bytes], url: str) -> None:
-    """Say what the service answers as soon as it does, and return when it has converged; the node itself shows the progress.
-    Raises StackdError as soon as neither will come."""
+    """Print the service's first response, and return once the service has converged. The node prints the progress.
+
+    Raises StackdError if the service fails to respond or to converge.
+    """
     _wait_for_daemon(data_dir, node)
     with Invocation(host=f"unix://{socket_path(data_dir)}").daemon() as daemon:
         converged = in_background(lambda: wait_for(daemon, NoLines(), Expectation(services=(SERVICE,)), CONVERGE))
         try:
             answer = _first_answer(url, converged)
-            click.echo(f"\n{url} answers: {answer}\n")
+            click.echo(f"\n{url} responds: {answer}\n")
             converged.result()
         except (RolloutFailed, RolloutTimedOut) as error:
-            error.hint = f"`{Path(sys.executable).with_name('stackd')} doctor` shows what this machine lacks"
+            error.hint = f"run `{Path(sys.executable).with_name('stackd')} doctor` to check this host"
             raise
-    click.echo("Converged: everything is as the stack file says.")
+    click.echo("Converged: the cluster matches the stack file.")
 
 
 def _wait_for_daemon(data_dir: Path, node: subprocess.Popen[bytes]) -> None:
     deadline = time.monotonic() + START_SECONDS
     while not socket_path(data_dir).exists():
         if node.poll() is not None:
-            raise StackdError("demo.node.ended", f"the node has ended with exit code {node.returncode}")
+            raise StackdError("demo.node.ended", f"the node exited with code {node.returncode}")
         if time.monotonic() > deadline:
-            raise StackdError("demo.timeout", f"the node does not answer after {START_SECONDS:g} s")
+            raise StackdError("demo.timeout", f"the node did not start within {START_SECONDS:g} s")
         time.sleep(_LOOK_AGAIN_SECONDS)
 
 
 def _first_answer(url: str, converged: Future[None]) -> str:
-    """The first line that the service answers with. Raises StackdError if it doesn't converge, or doesn't answer even so."""
+    """Return the first line of the service's HTTP response. Raises StackdError if the service doesn't converge or doesn't
+    respond.
+    """
     deadline = float("inf")
     while True:
         try:
@@ -217,19 +222,19 @@ def _first_answer(url: str, converged: Future[None]) -> str:
             converged.result()
             deadline = time.monotonic() + ANSWER_SECONDS
         if time.monotonic() > deadline:
-            raise StackdError("demo.timeout", f"{url} does not answer after {ANSWER_SECONDS:g} s ({reason})")
+            raise StackdError("demo.timeout", f"{url} did not respond within {ANSWER_SECONDS:g} s ({reason})")
         time.sleep(_LOOK_AGAIN_SECONDS)
 
 
 def main() -> NoReturn:
-    """Entry point of `python -m stackd.cli.demo`. Also ends in order when it is terminated, or runs in the background."""
+    """Run `python -m stackd.cli.demo`. The demo also cleans up on SIGTERM, and on SIGINT when it runs as a background job."""
     for number in _INTERRUPTIONS:
         signal.signal(number, signal.default_int_handler)
     end_after(lambda: _run(sys.argv[1:]))
 
 
 def _run(arguments: Sequence[str]) -> int:
-    """The demo's exit code: being interrupted is how it is meant to end."""
+    """Run the demo and return its exit code. Ctrl-C is the normal way to stop it, and gives 0."""
     try:
         with demo.make_context("stackd-demo", list(arguments)) as context:
             demo.invoke(context)

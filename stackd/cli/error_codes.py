@@ -1,4 +1,4 @@
-"""The list of all error codes: what each means, and what to do. It is a page for people (`errors.md`), read from there."""
+"""Loads the error codes, with their causes and remedies, from the reference page `errors.md`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _LINK = re.compile(r"\[([^]]*)\]\([^)]*\)")
 
 
 class ErrorCode(msgspec.Struct, frozen=True):
-    """`action` is what to do; "" where the message says it, or stackd handles the error by itself."""
+    """A documented error code. `action` is the remedy, or "" if the message gives it or stackd recovers automatically."""
 
     code: str
     when: str
@@ -24,6 +24,6 @@ class ErrorCode(msgspec.Struct, frozen=True):
 
 
 def all_codes() -> Iterator[ErrorCode]:
-    """In the order of the page, which is by subject."""
+    """Return all error codes in the order of `errors.md`, which groups them by subject."""
     text = _LINK.sub(r"\1", PAGE.read_text(encoding="utf-8"))
     return (ErrorCode(code, when, action) for code, when, action in _ROW.findall(text))

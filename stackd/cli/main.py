@@ -1,4 +1,4 @@
-"""The console script: builds the invocation, calls one command, turns whatever comes out into an exit code."""
+"""The `stackd` console script: builds the invocation, runs one command and converts its result to an exit code."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.options import example
 
 COMPLETE_VARIABLE = "_STACKD_COMPLETE"
-"""Set by the completion scripts of `stackd completion`."""
+"""Environment variable set by the scripts from `stackd completion` to request completions."""
 
 
 @click.group(
@@ -75,14 +75,14 @@ COMPLETE_VARIABLE = "_STACKD_COMPLETE"
     epilog=example("stackd up ./stacks", "stackd status", "stackd service ps hello_web"),
 )
 def cli() -> None:
-    """stackd makes a cluster run exactly what a directory or a git repository says.
+    """stackd deploys stacks from a directory or git repository, and keeps a cluster in sync with it.
 
-    `stackd up DIR` starts a node; the other commands talk to it from a second terminal.
+    Start a node with `stackd up DIR`, then run the other commands from a second terminal.
     """
 
 
 def run(arguments: Sequence[str], invocation: Invocation) -> int:
-    """Carry out one command line; its exit code. What went wrong has been said on stderr."""
+    """Run one command line and return its exit code. Errors are printed to stderr."""
     color = False if invocation.environment.get("NO_COLOR") else None
     try:
         with cli.make_context("stackd", list(arguments), obj=invocation, color=color) as context:
@@ -99,17 +99,17 @@ def run(arguments: Sequence[str], invocation: Invocation) -> int:
 
 
 def _asks_for_json(arguments: Sequence[str]) -> bool:
-    """Whether a command line that could not be understood asked for JSON all the same."""
+    """Return True if the arguments request JSON output. Used for errors in command lines that failed to parse."""
     return re.search(r"(^| )(-o ?|--output[ =])json( |$)", " ".join(arguments)) is not None
 
 
 def _forget_stdout() -> None:
-    """The reader has gone (`stackd events | head`): let the interpreter flush into nothing when it ends."""
+    """Redirect stdout to /dev/null after a broken pipe (`stackd events | head`), so that the final flush doesn't fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
 def main() -> NoReturn:
-    """Entry point of the console script."""
+    """Run the `stackd` console script."""
     if COMPLETE_VARIABLE in os.environ:
         cli.main(prog_name="stackd", complete_var=COMPLETE_VARIABLE)
     interrupt_surely()

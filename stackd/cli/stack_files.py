@@ -1,6 +1,6 @@
-"""The stack files that `-f` names, read and checked as a source would read them.
+"""Loads and validates the stack files selected with `-f`, using the same rules as a source.
 
-Every problem of every file is found in one pass; two files that describe one stack are a problem too.
+All problems in all files are collected in one pass. Two files that define the same stack are also an error.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from stackd.spec.surroundings import FileText, Surroundings
 
 @dataclass(frozen=True, slots=True)
 class StackFile:
-    """One stack file with what it means."""
+    """A loaded stack file and its path."""
 
     path: str
     loaded: LoadedStack
@@ -36,13 +36,13 @@ class StackFile:
         return self.loaded.spec
 
     def position(self, key: str) -> Position | None:
-        """Where `key` (such as `services.web.image`) is written, or its nearest ancestor."""
+        """Return the file position of `key` (such as `services.web.image`), or of its nearest ancestor."""
         return self.loaded.sources.position(key)
 
 
 @dataclass(frozen=True, slots=True)
 class Findings:
-    """The outcome of reading: the files that could be read, and all problems of all files, warnings included."""
+    """The result of loading stack files: the stacks that loaded, and all errors and warnings."""
 
     files: int
     stacks: tuple[StackFile, ...]
@@ -58,8 +58,10 @@ class Findings:
 
 
 def read_written(selection: StackSelection, environment: Mapping[str, str]) -> LoadedDocument:
-    """The one stack that all files say together, each put on top of those before it; warnings go to stderr. Raises
-    SpecErrors where the form of a file is wrong, and what `check_stacks` raises."""
+    """Merge the selected files in order into one document. Warnings are printed to stderr.
+
+    Raises SpecErrors if a file is malformed, and the same errors as `check_stacks`.
+    """
     candidates, problems = _candidates(selection)
     if any(problem.severity == "error" for problem in problems):
         raise SpecErrors(problems)
@@ -77,8 +79,10 @@ def read_written(selection: StackSelection, environment: Mapping[str, str]) -> L
 
 
 def read_stacks(selection: StackSelection, environment: Mapping[str, str]) -> tuple[StackFile, ...]:
-    """The stacks of all files; warnings go to stderr. Raises SpecErrors with every problem found, and what
-    `check_stacks` raises."""
+    """Load the selected stack files. Warnings are printed to stderr.
+
+    Raises SpecErrors with every problem found, and the same errors as `check_stacks`.
+    """
     findings = check_stacks(selection, environment)
     if findings.errors:
         raise SpecErrors(findings.problems)
@@ -88,9 +92,12 @@ def read_stacks(selection: StackSelection, environment: Mapping[str, str]) -> tu
 
 
 def check_stacks(selection: StackSelection, environment: Mapping[str, str]) -> Findings:
-    """Everything there is to say about the stack files of `selection`. With a name they are one stack, each file put on
-    top of those before it. Raises a usage error where no path is given, and StackdError `source.unreadable` or
-    `spec.file.missing` where a path, or a file with variables, can't be read."""
+    """Load the selected stack files and collect all problems. If a stack name is given, merge the files in order into one
+    stack.
+
+    Raises click.UsageError if no path is given, and StackdError (`source.unreadable` or `spec.file.missing`) if a path or an
+    env file can't be read.
+    """
     candidates, problems = _candidates(selection)
     if selection.name is not None or selection.project_name is not None:
         candidates = [_merged(selection, candidates)]
@@ -107,13 +114,13 @@ def check_stacks(selection: StackSelection, environment: Mapping[str, str]) -> F
 
 
 def settings_problems(selection: StackSelection, findings: Findings) -> tuple[Problem, ...]:
-    """What is wrong with the settings of the directories among the paths, each as the root of a source."""
+    """Validate the source settings (.stackd.yaml) of each selected directory, and return the problems."""
     roots = [path for path in map(Path, selection.paths) if path.is_dir()]
     if not roots:
         return ()
     from stackd.gitops.settings import (
-        settings_in,  # a tenth of a second
-        unknown_names,  # a tenth of a second
+        settings_in,  # lazy import: takes 0.1 s
+        unknown_names,
     )
 
     problems: list[Problem] = []
@@ -128,8 +135,10 @@ def settings_problems(selection: StackSelection, findings: Findings) -> tuple[Pr
 
 @dataclass(frozen=True, slots=True)
 class _Candidate:
-    """A stack file to read: its folder's files, its name there, how to show it, its stack's name by default, and the files
-    that are put on top of it. `was_named` says that a person named the file itself, and not its directory."""
+    """A stack file to load, with its directory, file name, display path, default stack name and override files.
+
+    `was_named` is True if the user specified the file itself rather than its directory.
+    """
 
     files: DirectoryFiles
     file: str
@@ -140,10 +149,10 @@ class _Candidate:
 
 
 def _candidates(selection: StackSelection) -> tuple[list[_Candidate], list[Problem]]:
-    """The stack files that are selected, and what is wrong with finding them."""
+    """Find the selected stack files. Return them with any problems found during discovery."""
     if not selection.paths:
         ctx = click.get_current_context()
-        raise click.UsageError(f"no stack files given; say which, for example: {ctx.command_path} -f stack.yaml", ctx)
+        raise click.UsageError(f"no stack files specified; use -f, for example: {ctx.command_path} -f stack.yaml", ctx)
     candidates: list[_Candidate] = []
     problems: list[Problem] = []
     for path in map(Path, selection.paths):
@@ -152,12 +161,12 @@ def _candidates(selection: StackSelection) -> tuple[list[_Candidate], list[Probl
         problems += ambiguous
     if not candidates and not problems:
         message = f"no stack file in {', '.join(selection.paths)}"
-        raise StackdError("cli.files.none", message, hint="a stack file is called stack.yaml")
+        raise StackdError("cli.files.none", message, hint="name the file stack.yaml, or pass its path with -f")
     return candidates, problems
 
 
 def _surroundings(candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str]) -> Surroundings:
-    """What the stack is read with; paths start from the candidate's folder, or from the one that was chosen."""
+    """Return the context for loading a stack. Paths are relative to `--project-directory`, or else to the file's directory."""
     folder = selection.project_directory
     return Surroundings(
         candidate.shown,
@@ -178,22 +187,25 @@ def _variable_file(path: str) -> bytes:
     try:
         return DirectoryFiles(Path(), confined=False).read(path)
     except StackdError as error:
-        raise StackdError(error.code, error.message, hint="--env-file starts from the current directory") from error
+        raise StackdError(error.code, error.message, hint="--env-file paths are relative to the current directory") from error
 
 
 def _merged(selection: StackSelection, candidates: Sequence[_Candidate]) -> _Candidate:
-    """All files as one stack; their paths start from the folder of the first one. The files that a directory holds are
-    different stacks, so it may be named only if it holds one. Raises a usage error otherwise."""
+    """Combine all files into one stack, with paths relative to the first file.
+
+    Files in a directory are separate stacks, so a directory with more than one stack file raises click.UsageError.
+    """
     if len(candidates) != len(selection.paths):
         paths = ", ".join(selection.paths)
-        message = f"only files can be put together to one stack; {paths} has {len(candidates)} stack files"
+        message = f"only individual files can be merged into one stack; {paths} has {len(candidates)} stack files"
         raise click.UsageError(message, click.get_current_context())
     return replace(candidates[0], overrides=tuple(candidates[1:]))
 
 
 def _overrides(candidate: _Candidate, selection: StackSelection) -> tuple[FileText, ...]:
-    """What is put on top of the candidate. `-p` is one more file, which says only the name: so it wins, and is checked, as any
-    other."""
+    """Return the override files of a stack. `-p` becomes a last override that sets only the name, so it is validated like any
+    file.
+    """
     texts = [FileText(other.files.text(other.file), other.shown) for other in candidate.overrides]
     if selection.project_name is not None:
         from stackd.spec.yamltext import yaml_text
@@ -203,17 +215,17 @@ def _overrides(candidate: _Candidate, selection: StackSelection) -> tuple[FileTe
 
 
 def _unused_name(selection: StackSelection, name: str, position: Position | None) -> tuple[Problem, ...]:
-    """A warning where `-n` names another stack than the files do, which win."""
+    """Return a warning if `-n` is ignored because the files set a different stack name."""
     wanted = selection.name
     if wanted is None or selection.project_name is not None or name in ("", wanted):
         return ()
-    message = f'the stack is "{name}", as the file says, and not "{wanted}"'
-    hint = f"-n names only stacks whose files don't; write -p {wanted} to name it so all the same"
+    message = f'the stack is named "{name}" in the file, so "{wanted}" is ignored'
+    hint = f"-n only applies if the files set no name; use -p {wanted} to override it"
     return (Problem("cli.name.unused", message, position, hint, severity="warning"),)
 
 
 def _in_directory(root: Path) -> tuple[list[_Candidate], list[Problem]]:
-    """The stack files of a directory, by the rule of sources."""
+    """Find the stack files in a directory, using the same discovery rules as a source."""
     tree = DirectoryTree(root, confined=False)
     found, problems = find_stack_files(tree.paths(), root.resolve().name)
     candidates = [
@@ -230,13 +242,15 @@ def _shown_from(root: Path, problem: Problem) -> Problem:
 
 
 def _shown(path: str | Path) -> str:
-    """A path as text. One with bytes that are no UTF-8 can be opened, but not printed as it is."""
+    """Return a path as printable text. Bytes that aren't valid UTF-8 are replaced."""
     return os.fsencode(path).decode(errors="replace")
 
 
 def _single(path: Path, project_directory: str | None) -> _Candidate:
-    """A file that was named: a stack file whatever it is called. One that is called like any other is named after the
-    project's folder."""
+    """Treat an explicitly given file as a stack file, whatever its name.
+
+    A file with a standard name, such as stack.yaml, takes its default stack name from the project directory.
+    """
     folder = path.resolve().parent
     project = folder if project_directory is None else Path(project_directory).resolve()
     found, _ = find_stack_files([path.name], project.name)
@@ -247,30 +261,30 @@ def _single(path: Path, project_directory: str | None) -> _Candidate:
 def _load(
     candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str], problems: list[Problem]
 ) -> LoadedStack | None:
-    """The stack, or None after adding what is wrong to `problems`."""
+    """Load a stack. On failure, append the errors to `problems` and return None."""
     around = _surroundings(candidate, selection, environment)
     try:
         return load_stack(candidate.files.text(candidate.file), around, _overrides(candidate, selection))
     except SpecErrors as error:
         problems += _of_override(candidate, in_file_order((*error.problems, *error.warnings)))
     except StackdError as error:
-        hint = "-f starts from the current directory" if error.code == "spec.file.missing" else error.hint
+        hint = "-f paths are relative to the current directory" if error.code == "spec.file.missing" else error.hint
         problems.append(Problem(error.code, error.message, error.position or Position(candidate.shown), hint))
     return None
 
 
 def _of_override(candidate: _Candidate, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
-    """What is wrong with the candidate. An override that a person names beside other files is meant to be put on them."""
+    """Adjust the problems of a file that looks like an override. If the user named it explicitly, suggest merging with `-n`."""
     if not candidate.was_named:
         return without_overrides(candidate.shown, problems)
     if not is_override(candidate.shown, problems):
         return problems
-    hint = "with -n NAME the files become one stack, each put on top of those before it"
+    hint = "use -n NAME to merge the files, in order, into one stack"
     return tuple(replace(problem, hint=hint) if problem.code == "spec.name.bad" else problem for problem in problems)
 
 
 def _each_once(problems: Iterable[Problem]) -> tuple[Problem, ...]:
-    """Several stacks may read one file, and find the same in it."""
+    """Remove duplicate problems, which occur when several stacks read the same file."""
     return tuple(dict.fromkeys(problems))
 
 
@@ -280,7 +294,7 @@ def _named_twice(stacks: Iterable[StackFile]) -> list[Problem]:
     for stack in stacks:
         other = first.setdefault(stack.spec.name, stack.path)
         if other != stack.path:
-            message = f'stack "{stack.spec.name}" is described by two files; the other is {other}'
+            message = f'stack "{stack.spec.name}" is defined in two files; the other is {other}'
             position = stack.position("name") or Position(stack.path)
-            problems.append(Problem("source.stack.duplicate", message, position, "give one of them another `name:`"))
+            problems.append(Problem("source.stack.duplicate", message, position, "set a different `name:` in one of the files"))
     return problems

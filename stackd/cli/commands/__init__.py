@@ -1,1 +1,1 @@
-"""One module per group of commands, imported when one of its commands is called."""
+"""CLI commands, grouped by feature. A module is imported only when one of its commands is needed."""

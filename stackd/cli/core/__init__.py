@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Infrastructure shared by all commands: the invocation, common options, command groups, contexts and error handling."""

@@ -1,11 +1,10 @@
-"""Contexts: how a person reaches a cluster from elsewhere. A context is one file: where the managers are, and a certificate
-with its key.
+"""Contexts for remote access to a cluster. A context is a file with the manager addresses, a client certificate and its key.
 
-`stackd cluster ca user` makes it; `--context NAME` finds it in `$XDG_CONFIG_HOME/stackd/contexts/NAME.json`, and
-`--context PATH` where it lies. Whoever has the file is that person for the cluster, so its owner alone may read it.
+`stackd cluster ca user` creates a context. `--context NAME` loads `$XDG_CONFIG_HOME/stackd/contexts/NAME.json`, and `--context
+PATH` loads the given file. The file authenticates its holder as that user, so only its owner may have access to it.
 
-A *user token* is the same in one line, for where there are variables and no files: `STACKD_CONTEXT=STKU-1-...` in a CI job.
-It is no other way in: it lives as long as its certificate, and counts until the user is removed.
+A *user token* is a context encoded as one line, for CI jobs: `STACKD_CONTEXT=STKU-1-...`. It isn't a separate authentication
+method: it is valid until its certificate expires or the user is removed.
 """
 
 from __future__ import annotations
@@ -30,11 +29,11 @@ KIND = "Context"
 
 TOKEN_PREFIX = "STKU-1-"
 TOKEN_MAX_BYTES = 64 * 1024
-"""Of the context in a token: certificates and keys are a few KiB."""
+"""Maximum size of a decoded user token, in bytes. Certificates and keys take a few KiB."""
 
 
 class Context(msgspec.Struct, frozen=True, kw_only=True):
-    """`managers` are `HOST:PORT`; certificate, key and roots are PEM texts."""
+    """Addresses and credentials for remote access. `managers` are `HOST:PORT`; `certificate`, `key` and `roots` are PEM."""
 
     api_version: str = msgspec.field(name="apiVersion", default=API_VERSION)
     kind: str = KIND
@@ -49,32 +48,36 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
         return f"Context(name={self.name!r}, role={self.role!r}, managers={self.managers!r})"
 
     def material(self, now: Instant) -> TlsMaterial:
-        """What is shown and trusted. Raises StackdError("cli.context.expired") or ("security.certificate.bad")."""
+        """Return the context's mTLS credentials. Raises StackdError with "cli.context.expired" or
+        "security.certificate.bad".
+        """
         certificate = self.certificate.encode()
         if read_certificate(certificate).expired(now):
-            hint = "ask an admin of the cluster for a new one: `stackd cluster ca user`"
+            hint = "ask a cluster admin to issue a new one with `stackd cluster ca user`"
             raise StackdError("cli.context.expired", f"the certificate of {self.name} has expired", hint=hint)
         return TlsMaterial(certificate, self.key.encode(), self.roots.encode())
 
 
 def encode_context(context: Context) -> str:
-    """The context as its file holds it."""
+    """Serialize a context as the JSON of a context file."""
     return msgspec.json.format(msgspec.json.encode(context)).decode() + "\n"
 
 
 def encode_token(context: Context) -> str:
-    """The context as a user token."""
+    """Encode a context as a one-line user token."""
     return TOKEN_PREFIX + base64.urlsafe_b64encode(zlib.compress(msgspec.json.encode(context), 9)).decode().rstrip("=")
 
 
 def is_token(name: str) -> bool:
-    """Whether what was given as a context's name is a user token."""
+    """Return True if the `--context` value is a user token rather than a name or path."""
     return name.startswith(TOKEN_PREFIX)
 
 
 def load_context(name: str, environment: Mapping[str, str]) -> Context:
-    """The context of that name, at that path, or in that token. Raises NotFound("cli.context.unknown"); StackdError with
-    cli.context.open or cli.context.damaged."""
+    """Load a context from a name, path or user token.
+
+    Raises NotFound("cli.context.unknown"), or StackdError with "cli.context.open" or "cli.context.damaged".
+    """
     return _of_token(name) if is_token(name) else read_context(context_path(name, environment))
 
 
@@ -85,50 +88,50 @@ def _of_token(token: str) -> Context:
         content = unpack.decompress(base64.urlsafe_b64decode(body + "=" * (-len(body) % 4)), TOKEN_MAX_BYTES)
         return _whole(msgspec.json.decode(content, type=Context), "the user token")
     except (ValueError, zlib.error, msgspec.DecodeError) as error:
-        hint = "it is one long line, as `stackd cluster ca user NAME --role ROLE --token` prints it"
-        raise StackdError("cli.context.damaged", "this is not a whole user token", hint=hint) from error
+        hint = "use the complete line printed by `stackd cluster ca user NAME --role ROLE --token`"
+        raise StackdError("cli.context.damaged", "the user token is truncated or corrupt", hint=hint) from error
 
 
 def read_context(path: Path) -> Context:
-    """The context in that file. Raises as `load_context`."""
+    """Read a context file. Raises the same errors as `load_context`."""
     try:
         with path.open("rb") as file:
             _check_mode(path, os.fstat(file.fileno()).st_mode)
             context = msgspec.json.decode(file.read(), type=Context)
     except OSError as error:
-        hint = "`stackd cluster ca user NAME --role ROLE --out FILE` makes one"
-        raise NotFound("cli.context.unknown", f"can't read the context {path}: {error.strerror}", hint=hint) from error
+        hint = "run `stackd cluster ca user NAME --role ROLE --out FILE` to create a context"
+        raise NotFound("cli.context.unknown", f"cannot read context file {path}: {error.strerror}", hint=hint) from error
     except msgspec.DecodeError as error:
-        raise StackdError("cli.context.damaged", f"{path} is no context: {error}") from error
+        raise StackdError("cli.context.damaged", f"{path} is not a valid context: {error}") from error
     return _whole(context, str(path))
 
 
 def _whole(context: Context, where: str) -> Context:
     if context.kind != KIND or not context.managers:
-        raise StackdError("cli.context.damaged", f"{where} is no context: it names no manager")
+        raise StackdError("cli.context.damaged", f"{where} is not a valid context: it lists no managers")
     return context
 
 
 def store_context(path: Path, context: Context) -> None:
-    """Replace the context in that file, whole or not at all. Raises StackdError("cli.context.not_written")."""
+    """Replace a context file atomically. Raises StackdError("cli.context.not_written")."""
     fresh = path.with_name(f"{path.name}.new")
     try:
         with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600), "w") as file:
             file.write(encode_context(context))
         fresh.replace(path)
     except OSError as error:
-        why = f"can't write {path}: {error.strerror or error}"
-        raise StackdError("cli.context.not_written", why, hint="the context there is the one before") from error
+        why = f"cannot write {path}: {error.strerror or error}"
+        raise StackdError("cli.context.not_written", why, hint="the file still contains the previous context") from error
 
 
 def lifetime(certificate: bytes) -> Duration:
-    """For how long a certificate (PEM) was issued. Raises StackdError("security.certificate.bad")."""
+    """Return the validity period that a PEM certificate was issued with. Raises StackdError("security.certificate.bad")."""
     presented = read_certificate(certificate)
     return Duration(presented.not_after - presented.not_before - BACKDATED_NS)
 
 
 def context_path(name: str, environment: Mapping[str, str]) -> Path:
-    """Where the context called `name` lies; a name with a slash is a path already."""
+    """Return the path of the context called `name`. A name that contains a slash is treated as a path."""
     if "/" in name:
         return Path(name)
     base = environment.get("XDG_CONFIG_HOME") or os.path.join(environment.get("HOME") or os.path.expanduser("~"), ".config")
@@ -137,5 +140,5 @@ def context_path(name: str, environment: Mapping[str, str]) -> Path:
 
 def _check_mode(path: Path, mode: int) -> None:
     if mode & 0o077:
-        why = f"{path} holds a key, and others may read it (mode {stat.S_IMODE(mode):04o})"
+        why = f"{path} contains a private key but is accessible by other users (mode {stat.S_IMODE(mode):04o})"
         raise StackdError("cli.context.open", why, hint=f"chmod 600 {path}")

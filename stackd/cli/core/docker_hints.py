@@ -1,7 +1,6 @@
-"""What to type here for a command that people know from Docker and that stackd doesn't have. Pure: words in, a sentence and a
-hint out.
+"""Hints for Docker commands that stackd doesn't have: an explanation, and the stackd equivalent. No I/O.
 
-Commands that do the same under another name are aliases of their groups, and not in this table.
+Commands that merely have another name in stackd are aliases in their groups, and aren't listed here.
 """
 
 from __future__ import annotations
@@ -13,46 +12,52 @@ from typing import NamedTuple
 
 
 class Instead(NamedTuple):
-    """Why there is no such command, and what does the job."""
+    """The reason why a Docker command doesn't exist in stackd, and a hint about what to use instead."""
 
     why: str
     hint: str
 
 
-_WRITTEN = "a service is written in a stack file"
-_BY_NODES = "nodes pull images by themselves, when a task needs one"
-_READY_MADE = "stackd runs images and doesn't build them"
-_HAND = "tasks belong to services, and one that ends is started again"
+_WRITTEN = "services are defined in stack files"
+_BY_NODES = "nodes pull images automatically when a task needs them"
+_READY_MADE = "stackd does not build images"
+_HAND = "tasks are managed through their services, which restart them when they exit"
 
 _INSTEAD = {
     "run": Instead(_WRITTEN, "{stack_file}"),
     "create": Instead(_WRITTEN, "{stack_file}"),
-    "compose": Instead("stackd runs Compose files itself", "`stackd apply -f {file}`, `stackd ps`, `stackd stack rm NAME`"),
-    "container": Instead(_HAND, "`stackd ps` lists them, `stackd service --help` has what can be done"),
-    "stop": Instead(_HAND, "`stackd service scale {name}=0` stops all tasks of a service"),
-    "kill": Instead(_HAND, "`stackd service scale {name}=0` stops all tasks of a service"),
-    "rm": Instead(_HAND, "`stackd service rm {name}` removes a service, `stackd stack rm` a whole stack"),
-    "inspect": Instead(_HAND, "`stackd service inspect {name}` shows a service, `stackd node inspect` a node"),
-    "start": Instead(_HAND, "`stackd service scale {name}=1` starts a service that was scaled to 0"),
-    "restart": Instead(_HAND, "`stackd service update --force {name}` replaces all tasks of a service, one after the other"),
-    "attach": Instead("tasks run without a terminal", "`stackd service logs --follow {name}` shows what one says"),
-    "pull": Instead(_BY_NODES, "name it in a stack file, and `stackd apply -f FILE`"),
-    "images": Instead(_BY_NODES, "`stackd image ls` on the node shows those it has, `docker image ls` those of its engine"),
-    "build": Instead(_READY_MADE, "`docker build` makes one, `stackd image push` lets all nodes have it"),
-    "push": Instead("images go to the cluster itself, or to a registry", "`stackd image push {name}` lets all nodes have one"),
-    "login": Instead("the cluster logs in for all of its nodes", "`stackd registry login HOST`"),
-    "logout": Instead("the cluster logs in for all of its nodes", "`stackd registry logout HOST`"),
-    "volume create": Instead(
-        "a volume is made on the node where a task first needs it", "name it under `volumes:` in a stack file"
+    "compose": Instead(
+        "stackd runs Compose files directly", "use `stackd apply -f {file}`, `stackd ps` and `stackd stack rm NAME`"
     ),
-    "context": Instead("a context is made on a manager", "`stackd cluster ca user --help`; then --context or $STACKD_CONTEXT"),
+    "container": Instead(_HAND, "run `stackd ps` to list tasks, or see `stackd service --help`"),
+    "stop": Instead(_HAND, "run `stackd service scale {name}=0` to stop all tasks of a service"),
+    "kill": Instead(_HAND, "run `stackd service scale {name}=0` to stop all tasks of a service"),
+    "rm": Instead(_HAND, "run `stackd service rm {name}` to remove a service, or `stackd stack rm` to remove a stack"),
+    "inspect": Instead(_HAND, "run `stackd service inspect {name}` for a service, or `stackd node inspect` for a node"),
+    "start": Instead(_HAND, "run `stackd service scale {name}=1` to start a service that was scaled to 0"),
+    "restart": Instead(_HAND, "run `stackd service update --force {name}` for a rolling restart of a service"),
+    "attach": Instead("tasks run without a terminal", "run `stackd service logs --follow {name}` to see their output"),
+    "pull": Instead(_BY_NODES, "add the image to a stack file and run `stackd apply -f FILE`"),
+    "images": Instead(_BY_NODES, "run `stackd image ls` on the node, or `docker image ls` for the images in its Docker Engine"),
+    "build": Instead(_READY_MADE, "run `docker build`, then `stackd image push` to distribute the image to all nodes"),
+    "push": Instead(
+        "images are pushed to the cluster or to a registry",
+        "run `stackd image push {name}` to distribute an image to all nodes",
+    ),
+    "login": Instead("registry logins apply to the whole cluster", "run `stackd registry login HOST`"),
+    "logout": Instead("registry logins apply to the whole cluster", "run `stackd registry logout HOST`"),
+    "volume create": Instead(
+        "volumes are created on the node where a task first needs them", "declare the volume under `volumes:` in a stack file"
+    ),
+    "context": Instead(
+        "contexts are issued by a manager", "see `stackd cluster ca user --help`, then use --context or $STACKD_CONTEXT"
+    ),
 }
 _FILE_OPTIONS = ("-f", "--file", "-c", "--compose-file")
 
 
 def instead_of(command: Sequence[str], arguments: Sequence[str]) -> Instead | None:
-    """How to do what `command` (such as "service", "create") does in Docker, with names taken from `arguments`; None if there
-    is nothing to say."""
+    """Return the hint for a Docker `command` such as ("volume", "create"), with names filled in from `arguments`, or None."""
     found = _INSTEAD.get(" ".join(command))
     if found is None:
         return None

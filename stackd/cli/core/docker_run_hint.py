@@ -1,6 +1,7 @@
-"""The stack file that does what `docker service create ...` or `docker run ...` would: for people who type that here. Pure.
+"""Converts `docker run` or `docker service create` arguments to an equivalent stack file, shown as a hint. No I/O.
 
-It knows the options of the usual tutorials. With any other it says how to begin a file instead of leaving something out.
+Only the options common in tutorials are supported. For any other option, the hint points to `stackd new` instead of showing an
+incomplete file.
 """
 
 from __future__ import annotations
@@ -11,13 +12,13 @@ from typing import Any
 
 from stackd.spec.yamltext import yaml_text
 
-_BEGIN = "`stackd new NAME` writes one to begin with, `stackd apply -f NAME` runs it"
+_BEGIN = "run `stackd new NAME` to create a starter stack file, then `stackd apply -f NAME` to deploy it"
 
 _FLAGS = frozenset(("-d", "--detach", "--rm", "-i", "-t", "-it", "-ti", "--interactive", "--tty", "-q", "--quiet"))
 
 
 def _published(value: str) -> str:
-    """`published=8080,target=80` in the short form; what is short already stays."""
+    """Convert a port such as `published=8080,target=80` to the short syntax. Short syntax is returned unchanged."""
     parts = dict(part.partition("=")[::2] for part in value.split(",")) if "target=" in value else {}
     if not parts:
         return value
@@ -50,11 +51,11 @@ _KEYS: dict[str, tuple[str, Callable[[str], Any]]] = {
     "--update-delay": ("deploy.update_config.delay", str),
     "--update-parallelism": ("deploy.update_config.parallelism", int),
 }
-"""Where the value of an option stands in a service; `+` is one more entry of a list."""
+"""Service key and converter for each option. A trailing `+` means that the value is appended to a list."""
 
 
 def stack_file_hint(arguments: Sequence[str]) -> str:
-    """The file and the command that deploys it, or how to begin a file."""
+    """Return a hint with the equivalent stack file and the command to deploy it, or else a pointer to `stackd new`."""
     try:
         name, text = _stack_file(arguments)
     except (LookupError, ValueError):
@@ -63,7 +64,9 @@ def stack_file_hint(arguments: Sequence[str]) -> str:
 
 
 def _stack_file(arguments: Sequence[str]) -> tuple[str, str]:
-    """Name and text of the file. Raises LookupError or ValueError for what isn't known here."""
+    """Return the service name and stack file text for `docker run` arguments. Raises LookupError or ValueError if
+    unsupported.
+    """
     words = iter(arguments)
     service: dict[str, Any] = {"image": ""}
     name = ""
@@ -88,7 +91,7 @@ def _stack_file(arguments: Sequence[str]) -> tuple[str, str]:
 
 
 def _literal(text: str) -> str:
-    """In a stack file a dollar sign begins a variable; the shell has filled in those that were typed."""
+    """Escape dollar signs for a stack file. The shell has already expanded any variables in the arguments."""
     return text.replace("$", "$$")
 
 
@@ -108,7 +111,7 @@ def _put(service: dict[str, Any], key: str, value: Any) -> None:
 
 
 def _shared(service: dict[str, Any]) -> dict[str, Any]:
-    """The networks and volumes that the service names: networks are there already, volumes are made."""
+    """Return the top-level `networks` and `volumes` sections for a service. Networks are external; volumes are created."""
     volumes = [entry.partition(":")[0] for entry in service.get("volumes", ()) if ":" in entry and entry[0] not in "./~"]
     networks = service.get("networks", ())
     return ({"networks": {one: {"external": True} for one in networks}} if networks else {}) | (

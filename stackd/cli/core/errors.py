@@ -1,8 +1,8 @@
-"""How a command ends: what is said of an error, and the exit code. Every error takes this one way out.
+"""Error messages and exit codes of the CLI. Every error is reported through this module.
 
-0 done, converged, no difference    1 error             2 `plan --exit-code`: there are changes
-3 refused                           4 timeout           5 paused or failed rollout
-6 rolled back                       7 superseded        64 usage            130 interrupted
+0 done, converged, no difference    1 error         2 `plan --exit-code`: there are changes
+3 refused                           4 timeout       5 paused or failed rollout
+6 rolled back                       7 superseded    64 usage    130 interrupted
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ INTERRUPTED = 130
 
 
 class NoSuchCommand(click.UsageError):
-    """A command that isn't there, but for which there is something else to type."""
+    """Raised for an unknown command when there is a hint about what to use instead."""
 
     def __init__(self, message: str, hint: str) -> None:
         super().__init__(message)
@@ -27,23 +27,23 @@ class NoSuchCommand(click.UsageError):
 
 
 class RolloutTimedOut(StackdError):
-    """Waiting is over; the rollout goes on."""
+    """Raised when waiting for a rollout times out. The rollout itself continues."""
 
 
 class RolloutFailed(StackdError):
-    """A rollout is paused or has failed."""
+    """Raised when a rollout is paused or has failed."""
 
 
 class RolledBack(StackdError):
-    """A rollout failed and the service runs its previous spec again."""
+    """Raised when a rollout failed and the service was rolled back to its previous spec."""
 
 
 class Superseded(StackdError):
-    """Somebody else has changed the same again before it had converged."""
+    """Raised when another change to the same service arrives before the rollout converges."""
 
 
 def exit_code(error: BaseException) -> int:
-    """The one place where an error becomes an exit code."""
+    """Return the process exit code for an error. All exit codes for errors are defined here."""
     match error:
         case click.exceptions.Exit():
             return error.exit_code
@@ -66,7 +66,7 @@ def exit_code(error: BaseException) -> int:
 
 
 def describe(error: BaseException, *, as_json: bool) -> str:
-    """What stderr says of an error: "" for those that need no word (a wanted exit, an interruption)."""
+    """Format an error for stderr. Return "" for a normal exit or an interruption, which need no message."""
     match error:
         case click.exceptions.Exit() | KeyboardInterrupt() | click.Abort():
             return ""
@@ -101,7 +101,7 @@ def _usage_text(error: click.UsageError) -> str:
     if error.ctx is None:
         return f"error: {error.format_message()}"
     usage = error.ctx.command.get_usage(error.ctx)
-    return f"{usage}\n\nerror: {error.format_message()}\n  hint: `{error.ctx.command_path} --help` explains it"
+    return f"{usage}\n\nerror: {error.format_message()}\n  hint: see `{error.ctx.command_path} --help`"
 
 
 def _document(code: str, message: str, *, hint: str | None = None, position: Position | None = None) -> dict[str, object]:

@@ -1,6 +1,6 @@
-"""How the process of a command ends: at once when its work is done, whatever its threads still do.
+"""Exits the CLI process as soon as the command finishes, without waiting for its threads.
 
-Nothing here decides an exit code; that is `cli/core/errors.py`.
+Exit codes are chosen in `cli/core/errors.py`.
 """
 
 from __future__ import annotations
@@ -20,9 +20,11 @@ AGAIN_SECONDS = 2.0
 
 
 def interrupt_surely() -> None:
-    """Have Ctrl-C end the command whatever it is doing. Python only prints an exception that is raised in a callback or a
-    finalizer, as gRPC has them, and goes on: so it is raised again until the process has ended. Who ignores Ctrl-C goes on
-    ignoring it."""
+    """Install a SIGINT handler that makes Ctrl-C reliably stop the command. Do nothing if SIGINT is ignored.
+
+    Python swallows exceptions raised in callbacks and finalizers, which gRPC uses, so KeyboardInterrupt is raised repeatedly
+    until the process exits.
+    """
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         for number in (signal.SIGINT, signal.SIGALRM):
             signal.signal(number, _interrupt)
@@ -34,13 +36,14 @@ def _interrupt(_number: int, _frame: object) -> NoReturn:
 
 
 def end_after(work: Callable[[], int]) -> NoReturn:
-    """Do the work and end the process with the exit code it returns. An error that nobody expected ends it with 1 and is
-    shown in full."""
+    """Run `work` and exit the process with the code that it returns. On an unexpected exception, print the traceback and exit
+    with 1.
+    """
     code = 1
     try:
         code = work()
     except KeyboardInterrupt:
-        code = INTERRUPTED  # one more Ctrl-C, while the first was being dealt with
+        code = INTERRUPTED  # a second Ctrl-C while the first was being handled
     except BaseException:
         traceback.print_exc()
     finally:
@@ -48,13 +51,15 @@ def end_after(work: Callable[[], int]) -> NoReturn:
 
 
 def _end(code: int) -> NoReturn:
-    """Not by the interpreter's own way out, which waits for others: for pool threads, one of which may sit in a call to an
-    engine that never answers, and, in the finalizers of gRPC's objects, for locks of threads that have been stopped already.
-    What has to be in order is: what was printed and logged is out, and whoever started a reader has ended it."""
+    """Flush output and logs, then exit with `os._exit`. Callers must have stopped their stream readers.
+
+    Normal interpreter shutdown can hang: it joins pool threads, which may be blocked on an unresponsive Docker Engine, and
+    gRPC's finalizers wait for locks held by threads that were already stopped.
+    """
     try:
         logging.shutdown()
         for stream in (sys.stdout, sys.stderr):
-            with suppress(OSError, ValueError):  # its reader has gone, or it is closed: nobody is left to be told
+            with suppress(OSError, ValueError):  # the pipe is broken or the stream is closed, so the error can't be reported
                 stream.flush()
     finally:
         os._exit(code)

@@ -1,6 +1,6 @@
-"""Groups of commands that know what people mean who type a command that isn't there.
+"""Click groups with aliases, lazy loading, and suggestions for unknown commands.
 
-A command may have further names, which are no part of the help. `familiar` says how Docker's commands are done here.
+Aliases are hidden from the help. The hints for Docker commands are in `docker_hints`.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ import click
 from stackd.cli.core.errors import NoSuchCommand
 
 _ALSO_CALLED = {"list": "ls", "remove": "rm"}
-"""Docker's second names, for whatever group has the first."""
+"""Docker's command aliases, which apply to every group that has the target command."""
 
 
 class Group(click.Group):
-    """A group that explains what it doesn't have. `aliases` are second names of its commands."""
+    """A click group with command aliases, which suggests alternatives for unknown commands."""
 
     def __init__(self, *args: Any, aliases: Mapping[str, str] | None = None, **attributes: Any) -> None:
         super().__init__(*args, **attributes)
@@ -35,7 +35,7 @@ class Group(click.Group):
         raise self._unknown(ctx, word, args[1:])
 
     def _unknown(self, ctx: click.Context, word: str, rest: list[str]) -> click.UsageError:
-        """The error that says what to type instead, as far as that can be told."""
+        """Return the usage error for an unknown command, with a suggestion if there is one."""
         from stackd.cli.core.docker_hints import instead_of
 
         path = ctx.command_path.split()[1:]
@@ -43,14 +43,16 @@ class Group(click.Group):
             return NoSuchCommand(instead.why, instead.hint)
         if elsewhere := list(_commands_called(word, ctx.find_root())):
             commands = (f"`{shlex.join((*command, *rest))}`" for command in elsewhere)
-            return NoSuchCommand(f"No such command {word!r}.", f"there is {', '.join(commands)}")
+            return NoSuchCommand(f"No such command {word!r}.", f"did you mean {' or '.join(commands)}?")
         close = _close_to(word, self.list_commands(ctx))
         return click.UsageError(f"No such command {word!r}.{f' Did you mean {close!r}?' if close else ''}", ctx)
 
 
 class LazyGroup(Group):
-    """A group whose commands are named as `module:attribute` and imported when they are called, so `stackd version` never pays
-    for `stackd apply`. The order of `commands_at` is the order of the help; `aliases_at` are left out of it."""
+    """A group that imports each command, given as `module:attribute`, on first use. This keeps startup fast.
+
+    The help lists the commands in the order of `commands_at`, and omits `aliases_at`.
+    """
 
     def __init__(
         self, *args: Any, commands_at: Mapping[str, str], aliases_at: Mapping[str, str] | None = None, **attributes: Any
@@ -73,7 +75,7 @@ class LazyGroup(Group):
 
 
 def _commands_called(word: str, root: click.Context) -> Iterator[tuple[str, str, str]]:
-    """The commands one level down that have this name, as words: `stackd scale` is `stackd service scale`."""
+    """Yield the full command line of each subcommand called `word`; for example, `stackd service scale` for "scale"."""
     assert isinstance(root.command, click.Group)
     for name in root.command.list_commands(root):
         group = root.command.get_command(root, name)

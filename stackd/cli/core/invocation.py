@@ -1,6 +1,6 @@
-"""What one call of the command has at hand: where the daemon is, in which form to print, and the outside world.
+"""The state of one CLI run: the daemon address, the output format, the environment and the clock.
 
-Commands get it as `@pass_invocation`. Tests put a small real client in place of `connect` and a fixed time for `now`.
+Commands receive it through `@pass_invocation`. Tests replace `connect` with a fake client and `now` with a fixed time.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ TCP = "tcp://"
 
 
 class Daemon(Protocol):
-    """A daemon as commands call it. `stackd.api.transport.client.Client` is the real one."""
+    """The daemon client interface used by commands. Implemented by `stackd.api.transport.client.Client`."""
 
     def call(self, method: Unary[Q, A], request: Q) -> A: ...
     def stream(self, method: Streaming[Q, A], request: Q) -> Incoming[A]: ...
@@ -35,13 +35,15 @@ class Daemon(Protocol):
 
 
 class Connect(Protocol):
-    """Makes a client of the daemon at the first of `hosts` that answers; `material` is what managers far away are shown."""
+    """A factory for a client of the first reachable address in `hosts`. `material` holds the mTLS credentials for remote
+    managers.
+    """
 
     def __call__(self, *hosts: str, material: TlsMaterial | None = None) -> Daemon: ...
 
 
 def connect(*hosts: str, material: TlsMaterial | None = None) -> Daemon:
-    """See Connect; the RPC library is imported only now."""
+    """Create a daemon client. gRPC is imported here rather than at startup."""
     from stackd.api.transport.client import Client
 
     return Client(*hosts, material=material)
@@ -53,7 +55,9 @@ def _now() -> Instant:
 
 @dataclass(slots=True)
 class Invocation:
-    """`interactive` says whether a person can be asked; `live` whether lines on stderr may be redrawn."""
+    """Settings of one CLI run. `interactive` is True if the user can be prompted; `live` is True if lines on stderr can be
+    redrawn.
+    """
 
     connect: Connect = connect
     now: Callable[[], Instant] = _now
@@ -66,8 +70,9 @@ class Invocation:
 
     @contextmanager
     def daemon(self) -> Iterator[Daemon]:
-        """A client for the time of the block. Raises Unavailable where no daemon answers; what a context that can't be used
-        is refused with."""
+        """Yield a daemon client and close it afterwards. Raises Unavailable if the daemon is unreachable, or StackdError for a
+        bad context.
+        """
         client = self._client()
         try:
             yield client
@@ -76,30 +81,31 @@ class Invocation:
 
     @contextmanager
     def own_daemon(self) -> Iterator[Daemon]:
-        """The same for what only this machine's daemon can do. Raises click.UsageError if another one is named."""
+        """Yield a client of the local daemon. Raises click.UsageError if a remote daemon is selected."""
         if not self.is_local:
-            raise click.UsageError("this is about the machine it is typed on: leave --context, $STACKD_CONTEXT and tcp:// out")
+            raise click.UsageError(
+                "this command only works with the local daemon: omit --context, $STACKD_CONTEXT and tcp:// addresses"
+            )
         with self.daemon() as daemon:
             yield daemon
 
     @property
     def is_local(self) -> bool:
-        """Whether commands go to the daemon of this machine."""
+        """Return True if commands are sent to the local daemon."""
         host, context = self._destination()
         return not context and not host.startswith(TCP)
 
     @property
     def given_context(self) -> str:
-        """Name, path or token of the context with which commands go to managers far away; "" for this machine's daemon."""
+        """Return the name, path or token of the selected context, or "" if the local daemon is used."""
         return self._destination()[1]
 
     def go_on_with(self, token: str) -> None:
-        """From now on use this user token in place of the context that was given."""
+        """Use this user token instead of the selected context for later connections."""
         self.host, self.context = self._destination()[0], token
 
     def context_file(self) -> Path | None:
-        """Where the context lies with which commands go to managers far away; None for a token, and for this machine's
-        daemon."""
+        """Return the path of the selected context file, or None if a token or the local daemon is used."""
         context = self.given_context
         if not context:
             return None
@@ -112,7 +118,7 @@ class Invocation:
         if not context:
             return self.connect(host or f"unix://{socket_path(default_data_dir(self.environment))}")
         if host and not host.startswith(TCP):
-            raise click.UsageError(f"--context is for managers (tcp://HOST), not for {host}")
+            raise click.UsageError(f"--context requires a manager address (tcp://HOST), not {host}")
         from stackd.cli.core.contexts import load_context
 
         found = load_context(context, self.environment)
@@ -120,8 +126,10 @@ class Invocation:
         return self.connect(*hosts, material=found.material(self.now()))
 
     def _destination(self) -> tuple[str, str]:
-        """Address and context, either of which may be "". What is on the command line counts for more than the environment,
-        and a socket needs no context."""
+        """Return the daemon address and the context; either may be "".
+
+        Command line options take precedence over environment variables, and a Unix socket needs no context.
+        """
         host, context = self.host, self.context
         if not host and not context:
             host = self.environment.get("STACKD_HOST", "")

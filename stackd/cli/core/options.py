@@ -1,4 +1,4 @@
-"""Options and parameter types that several commands share, so they look and mean the same everywhere."""
+"""Options and parameter types shared by several commands."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _DURATION = re.compile(r"(?:\d+(?:\.\d+)?(?:ms|s|m|h))+")
 _PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h)")
 
 DEFAULT_WAIT = "10m"
-"""How long commands wait for a rollout: longer than nearly every rollout, shorter than a CI job's patience."""
+"""Default `--timeout` for rollouts: longer than almost any rollout, but shorter than a typical CI job timeout."""
 
 
 class DurationType(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
@@ -41,14 +41,14 @@ DURATION = DurationType()
 
 
 def example(*commands: str) -> str:
-    """The end of a command's help: lines to copy."""
+    """Format example command lines as the epilog of a command's help."""
     heading = "Example:" if len(commands) == 1 else "Examples:"
     return "\n".join(("\b", heading, *(f"  {command}" for command in commands)))
 
 
 def entries(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
-    """What stacks may use of hosts, each entry in its one spelling."""
-    from stackd.engine.state.policy import entry_of  # the records of specs cost `stackd version` some of its time
+    """Normalize the host paths given with `--allow` (a click callback)."""
+    from stackd.engine.state.policy import entry_of  # lazy import: the spec types would slow down `stackd version`
 
     try:
         return tuple(map(entry_of, values))
@@ -57,21 +57,23 @@ def entries(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str,
 
 
 def _remember_output(ctx: click.Context, param: click.Parameter, value: str) -> None:
-    ctx.find_object(Invocation).output = value  # type: ignore[union-attr]  # run() always gives the context one
+    ctx.find_object(Invocation).output = value  # type: ignore[union-attr]  # run() always sets an Invocation
 
 
 def _remember_host(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
     if value:
-        ctx.find_object(Invocation).host = value  # type: ignore[union-attr]  # as above
+        ctx.find_object(Invocation).host = value  # type: ignore[union-attr]  # run() always sets an Invocation
 
 
 def _remember_context(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
     if value:
-        ctx.find_object(Invocation).context = value  # type: ignore[union-attr]  # as above
+        ctx.find_object(Invocation).context = value  # type: ignore[union-attr]  # run() always sets an Invocation
 
 
 def output_option(*forms: str) -> Callable[[Decorated], Decorated]:
-    """`-o` with these forms, the first as the default. It is read first, so that errors take the same form."""
+    """Return an `-o` option with the given formats, the first being the default. It is parsed first, so that errors use the
+    format too.
+    """
     return click.option(
         "-o",
         "--output",
@@ -81,72 +83,74 @@ def output_option(*forms: str) -> Callable[[Decorated], Decorated]:
         is_eager=True,
         expose_value=False,
         callback=_remember_output,
-        help="Form of the output.",
+        help="Output format.",
     )
 
 
 def host_option(command: Decorated) -> Decorated:
-    """`--host` and `--context`, for commands that talk to a daemon; $STACKD_HOST and $STACKD_CONTEXT stand in for them."""
+    """Add `--host` and `--context` to a command. They default to $STACKD_HOST and $STACKD_CONTEXT."""
     host = click.option(
         "--host",
         metavar="ADDRESS",
         expose_value=False,
         callback=_remember_host,
-        help="Daemon to talk to: unix:///run/stackd.sock, or tcp://HOST with --context (default: $STACKD_HOST, else this "
-        "machine's).",
+        help="Daemon address: unix:///run/stackd.sock, or tcp://HOST with --context (default: $STACKD_HOST, else the "
+        "local daemon).",
     )
     context = click.option(
         "--context",
         metavar="NAME",
         expose_value=False,
         callback=_remember_context,
-        help="Cluster to talk to from afar: name or path of a context (default: $STACKD_CONTEXT, which may be a user token).",
+        help="Name or path of the context for a remote cluster (default: $STACKD_CONTEXT, which may be a user token).",
     )
     return host(context(command))
 
 
 def own_host_option(command: Decorated) -> Decorated:
-    """`--host`, for what only the daemon of this machine can do."""
+    """Add `--host` to a command that only works with the local daemon."""
     return click.option(
         "--host",
         metavar="ADDRESS",
         expose_value=False,
         callback=_remember_host,
-        help="Socket of this machine's daemon, such as unix:///run/stackd.sock (default: $STACKD_HOST, else the usual one).",
+        help="Socket of the local daemon, such as unix:///run/stackd.sock (default: $STACKD_HOST, else the default socket).",
     )(command)
 
 
 def timeout_option(command: Decorated) -> Decorated:
-    """`--timeout`, for commands that wait for a rollout."""
+    """Add `--timeout` to a command that waits for a rollout."""
     return click.option(
         "--timeout",
         type=DURATION,
         default=DEFAULT_WAIT,
         show_default=True,
-        help="Stop waiting after this time (exit code 4; the rollout goes on). 0 waits for ever.",
+        help="Maximum time to wait (0 for no limit). On timeout, exits with 4 and the rollout continues.",
     )(command)
 
 
 def resolve_option(command: Decorated) -> Decorated:
-    """`--resolve-image`, for commands that deploy."""
+    """Add `--resolve-image` to a command that deploys stacks."""
     return click.option(
         "--resolve-image",
         type=click.Choice(("changed", "never")),
         default="changed",
         show_default=True,
-        help="Whether registries are asked what the tags of new and changed services stand for.",
+        help="Query the registry to resolve the image tags of new and changed services to digests.",
     )(command)
 
 
 def wait_options(command: Decorated) -> Decorated:
-    """`--detach` and `--timeout`, for commands that start a rollout."""
-    detach = click.option("-d", "--detach", is_flag=True, help="Return once the change is stored, without waiting for it.")
+    """Add `--detach` and `--timeout` to a command that starts a rollout."""
+    detach = click.option(
+        "-d", "--detach", is_flag=True, help="Exit immediately instead of waiting for the change to complete."
+    )
     return detach(timeout_option(command))
 
 
 @dataclass(frozen=True, slots=True)
 class StackSelection:
-    """Which stack files a command is about, and how they are to be read: what `-f` and the options beside it say."""
+    """The stack files selected with `-f`, and the related options that control how they are loaded."""
 
     paths: tuple[str, ...]
     name: str | None = None
@@ -163,39 +167,42 @@ _FILE_OPTIONS = (
         "paths",
         multiple=True,
         metavar="PATH",
-        help="Stack file, or directory to search as a source does (repeatable).",
+        help="Stack file, or directory to search for stack files (repeatable).",
     ),
     click.option(
-        "-n", "--name", metavar="NAME", help="Stack name, where the files say none; several files are then one stack."
+        "-n", "--name", metavar="NAME", help="Stack name to use if the files set none. Merges all files into one stack."
     ),
     click.option(
-        "-p", "--project-name", metavar="NAME", help="Stack name, whatever the files say; several files are then one stack."
+        "-p",
+        "--project-name",
+        metavar="NAME",
+        help="Stack name that overrides the one in the files. Merges all files into one stack.",
     ),
     click.option(
         "--project-directory",
         metavar="DIR",
         type=click.Path(exists=True, file_okay=False),
-        help="Where relative paths start (default: the folder of the stack file, or of the first one).",
+        help="Base directory for relative paths (default: the directory of the first stack file).",
     ),
     click.option(
         "--env-file",
         "env_files",
         multiple=True,
         metavar="PATH",
-        help="File with variables for ${NAME}, in place of .env beside the stack file (repeatable; later ones win).",
+        help="File with variables for ${NAME}, instead of the stack's .env (repeatable; later files take precedence).",
     ),
     click.option(
         "--profile",
         "profiles",
         multiple=True,
         metavar="NAME",
-        help="Profile to make active, beside those in $COMPOSE_PROFILES (repeatable; * is all).",
+        help="Profile to enable, in addition to $COMPOSE_PROFILES (repeatable; * for all).",
     ),
 )
 
 
 def file_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """`-f`, `-n` and the other options of commands that read stack files, which get them as `selection`."""
+    """Add `-f`, `-n` and the other stack file options to a command, which receives them as `selection`."""
 
     @functools.wraps(command)
     def selecting(*args: Any, **given: Any) -> Any:
@@ -208,25 +215,25 @@ def file_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def override_option(command: Decorated) -> Decorated:
-    """`--override`, for changes by hand to what a source owns."""
+    """Add `--override`, which allows manual changes to objects that a source manages."""
     return click.option(
         "--override",
         is_flag=True,
-        help="Change it although a source owns it; shown as drift until the next sync.",
+        help="Allow changing an object that a source manages; shown as drift until the next sync.",
     )(command)
 
 
 def in_place_option(command: Decorated) -> Decorated:
-    """`--in-place`, for deploying where Compose or Swarm run the same already."""
+    """Add `--in-place`, which takes over stacks that Compose or Swarm is already running."""
     return click.option(
         "--in-place",
         is_flag=True,
-        help="Take over what Compose or Swarm run here for these stacks; containers of Compose that are equal go on.",
+        help="Take over these stacks from Compose or Swarm on the same hosts. Unchanged Compose containers keep running.",
     )(command)
 
 
 def not_here(why: str) -> Any:
-    """A callback that refuses an option of Docker's and says what holds instead."""
+    """Return a click callback that rejects an unsupported Docker option with the given explanation."""
 
     def refuse(ctx: click.Context, param: click.Parameter, value: object) -> None:
         if value:

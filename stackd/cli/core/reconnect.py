@@ -1,4 +1,4 @@
-"""Streams that outlive a connection: the daemon may restart meanwhile, or another manager lead."""
+"""Reconnects streaming calls after a daemon restart or a leader change."""
 
 from __future__ import annotations
 
@@ -11,13 +11,16 @@ from stackd.base.errors import Unavailable
 T = TypeVar("T")
 
 LOST_SECONDS = 20.0
-"""How long a lost connection is tried again: a manager has restarted by then, or another one leads."""
+"""Maximum time to keep reconnecting. This is long enough for a manager restart or a leader election."""
 AGAIN_SECONDS = 0.5
 
 
 def lasting(connect: Callable[[], Iterable[T]], *, deadline: float | None = None, known: bool = True) -> Generator[T]:
-    """What `connect` streams, opened again whenever it is lost. Raises Unavailable once there is nothing to be had for
-    LOST_SECONDS, after the `deadline` (time.monotonic), or at once if the daemon isn't `known` to answer and never has."""
+    """Yield the items of the stream that `connect` opens, reconnecting whenever the connection is lost.
+
+    Raises Unavailable after LOST_SECONDS without a connection, or after `deadline` (time.monotonic). If `known` is False, a
+    failure before the first item is raised immediately.
+    """
     lost: float | None = None
     while True:
         try:

@@ -1,4 +1,4 @@
-"""Moments in the past as people type them."""
+"""Parameter type for `--since` options."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from stackd.cli.core.options import DURATION
 
 
 class SinceType(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
-    """A time: how long ago (`10m`), or an RFC 3339 time (`2026-05-01T12:00:00Z`, UTC where no zone is given)."""
+    """A time in the past: a duration (`10m`), or an RFC 3339 timestamp (`2026-05-01T12:00:00Z`; UTC if it has no zone)."""
 
     name = "time"
 
@@ -28,7 +28,7 @@ SINCE = SinceType()
 
 
 def since_ns(since: Duration | datetime | None, now: Instant) -> int:
-    """That moment; 0 if none was named."""
+    """Convert a `--since` value to nanoseconds since the epoch, or 0 if it is None."""
     if since is None:
         return 0
     if isinstance(since, datetime):

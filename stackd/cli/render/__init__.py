@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Output formatting for the CLI: tables, detail views, plans, JSON and SARIF."""

@@ -1,4 +1,4 @@
-"""The cluster for people: its settings, its state, and what is said when nodes come and go. Pure."""
+"""Text output for cluster settings, cluster status, and join and unlock instructions. No I/O."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from stackd.cli.render.humanize import about, ago, count, until
 from stackd.engine.state.policy import HOST, in_words
 
 _STATES = {
-    "idle": "in no cluster; `stackd cluster init` founds one, `stackd cluster join` joins one",
-    "locked": "a manager that waits for its unlock key",
-    "alone": "a cluster of one",
+    "idle": "not in a cluster; run `stackd cluster init` or `stackd cluster join`",
+    "locked": "locked manager, waiting for its unlock key",
+    "alone": "single-node cluster",
     "worker": "worker",
     "manager": "manager",
 }
@@ -22,13 +22,13 @@ _PORTS_BEFORE_JOINERS = 2
 
 
 def settings_page(info: ClusterInfoView) -> str:
-    """What `stackd cluster update` can change."""
+    """Format the cluster settings that `stackd cluster update` can change."""
     return page(_settings(info.cluster) | {"Autolock": _autolock(info), "Certificates": _life(info)})
 
 
 def _proved(settings: ClusterView) -> str:
-    """How the authority sees that names are ours, where somebody has said so."""
-    how = [settings.acme_challenge, f"a * by {settings.acme_hook}" if settings.acme_hook else ""]
+    """Format the ACME challenge type and DNS hook, or return "" if neither is configured."""
+    how = [settings.acme_challenge, f"wildcards via {settings.acme_hook}" if settings.acme_hook else ""]
     return f" ({', '.join(filter(None, how))})" if any(how) else ""
 
 
@@ -39,15 +39,15 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "History": f"{settings.history_limit} tasks per slot",
         "Rebalance": rebalance,
         "Subnets": f"/{settings.subnet_bits} of {', '.join(settings.address_pools)}",
-        "Stacks may use": f"{in_words(settings.allowed)} of hosts",
-        "Host names": f"get certificates from {settings.acme_directory}{_proved(settings)}" if settings.acme_email else "",
+        "Host access": in_words(settings.allowed),
+        "Host names": f"certificates from {settings.acme_directory}{_proved(settings)}" if settings.acme_email else "",
         "Backups": f"{settings.backup_schedule} to {settings.backup_to}" if settings.backup_to else "",
-        "Secrets": "shared by all stacks" if HOST in settings.allowed else "apart for each source",
+        "Secrets": "shared by all stacks" if HOST in settings.allowed else "isolated per source",
     }
 
 
 def info_page(here: LocalNodeView | None, cluster: ClusterInfoView | None, now: Instant) -> str:
-    """This node, if it is one that was asked about itself, then the cluster as far as it is known here."""
+    """Format the output of `stackd cluster info`: the local node and the cluster, each if available."""
     place = _place(here, now) if here is not None else {}
     return page(place | (_cluster(cluster, now) if cluster is not None else {}))
 
@@ -56,10 +56,10 @@ def _place(here: LocalNodeView, now: Instant) -> dict[str, str]:
     return {
         "This node": _STATES.get(here.state, here.state),
         "Node ID": here.node_id,
-        "Waits for": here.message if here.state != "idle" else "",
+        "Waiting for": here.message if here.state != "idle" else "",
         "Executor": here.executor,
         "Advertises": here.advertise if here.state == "manager" else "",
-        "Knows managers": ", ".join(here.managers) if here.state == "worker" else "",
+        "Known managers": ", ".join(here.managers) if here.state == "worker" else "",
         "Certificate": until(here.certificate_until, now),
     }
 
@@ -78,7 +78,7 @@ def _cluster(info: ClusterInfoView, now: Instant) -> dict[str, str]:
 
 
 def authority_lines(info: ClusterInfoView, now: Instant) -> dict[str, str]:
-    """The certificate authority; nothing while the cluster has none."""
+    """Return the detail lines for the cluster CA, or {} if the cluster has none."""
     if not info.root_digest:
         return {}
     rotation = info.rotation
@@ -86,12 +86,12 @@ def authority_lines(info: ClusterInfoView, now: Instant) -> dict[str, str]:
         "Root digest": info.root_digest,
         "Certificates": _life(info),
         "New root": f"{rotation.digest}, since {ago(rotation.started_at, now)}" if rotation else "",
-        "Still behind": f"{count(len(rotation.behind), 'node')}: {', '.join(rotation.behind)}" if rotation else "",
+        "Pending": f"{count(len(rotation.behind), 'node')}: {', '.join(rotation.behind)}" if rotation else "",
     }
 
 
 def _life(info: ClusterInfoView) -> str:
-    return f"issued for {about(info.certificate_life_seconds)}" if info.root_digest else ""
+    return f"valid for {about(info.certificate_life_seconds)}" if info.root_digest else ""
 
 
 def _autolock(info: ClusterInfoView) -> str:
@@ -99,7 +99,7 @@ def _autolock(info: ClusterInfoView) -> str:
 
 
 def join_page(role: str, answer: JoinTokenResponse) -> str:
-    """How another node joins, in Docker's words."""
+    """Format the instructions for joining a node, using Docker's wording."""
     return "\n".join(
         (
             f"To add a {role} to this cluster, run this on a host where `stackd daemon` runs:",
@@ -111,17 +111,19 @@ def join_page(role: str, answer: JoinTokenResponse) -> str:
 
 
 def allowed_page(allowed: tuple[str, ...]) -> str:
-    """What a new cluster keeps from those who deploy without being admins."""
+    """Format a notice about the host access that a new cluster allows to deployers and git sources."""
     return "\n".join(
         (
-            f"Stacks of deployers and git sources may use {in_words(allowed)} of hosts; admins may use everything.",
-            "To allow everything to all, run `stackd cluster update --allow-add host`.",
+            f"Host access for stacks from deployers and git sources: {in_words(allowed)}. Admins have full host access.",
+            "To allow full host access for all stacks, run `stackd cluster update --allow-add host`.",
         )
     )
 
 
 def join_address(answer: JoinTokenResponse) -> str:
-    """Where a manager is reached, by the one port that people see; "" if no manager serves others yet."""
+    """Return a manager's address with its base port, which is the one that users specify, or "" if no manager is listening
+    yet.
+    """
     if not answer.addresses:
         return ""
     joiners = ManagerAddress.parse(answer.addresses[0])
@@ -131,10 +133,10 @@ def join_address(answer: JoinTokenResponse) -> str:
 def unlock_key_page(key: str) -> str:
     return "\n".join(
         (
-            "To unlock a manager after it restarts, run `stackd cluster unlock` there and give this key:",
+            "To unlock a manager after it restarts, run `stackd cluster unlock` on it and provide this key:",
             "",
             f"    {key}",
             "",
-            "Keep it outside of the cluster: without it a manager that restarts can't be used again.",
+            "Store this key outside the cluster: a restarted manager cannot be unlocked without it.",
         )
     )

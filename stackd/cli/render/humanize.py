@@ -1,4 +1,4 @@
-"""Times, sizes and states in the words people know from Docker. Pure: the present is an argument."""
+"""Human-readable durations, counts and ports, in Docker's style. The current time is passed as an argument."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ _DAY = 24 * _HOUR
 
 
 def instant(text: str | None) -> Instant:
-    """The instant of an RFC 3339 time; 0 for None."""
+    """Parse an RFC 3339 timestamp. Return 0 for None."""
     return Instant(round(datetime.fromisoformat(text).timestamp() * SECOND)) if text else Instant(0)
 
 
 def about(seconds: float) -> str:
-    """A duration as Docker says it (`units.HumanDuration` of docker/go-units): "About a minute", "5 minutes"."""
+    """Format a duration like Docker's `units.HumanDuration` (docker/go-units): "About a minute", "5 minutes"."""
     whole = int(seconds)
     hours = int(seconds / _HOUR + 0.5)
     if whole < 1:
@@ -47,7 +47,7 @@ def about(seconds: float) -> str:
 
 
 def ago(at: str | None, now: Instant) -> str:
-    """How long ago `at` was: "5 minutes ago"; "" for never. A time ahead of our clock counts as now."""
+    """Format a timestamp as "5 minutes ago", or "" for None. A future timestamp is treated as now."""
     if at is None:
         return ""
     text = about(max(0, now - instant(at)) / SECOND)
@@ -55,21 +55,23 @@ def ago(at: str | None, now: Instant) -> str:
 
 
 def until(at: str | None, now: Instant) -> str:
-    """How long something is good that ends at `at`: "good for 3 months", "expired"; "" if it never ends or isn't there."""
+    """Format an expiry time as "valid for 3 months" or "expired 2 days ago", or "" for None."""
     if at is None:
         return ""
     left = (instant(at) - now) / SECOND
-    return f"good for {about(left).lower()}" if left > 0 else f"expired {ago(at, now)}"
+    return f"valid for {about(left).lower()}" if left > 0 else f"expired {ago(at, now)}"
 
 
 def count(number: int, noun: str) -> str:
-    """ "1 error", "2 errors", "no errors"."""
+    """Format a count with its noun: "1 error", "2 errors", "no errors"."""
     return f"{number or 'no'} {noun}{'' if number == 1 else 's'}"
 
 
 def replicas(service: ServiceView) -> str:
-    """Running and wanted tasks: "3/3"; of a job the runs that have completed, of those that have to. Failures are told as long
-    as it hasn't recovered: what crashes again and again runs at most moments."""
+    """Format running and desired replicas as "3/3", or completed and required runs for a job.
+
+    Failures are appended until the service recovers, because a crash-looping task appears to be running most of the time.
+    """
     failures = f" ({count(service.failures, 'failure')})" if service.failures else ""
     if service.iteration:
         return f"{service.completed}/{service.replicas} completed{failures}"
@@ -77,7 +79,7 @@ def replicas(service: ServiceView) -> str:
 
 
 def ports(published: Iterable[PortView]) -> str:
-    """Published ports in Docker's form: "*:8080->80/tcp"; "80/tcp" for one that has no number yet."""
+    """Format published ports like Docker: "*:8080->80/tcp", or "80/tcp" if no port has been assigned yet."""
     return ", ".join(f"{f'*:{port.published}->' if port.published else ''}{port.target}/{port.protocol}" for port in published)
 
 

@@ -1,4 +1,4 @@
-"""The lists of services and tasks that several commands print, with Docker's columns."""
+"""Service and task tables with Docker's columns, shared by several commands."""
 
 from __future__ import annotations
 
@@ -23,8 +23,10 @@ _SERVICE_COLUMNS = ("ID", "NAME", "MODE", "REPLICAS", "IMAGE", "PORTS")
 def print_list(
     invocation: Invocation, kind: str, items: Sequence[Any], page: Callable[[bool], str], names: Iterable[str] | None = None
 ) -> None:
-    """A list in the form that was asked for: `page` makes the table, wide or not; `names` are what `-o name` prints, if that
-    isn't the name of each."""
+    """Print a list in the selected output format.
+
+    `format_table` builds the normal or wide table. `names` overrides the item names that `-o name` prints.
+    """
     match invocation.output:
         case "json":
             click.echo(list_document(kind, items))
@@ -36,7 +38,7 @@ def print_list(
 
 
 def print_services(invocation: Invocation, services: Sequence[ServiceView]) -> None:
-    """Services in the form that was asked for."""
+    """Print services in the selected output format."""
     match invocation.output:
         case "json":
             click.echo(list_document("ServiceList", services))
@@ -67,13 +69,13 @@ def _service_details(service: ServiceView) -> tuple[str, ...]:
 
 
 def services_of(daemon: Daemon, tasks: Iterable[TaskView]) -> Sequence[ServiceView]:
-    """The services of the tasks that run: `print_tasks` shows their ports."""
+    """Fetch the services of the running tasks, so that `print_tasks` can show their ports."""
     names = sorted({task.service for task in tasks if task.state == "running"})
     return daemon.call(SERVICES, ListRequest(names=tuple(names))).items if names else ()
 
 
 def print_tasks(invocation: Invocation, tasks: Sequence[TaskView], services: Iterable[ServiceView], *, whole: bool) -> None:
-    """Tasks in the form that was asked for; `whole` keeps ids and errors uncut."""
+    """Print tasks in the selected output format. With `no_trunc`, don't truncate IDs and errors."""
     match invocation.output:
         case "json":
             click.echo(list_document("TaskList", tasks))
@@ -92,7 +94,7 @@ def task_table(
     whole: bool = False,
     wide: bool = False,
 ) -> str:
-    """Tasks as `docker service ps` shows them: by slot, the newest first, those before it marked with `\\_`."""
+    """Format tasks like `docker service ps`: by slot, newest first, with previous tasks indented and marked."""
     by_name = {service.name: service for service in services}
     headers: tuple[str, ...] = ("ID", "NAME", "IMAGE", "NODE", "DESIRED STATE", "CURRENT STATE", "ERROR", "PORTS")
     if wide:
@@ -129,7 +131,7 @@ def _quoted(error: str, whole: bool) -> str:
 
 
 def _host_ports(task: TaskView, service: ServiceView | None) -> str:
-    """Ports that belong to this very task while it runs: those in host mode, as Docker shows them, and those it was given."""
+    """Format a running task's own ports: host-mode ports, as Docker shows them, and ports assigned to the task."""
     if service is None or task.state != "running":
         return ""
     given = {(port.protocol, port.target) for port in task.ports}
@@ -145,5 +147,5 @@ def _task_details(task: TaskView) -> tuple[str, ...]:
 
 
 def _reason(task: TaskView) -> str:
-    """Why it is there, or why it was told to go."""
+    """Return the reason why a task was stopped, or else why it was created."""
     return f"stopped: {task.why_stopped}" if task.why_stopped else task.why_made

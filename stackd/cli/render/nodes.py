@@ -1,4 +1,4 @@
-"""Nodes for people: their list with Docker's columns, and one on a page. Pure."""
+"""Text output for nodes: the table with Docker's columns, and the detail view. No I/O."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _MORE_COLUMNS = ("TASKS", "ADDRESS", "EXECUTORS", "CPUS", "MEMORY", "OS", "STACK
 
 
 def node_table(nodes: Sequence[NodeView], *, wide: bool) -> str:
-    """A star marks the node that was asked. What is wrong with nodes is a column of the wide table, and below the other."""
+    """Format the node table. An asterisk marks the connected node. Node problems are a column if `wide`, else listed below."""
     if not wide:
         troubles = [f"{one.hostname}: {one.message}" for one in nodes if one.message]
         return "\n".join((table(_COLUMNS, map(_row, nodes)), *([""] if troubles else []), *troubles))
@@ -49,7 +49,7 @@ def _details(one: NodeView) -> tuple[str, ...]:
 
 
 def node_page(one: NodeView, now: Instant) -> str:
-    """One node, name and value on each line; what is unset is left out."""
+    """Format the detail view of a node, omitting empty fields."""
     changing = f"{one.certificate_role}, becoming {one.role}"
     is_changing = one.certificate_role not in ("", one.role)
     return page(

@@ -1,4 +1,4 @@
-"""Networks, configs and secrets for people: their lists and their pages. Pure. What is secret isn't in the records at all."""
+"""Tables and detail views for networks, volumes, configs and secrets. No I/O. The views never contain secret values."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _addresses(one: NetworkView) -> str:
 
 
 def _services(names: Sequence[str]) -> str:
-    """A few names, and how many there are besides."""
+    """Format the first few service names, followed by the number of remaining ones."""
     more = len(names) - _SERVICES_SHOWN
     return ", ".join(names[:_SERVICES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
@@ -52,14 +52,14 @@ def volume_table(volumes: Sequence[VolumeView], now: Instant) -> str:
 
 
 def _last_backup(one: VolumeView, now: Instant) -> str:
-    """When the last good one was made, and whether one has failed since."""
+    """Format the age of a volume's last successful backup, noting whether a later backup failed."""
     if one.backup is None:
         return ""
-    return (ago(one.backup.at, now) or "never") + (" (failed since)" if one.backup.error else "")
+    return (ago(one.backup.at, now) or "never") + (" (last attempt failed)" if one.backup.error else "")
 
 
 def volume_page(one: VolumeView, now: Instant) -> str:
-    """One copy of a volume."""
+    """Format the detail view of one copy of a volume."""
     return page(
         {
             "Name": one.name,
@@ -141,7 +141,7 @@ def _attached(one: AttachmentView) -> str:
 
 
 def network_node_table(nodes: Sequence[NetworkNodeView]) -> str:
-    """How each node has a network; a line for each fault."""
+    """Format a network's status on each node, with one row per fault."""
     rows: list[tuple[str, str, str]] = []
     for one in nodes:
         first, *others = one.faults or ("as it is to be",)
@@ -150,7 +150,7 @@ def network_node_table(nodes: Sequence[NetworkNodeView]) -> str:
 
 
 def config_page(detail: ConfigDetail, now: Instant) -> str:
-    """The config and its content, as far as it is text."""
+    """Format the detail view of a config, including its content if it is text."""
     one = detail.config
     head = page(
         {
@@ -170,7 +170,7 @@ def config_page(detail: ConfigDetail, now: Instant) -> str:
     try:
         text = detail.data.decode()
     except UnicodeDecodeError:
-        text = f"({len(detail.data)} bytes that are no text)"
+        text = f"({len(detail.data)} bytes of binary data)"
     return f"{head}\nContent:\n{text}".rstrip("\n")
 
 

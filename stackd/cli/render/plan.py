@@ -1,6 +1,6 @@
-"""A plan as people read it: what changes and where it was written, what happens in which order, how low it gets.
+"""Text and Markdown output for plans: changed fields with their source lines, rollout steps and minimum availability. No I/O.
 
-Pure: the plan in, text out. Never colour alone: every service starts with one of `+ ~ -`.
+Every service starts with `+`, `~` or `-`, so the output doesn't depend on colour.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from stackd.spec.changes import change_words, file_key
 from stackd.spec.problems import in_file_order
 
 STEPS_SHOWN = 12
-"""Steps of a service in the short form; `-o wide` shows all."""
+"""Maximum number of rollout steps shown per service. `-o wide` shows all steps."""
 
 _VALUE_WIDTH = 60
 _SIGNS = {"create": "+", "update": "~", "scale": "~", "remove": "-"}
@@ -28,7 +28,7 @@ COLOURS = {"+": "green", "~": "yellow", "-": "red"}
 
 
 def annotated(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
-    """`plan` with its fields named as in the stack file, and with the file, line and column that decide each."""
+    """Return `plan` with stack file key names, and with the file, line and column of each change and violation."""
     by_stack = {file.spec.name: file for file in files}
     services = tuple(
         msgspec.structs.replace(
@@ -49,7 +49,9 @@ def _annotated_violation(violation: ViolationView, file: StackFile | None) -> Vi
 
 
 def refusal(plan: PlanView, files: Iterable[StackFile], code: str) -> Refused | None:
-    """Why the cluster refuses the files, if it does; `code` stands for all that has no place in them."""
+    """Return the error for a plan that the cluster rejects, or None. `code` is used for errors that have no position in a
+    file.
+    """
     by_stack = {file.spec.name: file for file in files}
     if plan.violations:
         places = [by_stack[one.stack].position(one.key) for one in plan.violations]
@@ -70,13 +72,13 @@ def _annotated_change(change: ChangeView, service: ServicePlanView, file: StackF
 
 
 def plan_text(plan: PlanView, *, every_step: bool = False) -> str:
-    """The whole plan; unchanged services are only counted."""
+    """Format a plan as text. Unchanged services are only counted."""
     blocks = [_service_block(service, every_step) for service in plan.services if service.action != "unchanged"]
     return "\n".join((*blocks, *warning_lines(plan.warnings), summary(plan)))
 
 
 def plan_markdown(plan: PlanView) -> str:
-    """The plan for a merge request: the summary first, one block of text per service."""
+    """Format a plan as Markdown for a pull request: the summary, then one code block per service."""
     lines = [f"**{summary(plan)}**", *(f"\n{line}" for line in warning_lines(plan.warnings))]
     for service in plan.services:
         if service.action != "unchanged":
@@ -85,7 +87,7 @@ def plan_markdown(plan: PlanView) -> str:
 
 
 def summary(plan: PlanView) -> str:
-    """The last line: how many services are touched in which way."""
+    """Return the plan's summary line, with the number of services to create, update and remove."""
     if plan.refused:
         return f"Refused: {plan.refused}"
     counts = Counter("update" if service.action == "scale" else service.action for service in plan.services)
@@ -97,7 +99,7 @@ def summary(plan: PlanView) -> str:
 
 
 def heading(service: ServicePlanView) -> str:
-    """`~ update shop_web`."""
+    """Return the heading for a service in a plan, such as `~ update shop_web`."""
     return f"{_SIGNS[service.action]} {service.action} {service.name}"
 
 
@@ -115,7 +117,10 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
     if service.waits:
         lines.append(f"order      {service.waits}")
     if service.on_node_files:
-        lines.append(f"files      those of {' and '.join(service.on_node_files)}, as it doesn't ask for its image")
+        lines.append(
+            f"files      uses the host files of {' and '.join(service.on_node_files)}, because the service doesn't request "
+            "its image"
+        )
     lines += _step_lines(service.steps, every_step)
     lines.append(_effect(service))
     if service.blocked:
@@ -124,7 +129,7 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
 
 
 def _change_lines(changes: tuple[ChangeView, ...]) -> list[str]:
-    """One line per change: key, values, place; the columns are aligned within the service."""
+    """Format each change as a line with aligned columns: key, old and new value, and file position."""
     rows = [
         (
             change.field,
@@ -153,13 +158,13 @@ def _step_words(step: PlanStepView) -> str:
 
 
 def _effect(service: ServicePlanView) -> str:
-    """Number of tasks touched, the low point, and how long it takes."""
+    """Summarize a service's rollout: the number of affected tasks, the minimum number running and the estimated duration."""
     new = max(0, service.created - service.replaced)
     gone = max(0, service.removed - service.replaced)
     parts = [
         f"{number} {word}" for number, word in ((service.replaced, "replaced"), (new, "created"), (gone, "removed")) if number
     ]
-    tasks = f"tasks: {', '.join(parts)}" if parts else "no task is touched"
+    tasks = f"tasks: {', '.join(parts)}" if parts else "no tasks affected"
     low = f"; never below {service.lowest_running} of {service.wanted} running" if service.replaced else ""
     duration = f"; about {clock_time(service.duration_seconds)} without image pulls" if parts else ""
     return f"{tasks}{low}{duration}"

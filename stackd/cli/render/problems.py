@@ -1,4 +1,4 @@
-"""Problems as people read them: what and why, what the task said last, what to do. Pure."""
+"""Text output for problems: the cause, the task's last log lines and a hint. No I/O."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from stackd.base.time import Instant
 from stackd.cli.render.humanize import SHORT_ID, ago
 
 SHOWN = 10
-"""Of those that need somebody, and of the others: who has more of them begins with the first."""
+"""Maximum number of problems, and separately of warnings, that `stackd status` prints."""
 
 
 def problem_blocks(status: StatusView, now: Instant) -> list[str]:
-    """What needs somebody, then what one should know."""
+    """Format the problems that require action, followed by the warnings."""
     problems = status.problems if status.problems is not None else _told_by_an_older_manager(status)
     blocks = []
     for mark in ("problem", "warning"):
         found = [one for one in problems if _mark(one) == mark]
         blocks += [problem_lines(one, now) for one in found[:SHOWN]]
         if len(found) > SHOWN:
-            blocks.append(f"{mark}: {len(found) - SHOWN} more; `stackd status -o json` has all")
+            blocks.append(f"{mark}: {len(found) - SHOWN} more; run `stackd status -o json` to list all")
     return blocks
 
 
@@ -44,7 +44,7 @@ def sentence(problem: ProblemView) -> str:
 
 
 def _told_by_an_older_manager(status: StatusView) -> Sequence[ProblemView]:
-    """The same of what it says in other places."""
+    """Derive the problems from other status fields, for an older manager that doesn't send `problems`."""
     from stackd.manager.views.problems import source_problems, stack_problems
 
     nodes = [ProblemView(level="act", kind="node", subject="", what=trouble) for trouble in status.troubles]

@@ -1,4 +1,4 @@
-"""Problems as SARIF 2.1.0 (OASIS), the form that code scanners and editors read. Pure: problems in, a document out."""
+"""Formats problems as SARIF 2.1.0 (OASIS), for code scanners and editors. No I/O."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ _SCHEMA = "https://json.schemastore.org/sarif-2.1.0.json"
 
 
 def sarif(problems: Iterable[Problem]) -> str:
-    """The whole log as JSON: one run, one rule per code, one result per problem. A result without a place makes some readers
-    refuse the whole log, so what is said of no file is a notification."""
+    """Return a SARIF log with one run, one rule per error code and one result per problem.
+
+    Problems without a file position become notifications, because some tools reject a log with a result that has no location.
+    """
     found = tuple(problems)
     codes = sorted({problem.code for problem in found})
     driver = {"name": "stackd", "version": __version__, "rules": [{"id": code} for code in codes]}
@@ -46,7 +48,7 @@ def _message(problem: Problem) -> dict[str, str]:
 
 
 def _location(position: Position) -> dict[str, Any]:
-    """The file, and the region in it where the line is known. SARIF's end column is the one behind the last character."""
+    """Return the SARIF location of a position, with a region if the line is known. SARIF's end column is exclusive."""
     location: dict[str, Any] = {"artifactLocation": {"uri": _uri(position.file)}}
     if position.line:
         location["region"] = {
@@ -58,7 +60,7 @@ def _location(position: Position) -> dict[str, Any]:
 
 
 def _uri(path: str) -> str:
-    """A relative reference, or an absolute file URI (RFC 3986)."""
+    """Convert a path to a relative reference or an absolute file URI (RFC 3986)."""
     from urllib.parse import quote
 
     quoted = quote(path, errors="surrogateescape")

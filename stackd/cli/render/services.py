@@ -1,4 +1,4 @@
-"""`stackd service inspect` for people: one service on one page. Pure."""
+"""The detail view of `stackd service inspect`. No I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from stackd.cli.render.problems import problem_lines
 
 
 def service_page(detail: ServiceDetail, now: Instant) -> str:
-    """Name and value on each line, then the spec; what is unset is left out."""
+    """Format a service's status and spec, omitting empty fields."""
     service = detail.service
     rollout = service.rollout
     lines = {
@@ -29,7 +29,7 @@ def service_page(detail: ServiceDetail, now: Instant) -> str:
         "Converged": yes_no(service.converged),
         "Message": service.message,
         "Frozen": service.frozen,
-        "Changed by hand": yes_no(service.override) if service.override else "",
+        "Manual override": yes_no(service.override) if service.override else "",
         "Revision": service.revision,
         "Created": ago(service.created_at, now),
         "Updated": ago(service.updated_at, now),
@@ -44,7 +44,7 @@ def service_page(detail: ServiceDetail, now: Instant) -> str:
 
 
 def _tree(value: Any, indent: str) -> list[str]:
-    """A JSON object as indented lines, without its empty parts."""
+    """Format a JSON object as indented lines, omitting empty values."""
     if not isinstance(value, dict):
         return [f"{indent}{_plain(value)}"]
     lines: list[str] = []

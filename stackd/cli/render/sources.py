@@ -1,4 +1,4 @@
-"""Sources for people: their list and their page. Pure."""
+"""The table and detail view for sources. No I/O."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def source_row(one: SourceView, now: Instant) -> tuple[str, ...]:
 
 
 def location(source: SourceView) -> str:
-    """Where it is, with ref and path behind it where they are set: `https://host/repo@main:stacks`."""
+    """Format a source's location with its ref and path, if set: `https://host/repo@main:stacks`."""
     ref = f"@{source.ref}" if source.ref else ""
     path = f":{source.path}" if source.path else ""
     return f"{source.location}{ref}{path}"
@@ -42,21 +42,21 @@ def source_page(one: SourceView, now: Instant) -> str:
     return page(
         {
             "Name": one.name,
-            "Follows": f"{one.kind} {location(one)}",
+            "Location": f"{one.kind} {location(one)}",
             "Node": one.node,
             "Interval": f"{one.interval_seconds:g}s" if one.interval_seconds else "",
             "Credentials": ", ".join(one.credentials),
-            "May use of hosts": "" if one.allowed is None else ", ".join(one.allowed) or "nothing",
+            "Host access": "" if one.allowed is None else ", ".join(one.allowed) or "nothing",
             "State": _standing(one),
-            "Approval": "for each commit" if one.needs_approval else "",
-            "Signatures": "needed" if one.needs_signature else "",
-            "Waits": "; ".join(_waits(one, now)),
-            "On failure": "goes back to the last commit that had converged" if one.reverts else "",
-            "Not told": one.untold,
+            "Approval": "required for each commit" if one.needs_approval else "",
+            "Signatures": "required" if one.needs_signature else "",
+            "Waiting": "; ".join(_waits(one, now)),
+            "On failure": "revert to the last converged commit" if one.reverts else "",
+            "Notify error": one.untold,
             "Suspended": _suspended(one, now),
             "Held": _held(one, now),
             "Revision": one.label,
-            "Last look": ago(one.seen_at, now),
+            "Last poll": ago(one.seen_at, now),
             "Error": one.error,
             "Held back": ", ".join(one.held_prune),
             "Stacks": ", ".join(one.stacks),
@@ -65,8 +65,8 @@ def source_page(one: SourceView, now: Instant) -> str:
 
 
 def _waits(one: SourceView, now: Instant) -> Iterator[str]:
-    """What of the newest commit isn't deployed yet: for what it waits, and since when."""
-    if one.awaits and not any(wait.reason == "approval" for wait in one.waits):  # as an older manager says it
+    """Yield each undeployed part of the latest commit, with what it is waiting for and since when."""
+    if one.awaits and not any(wait.reason == "approval" for wait in one.waits):  # an older manager sets only `awaits`
         yield f"{one.awaits} for `stackd approve {one.name}`"
     for wait in one.waits:
         what, since = wait.stack or one.awaits, f" (since {ago(wait.since, now)})" if wait.since else ""
@@ -80,8 +80,8 @@ def _held(one: SourceView, now: Instant) -> str:
     if one.hold is None:
         return ""
     commit, when = one.hold.commit[:_REVISION], ago(one.hold.at, now)
-    went = f"went back from {commit} {when}; a newer commit ends that"
-    return f"{went} (it had failed)" if one.hold.principal.startswith("system:") else f"{one.hold.principal} {went}"
+    went = f"rolled back from {commit} {when}; held until a newer commit"
+    return f"{went} (the deployment failed)" if one.hold.principal.startswith("system:") else f"{one.hold.principal} {went}"
 
 
 def _suspended(one: SourceView, now: Instant) -> str:

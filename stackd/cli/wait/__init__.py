@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Waiting for changes to take effect: rollout progress, rollout results and polling."""

@@ -1,7 +1,7 @@
-"""Waits until something that was asked of the cluster has come about, and shows how far it is. What is waited for goes on when
-the waiting ends: by Ctrl-C, or when its time is over.
+"""Polling loops for the CLI. Ctrl-C or a timeout ends the wait, but not the operation being waited for.
 
-Other than a rollout (`progress.py`) it is looked at again and again: nodes change rarely, and who answers may change meanwhile.
+Rollouts are pushed by the daemon instead (see `progress.py`). Node changes are polled because they are rare, and the responding
+manager may change during the wait.
 """
 
 from __future__ import annotations
@@ -19,20 +19,23 @@ from stackd.cli.core.invocation import Invocation
 from stackd.cli.wait.progress import display_of
 
 LOOK_SECONDS = 0.3
-"""Between two looks: short for a person, long for a manager."""
+"""Default interval between polls: responsive for the user, and little load for a manager."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sight:
-    """What is there to see: a line for each thing that is waited for, by its name; and whether all of it has come about."""
+    """The result of one poll: a progress line for each awaited object, by name, and whether the operation is complete."""
 
     lines: Mapping[str, str]
     done: bool
 
 
 def settle(invocation: Invocation, look: Callable[[], Sight], timeout: Duration, goes_on: str) -> None:
-    """Return once a look says so. A manager that doesn't answer is asked again: another one may be about to lead.
-    Raises RolloutTimedOut (a `timeout` of 0 is none); `goes_on` says what does, and where to look."""
+    """Poll until the operation is done, showing its progress. Unavailable is retried, because a leader election may be in
+    progress.
+
+    Raises RolloutTimedOut after `timeout` (0 for no limit). `hint` is shown on a timeout or Ctrl-C, and says how to follow up.
+    """
     deadline = time.monotonic() + timeout / SECOND if timeout else float("inf")
     display = display_of(invocation)
     seen: Mapping[str, str] = {}
@@ -45,7 +48,7 @@ def settle(invocation: Invocation, look: Callable[[], Sight], timeout: Duration,
     try:
         while not _is_done(look, show):
             if time.monotonic() >= deadline:
-                raise RolloutTimedOut("cli.wait.timeout", "; ".join(("not done in time", *seen.values())), hint=goes_on)
+                raise RolloutTimedOut("cli.wait.timeout", "; ".join(("timed out", *seen.values())), hint=goes_on)
             time.sleep(LOOK_SECONDS)
     except KeyboardInterrupt:
         display.close()

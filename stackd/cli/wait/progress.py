@@ -1,7 +1,7 @@
-"""Waits for a change to come true while showing it: one live line per service on a terminal, plain lines elsewhere.
+"""Waits for a rollout and shows its progress: one live line per service on a terminal, plain lines otherwise.
 
-Nothing is polled: the daemon pushes the services whenever one of them looks different. Leaving early, by Ctrl-C or by
-the timeout, leaves the rollout going, and says so.
+The daemon pushes service updates, so nothing is polled. After Ctrl-C or a timeout the rollout continues, and the user is told
+so.
 """
 
 from __future__ import annotations
@@ -24,26 +24,26 @@ from stackd.cli.core.reconnect import lasting
 from stackd.cli.wait.verdict import Expectation, Standing, Verdict, latest_change, outcome, progress_lines, verdicts
 
 READER_SECONDS = 2.0
-"""How long the thread that reads may take to notice that its stream was closed; it takes milliseconds."""
+"""Maximum time to wait for the reader thread after closing its stream. It normally exits within milliseconds."""
 
 HEED_SECONDS = 0.5
-"""How long one wait lasts at the most. A Ctrl-C that comes just before a wait doesn't end it, but is heeded after it."""
+"""Maximum duration of one blocking wait. A Ctrl-C that arrives just before a wait is only handled after the wait ends."""
 
 EVENTS_LOOKED_AT = 1000
-"""How far back to look for who has changed something that was changed a moment ago."""
+"""Number of recent events to search for the user who superseded a change."""
 
-_GOES_ON = "the rollout goes on; `stackd status` shows it"
+_GOES_ON = "the rollout continues; run `stackd status` to check its progress"
 
 
 class Display(Protocol):
-    """Where progress lines go: the lines of all services are given each time, by service."""
+    """A progress display. Each call to `show` passes the current lines of all services, by service name."""
 
     def show(self, lines: Mapping[str, str]) -> None: ...
     def close(self) -> None: ...
 
 
 class PlainLines:
-    """For logs and pipes: a line is printed when it differs from the one shown before for its service."""
+    """Progress display for logs and pipes. It prints a service's line only when the line changes."""
 
     def __init__(self) -> None:
         self._shown: Mapping[str, str] = {}
@@ -59,7 +59,7 @@ class PlainLines:
 
 
 class NoLines:
-    """Where somebody else shows the progress already."""
+    """Progress display that prints nothing, for quiet mode or when another process shows the progress."""
 
     def show(self, lines: Mapping[str, str]) -> None:
         pass
@@ -69,7 +69,7 @@ class NoLines:
 
 
 class LiveLines:
-    """For terminals: the lines are redrawn in place."""
+    """Progress display for terminals, which redraws its lines in place."""
 
     def __init__(self) -> None:
         from rich.console import Console
@@ -88,15 +88,16 @@ class LiveLines:
 
 
 def display_of(invocation: Invocation) -> Display:
-    """Lines that are redrawn where the terminal can do that, plain ones elsewhere."""
+    """Return a live progress display on a terminal, or a plain one otherwise."""
     return LiveLines() if invocation.live else PlainLines()
 
 
 def wait_for(client: Daemon, display: Display, expectation: Expectation, timeout: Duration) -> None:
-    """Return once everything expected is true; `display` is closed in any case.
+    """Wait until the expected services converge, showing their progress. `display` is always closed.
 
-    Raises RolloutFailed, RolledBack, Superseded or RolloutTimedOut (a `timeout` of 0 is none), and Unavailable if the
-    daemon goes away meanwhile."""
+    Raises RolloutFailed, RolledBack, Superseded, RolloutTimedOut (a `timeout` of 0 means no limit), or Unavailable if the
+    connection to the daemon is lost.
+    """
     try:
         with closing(_snapshots(client, (*expectation.services, *expectation.gone), timeout)) as snapshots:
             judged = _follow(snapshots, expectation, display)
@@ -109,7 +110,9 @@ def wait_for(client: Daemon, display: Display, expectation: Expectation, timeout
     _raise_unless_converged(judged)
     if superseded := [verdict for verdict in judged if verdict.standing is Standing.SUPERSEDED]:
         raise Superseded(
-            "rollout.superseded", _who_changed(client, superseded), hint="`stackd events --audit` shows who did what"
+            "rollout.superseded",
+            _who_changed(client, superseded),
+            hint="run `stackd events --audit` to see who made the change",
         )
 
 
@@ -124,7 +127,7 @@ def _follow(snapshots: Iterable[Services], expectation: Expectation, display: Di
     except RolloutTimedOut as error:
         error.message += "".join(f"; {_sentence(one)}" for one in judged if one.standing is Standing.WAITING)
         raise
-    raise Unavailable("cli.watch.ended", "the daemon has ended the connection", hint=_GOES_ON)
+    raise Unavailable("cli.watch.ended", "the daemon closed the connection", hint=_GOES_ON)
 
 
 def _raise_unless_converged(judged: tuple[Verdict, ...]) -> None:
@@ -144,33 +147,38 @@ def _who_changed(client: Daemon, superseded: list[Verdict]) -> str:
 
 
 def _sentence(verdict: Verdict) -> str:
-    """What a service says of itself, which often begins with the name of a task, and so with its own."""
+    """Return the verdict's reason prefixed with the service name, unless it already starts with one of the service's task
+    names.
+    """
     return verdict.reason if verdict.reason.startswith(f"{verdict.name}.") else f"{verdict.name}: {verdict.reason}".rstrip(": ")
 
 
 def _next_step(verdict: Verdict) -> str:
-    shown = f"`stackd service ps {verdict.name}` shows the tasks and their errors"
+    shown = f"run `stackd service ps {verdict.name}` to see the tasks and their errors"
     return verdict.problem.next if verdict.problem and verdict.problem.next else shown
 
 
 def _last_words(verdict: Verdict) -> str:
-    """The end of the log of the task that has failed, where that is known."""
+    """Format the last log line of the failed task, or return "" if there is none."""
     lines = verdict.problem.evidence if verdict.problem else ()
     return f' (its log ends with "{lines[-1]}")' if lines else ""
 
 
 def _snapshots(client: Daemon, names: tuple[str, ...], timeout: Duration) -> Generator[Services]:
-    """What the daemon pushes of these services until the time is over. The rollout outlives the daemon and the leader, and each
-    answer is the whole picture: while a connection can be had again within a while, nothing is lost with one."""
+    """Stream snapshots of the named services until the timeout, reconnecting as needed.
+
+    A rollout survives daemon restarts and leader changes, and each snapshot is complete, so a reconnect loses nothing.
+    """
     deadline = time.monotonic() + timeout / SECOND if timeout else None
     return lasting(lambda: _connected(client, names, deadline), deadline=deadline)
 
 
 def _connected(client: Daemon, names: tuple[str, ...], deadline: float | None) -> Generator[Services]:
-    """What the daemon pushes over one connection.
+    """Stream service snapshots over one connection.
 
-    A thread reads, so that a quiet daemon doesn't outlast the timeout and Ctrl-C never hits in the middle of gRPC's own
-    code. It has ended when this generator has."""
+    A separate thread reads the stream, so that the timeout works while the daemon is silent and Ctrl-C never interrupts gRPC's
+    own code. The thread is joined when the generator finishes.
+    """
     stream = client.stream(WATCH, ListRequest(names=names))
     arrived: queue.SimpleQueue[Services | StackdError | None] = queue.SimpleQueue()
 
@@ -199,7 +207,7 @@ def _until_over(arrived: queue.SimpleQueue[Services | StackdError | None], deadl
         except queue.Empty:
             if left > HEED_SECONDS or deadline is None:
                 continue
-            raise RolloutTimedOut("cli.wait.timeout", "not converged in time", hint=_GOES_ON) from None
+            raise RolloutTimedOut("cli.wait.timeout", "timed out waiting for convergence", hint=_GOES_ON) from None
         if isinstance(item, StackdError):
             raise item
         if item is None:

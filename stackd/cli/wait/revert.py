@@ -1,4 +1,4 @@
-"""A deployment that has failed may give way to what was there before. Whoever waits for it is told so."""
+"""Detects that a failed deployment was reverted automatically, so that the waiting command can report it."""
 
 from __future__ import annotations
 
@@ -12,24 +12,26 @@ from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.poll import LOOK_SECONDS
 
 REVERT_SECONDS = 3.0
-"""In which a deployment that has failed has given way to what was there before, if there was anything."""
+"""Maximum time to wait for a failed deployment to be reverted to the previous version, if there is one."""
 
 _COMMIT = 12
 
 
 def raise_if_reverted(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> None:
-    """Raise RolledBack if the latest revision that is ours gives way, at once if it can. Call this for one that has failed."""
+    """Raise RolledBack if the latest revision that matches `is_ours` is reverted within REVERT_SECONDS. Call this after a
+    failure.
+    """
     deadline = time.monotonic() + REVERT_SECONDS
     while time.monotonic() < deadline:
         revisions = daemon.call(HISTORY, HistoryRequest()).items
         place = next((index for index, one in enumerate(revisions) if is_ours(one) and not one.back_from), None)
         if place is not None and (back := [one for one in revisions[:place] if one.back_from == revisions[place].commit]):
             ours = revisions[place]
-            hint = "`stackd history` shows both; deploy a version that works"
+            hint = "run `stackd history` to see both revisions, then deploy a fixed version"
             where = (
-                f"source {ours.source} went back to {back[0].commit[:_COMMIT]}"
+                f"source {ours.source} was reverted to {back[0].commit[:_COMMIT]}"
                 if ours.source
-                else "went back to what was there before"
+                else "reverted to the previous version"
             )
             raise RolledBack("rollout.rolled_back", f"{where}: {ours.message}", hint=hint)
         time.sleep(LOOK_SECONDS)

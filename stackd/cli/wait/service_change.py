@@ -1,4 +1,4 @@
-"""Changing services by hand, and waiting until the change is true."""
+"""Applies a manual change to services and waits for the rollout."""
 
 from __future__ import annotations
 
@@ -24,8 +24,9 @@ def change_services(
     is_rollback: bool = False,
     quiet: bool = False,
 ) -> None:
-    """Change the services that were `asked` for by hand, and wait until it is true, as `apply` does. `quiet` doesn't show
-    how far it is."""
+    """Call `change` for the named services and, unless `detach` is set, wait for them to converge. `quiet` suppresses progress
+    output.
+    """
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest(names=asked)).items
         changed = tuple(change(daemon))

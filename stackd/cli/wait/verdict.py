@@ -1,6 +1,6 @@
-"""When is a change done, and how did it end? Pure: the services as the daemon pushes them in, a verdict out.
+"""Determines the result of a rollout from service snapshots. No I/O.
 
-The result is the truth: a rollout that was paused or rolled back is never a success, also when tasks run.
+A rollout that was paused or rolled back never counts as a success, even if its tasks are running.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _BAR_WIDTH = 10
 
 
 class Standing(enum.Enum):
-    """Where one service, or all of them together, stands."""
+    """The result of a rollout, for one service or for all of them."""
 
     WAITING = "waiting"
     CONVERGED = "converged"
@@ -26,12 +26,14 @@ class Standing(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Expectation:
-    """What a command waits for: `services` to converge and `gone` to have left, by scoped name.
+    """The outcome that a command waits for: `services` must converge and `gone` must be removed. Both hold scoped service
+    names.
 
-    `earlier_rollouts` holds when the rollout that a service showed before the command had started, so that an old
-    rollback isn't taken for the outcome of a new change; `earlier_refusals` is the same for tasks that a node refused.
-    `rollback` says that a rollback is what was asked for. `submissions` are the `spec_version` that the change gave to the
-    services: with a later one it is somebody else's change that is carried out."""
+    `earlier_rollouts` has the start time of each service's rollout before the command, so that an old rollback isn't mistaken
+    for the result of the new change. `earlier_refusals` does the same for tasks that a node rejected. `rollback` is True if the
+    command requested a rollback. `submissions` has the `spec_version` that the change gave each service; a higher version means
+    that another change superseded it.
+    """
 
     services: tuple[str, ...]
     gone: tuple[str, ...] = ()
@@ -43,7 +45,7 @@ class Expectation:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """How one service stands and the sentence that says why. `problem` is what its manager says is wrong with it."""
+    """The rollout result of one service, with its reason. `problem` is the manager's diagnosis, if any."""
 
     name: str
     standing: Standing
@@ -52,17 +54,17 @@ class Verdict:
 
 
 def rollouts_of(services: Iterable[ServiceView]) -> dict[str, str | None]:
-    """When the present rollout of each service has started: what `Expectation.earlier_rollouts` wants to know."""
+    """Return the start time of each service's current rollout, for `Expectation.earlier_rollouts`."""
     return {service.name: service.rollout.started_at for service in services if service.rollout}
 
 
 def refusals_of(services: Iterable[ServiceView]) -> dict[str, str | None]:
-    """When a task of each service was last refused: what `Expectation.earlier_refusals` wants to know."""
+    """Return the time of each service's last rejected task, for `Expectation.earlier_refusals`."""
     return {service.name: service.refused.at for service in services if service.refused}
 
 
 def verdicts(services: Iterable[ServiceView], expectation: Expectation) -> tuple[Verdict, ...]:
-    """One verdict for each service that is waited for, in the order of the expectation."""
+    """Return a verdict for each awaited service, in the order of `expectation`."""
     present = {service.name: service for service in services}
     waited = [_with_problem(_judge(name, present.get(name), expectation), present.get(name)) for name in expectation.services]
     leaving = [_judge_leaving(name, present.get(name)) for name in expectation.gone]
@@ -70,7 +72,7 @@ def verdicts(services: Iterable[ServiceView], expectation: Expectation) -> tuple
 
 
 def outcome(judged: Iterable[Verdict]) -> Standing:
-    """The standing of the whole: waiting while one waits, then the worst of all."""
+    """Combine verdicts into an overall result: WAITING while any service is waiting, otherwise the worst result."""
     standings = {verdict.standing for verdict in judged}
     for standing in (Standing.WAITING, Standing.FAILED, Standing.ROLLED_BACK, Standing.SUPERSEDED):
         if standing in standings:
@@ -88,13 +90,15 @@ def _judge_leaving(name: str, service: ServiceView | None) -> Verdict:
     return Verdict(name, Standing.WAITING, "being removed")
 
 
-_NOT_YET = Standing.WAITING, "not there yet"
-_REMOVED = Standing.SUPERSEDED, "removed meanwhile"
-_CHANGED = Standing.SUPERSEDED, "changed again before it had converged"
+_NOT_YET = Standing.WAITING, "not created yet"
+_REMOVED = Standing.SUPERSEDED, "removed during the rollout"
+_CHANGED = Standing.SUPERSEDED, "changed again before it converged"
 
 
 def latest_change(name: str, events: Iterable[EventView]) -> str:
-    """Who has last changed the service, and what; "" if nobody remembers. `events` are what somebody did, in order."""
+    """Describe the latest change to a service and who made it, from audit `events` in order. Return "" if there is no such
+    event.
+    """
     ours = [one for one in events if one.subject == name or (one.kind == "stack.removed" and name.startswith(f"{one.stack}_"))]
     return f"by {ours[-1].principal}: {ours[-1].message}" if ours else ""
 
@@ -119,7 +123,9 @@ def _judge(name: str, service: ServiceView | None, expectation: Expectation) -> 
 
 
 def _judge_rollout(service: ServiceView, expectation: Expectation) -> Verdict | None:
-    """What the rollout alone decides: None while it goes on, has succeeded, or is an older one."""
+    """Return a verdict if the rollout is paused or was rolled back. Return None if it is in progress, succeeded or predates the
+    change.
+    """
     rollout = service.rollout
     if rollout is None:
         return None
@@ -129,12 +135,12 @@ def _judge_rollout(service: ServiceView, expectation: Expectation) -> Verdict | 
         return None
     if expectation.earlier_rollouts.get(service.name) == rollout.started_at:
         return None
-    # Decided, whether or not the previous spec runs well: waiting longer would change nothing about this change.
+    # The result is final whether or not the previous spec is healthy, so there is no reason to keep waiting.
     return Verdict(service.name, Standing.ROLLED_BACK, rollout.message or "rolled back to the previous spec")
 
 
 def progress_lines(judged: Iterable[Verdict], services: Iterable[ServiceView]) -> dict[str, str]:
-    """One line per service: its name, a bar, counts, and what goes on. The columns are aligned."""
+    """Return an aligned progress line for each service, with its name, progress bar, counts and state."""
     listed = tuple(judged)
     present = {service.name: service for service in services}
     width = max((len(verdict.name) for verdict in listed), default=0)
@@ -151,7 +157,7 @@ def _progress(verdict: Verdict, service: ServiceView | None) -> str:
 
 
 def _reached(service: ServiceView) -> int:
-    """How many of its tasks are as wanted: they have the new spec, or, those of a job, have completed."""
+    """Return the number of tasks that have the new spec or, for a job, have completed."""
     return service.completed if service.iteration else service.updated
 
 

@@ -1,4 +1,4 @@
-"""A cluster by its commands alone, as a person forms it, uses it from afar, and brings it back after a loss."""
+"""End-to-end tests of the `stackd cluster` commands: forming a cluster, remote access and disaster recovery."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ services:
 
 @pytest.fixture
 def cluster() -> Iterator[Cluster]:
-    """Two daemons, and no cluster yet."""
+    """Start two daemons that aren't in a cluster yet."""
     with cluster_of(2) as cluster:
         yield cluster
 
 
 def run(node: ClusterNode, *arguments: str | Path) -> str:
-    """What a command prints that has to work."""
+    """Run a CLI command on the node, assert that it succeeds and return its stdout."""
     done = node.cli(*arguments)
     assert done.code == 0, f"{arguments}: {done.err}\n{node.report()}"
     return done.out
@@ -50,22 +50,22 @@ def join(node: ClusterNode, first: ClusterNode, role: str) -> str:
 
 
 def from_afar(node: ClusterNode, context: Path | str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    """A command on the node's host that knows nothing but a context."""
+    """Run a CLI command on the node's host with only a context, and no STACKD_* environment variables."""
     command = [*node.host_of.enter, *STACKD, *arguments, "--context", str(context)]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("STACKD_")}
     return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False, env=environment)
 
 
 def until_spoken(node: ClusterNode) -> None:
-    """Wait until the speakers on both nodes have said something."""
+    """Wait until the tasks on both nodes have logged a line."""
 
     def said() -> set[str]:
         return {line.partition("@")[2] for line in run(node, "service", "logs", "talk_speaker").splitlines()}
 
-    node.eventually(lambda: said() == {"node1 | hello", "node2 | hello"}, "both are heard")
+    node.eventually(lambda: said() == {"node1 | hello", "node2 | hello"}, "both tasks have logged")
 
 
-def test_a_cluster_is_formed_used_from_afar_and_taken_apart(cluster: Cluster, tmp_path: Path) -> None:
+def test_cluster_lifecycle_init_join_remote_access_ca_rotation_and_leave(cluster: Cluster, tmp_path: Path) -> None:
     one, two = cluster.nodes
     assert one.cli("node", "ls").err.startswith("error[daemon.no_cluster]")
     found(one)
@@ -98,7 +98,7 @@ def test_a_cluster_is_formed_used_from_afar_and_taken_apart(cluster: Cluster, tm
     assert from_afar(two, viewer, "service", "ls").returncode == 3
     rotated = from_afar(two, admin, "cluster", "ca", "rotate")
     assert rotated.stdout.startswith("Every node uses the new root certificate"), rotated.stderr
-    assert f"the context {admin} is a new one\n" in rotated.stderr
+    assert f"updated context {admin}\n" in rotated.stderr
     assert from_afar(two, admin, "node", "ls", "-o", "name").stdout == "node1\nnode2\n"
     token = from_afar(two, admin, "cluster", "ca", "user", "ci", "--role", "admin", "--token").stdout.strip()
     rotated = from_afar(two, token, "cluster", "ca", "rotate")
@@ -111,7 +111,7 @@ def test_a_cluster_is_formed_used_from_afar_and_taken_apart(cluster: Cluster, tm
     assert "node.demote.last" in one.cli("cluster", "leave").err
 
 
-def test_logs_of_a_node_that_is_away_are_missing_with_a_warning(cluster: Cluster, tmp_path: Path) -> None:
+def test_service_logs_warns_about_tasks_on_a_node_that_is_down(cluster: Cluster, tmp_path: Path) -> None:
     one, two = cluster.nodes
     found(one)
     join(two, one, "worker")
@@ -128,7 +128,7 @@ def test_logs_of_a_node_that_is_away_are_missing_with_a_warning(cluster: Cluster
     assert "@node2: " in logs.err
 
 
-def test_a_cluster_comes_back_from_a_backup_and_its_workers_with_it(cluster: Cluster, tmp_path: Path) -> None:
+def test_cluster_restore_recovers_the_state_and_workers_reconnect(cluster: Cluster, tmp_path: Path) -> None:
     one, two = cluster.nodes
     found(one)
     join(two, one, "worker")
@@ -152,7 +152,7 @@ def worker(one: ClusterNode, two: ClusterNode) -> NodeView:
     return one.nodes()[two.name]
 
 
-def test_a_manager_that_has_lost_its_quorum_goes_on_alone_when_it_is_told_to(cluster: Cluster, tmp_path: Path) -> None:
+def test_cluster_force_new_recovers_a_manager_that_lost_quorum(cluster: Cluster, tmp_path: Path) -> None:
     one, two = cluster.nodes
     found(one)
     join(two, one, "manager")
@@ -163,10 +163,10 @@ def test_a_manager_that_has_lost_its_quorum_goes_on_alone_when_it_is_told_to(clu
     offline = tmp_path / "offline.backup"
     run(one, "cluster", "backup", "--data-dir", one.data, offline)
     assert one.cli("cluster", "force-new").err.startswith("error[cli.confirm]")
-    assert "is the only manager" in run(one, "cluster", "force-new", "--yes")
+    assert "is now the only manager" in run(one, "cluster", "force-new", "--yes")
     one.start_soon()
     one.wait_started()
-    cluster.eventually(lambda: one.nodes()["node1"].state == "ready", "it goes on alone")
+    cluster.eventually(lambda: one.nodes()["node1"].state == "ready", "the remaining manager is ready")
     assert json.loads(run(one, "cluster", "info", "-o", "json"))["cluster"]["cluster"]["history_limit"] == 7
     run(one, "node", "demote", "node2")
     run(one, "node", "rm", "--force", "node2")

@@ -1,4 +1,4 @@
-"""How a command ends as a process: its exit code, promptly, whatever the daemon says or doesn't say."""
+"""Tests that the CLI process exits promptly with the right code, even if the daemon keeps a stream open."""
 
 from __future__ import annotations
 
@@ -35,13 +35,15 @@ from tests.support.fakes.control_service import a_plan, a_rollout, a_service, a_
 STACKD = str(Path(sys.executable).with_name("stackd"))
 
 PROMPTLY_SECONDS = 15.0
-"""For what takes a tenth of a second on a quiet machine."""
+"""Generous time limit for an exit that takes 0.1 s on an idle machine."""
 
 SHOP = "name: shop\nservices:\n  web:\n    image: nginx:1.25\n"
 
 
 class Handler:
-    """Takes any stack. Of its service it says `pushed`, and then nothing more for as long as somebody listens."""
+    """A fake daemon that accepts any stack, sends `pushed` once on a watch, and then keeps the stream open without sending
+    more.
+    """
 
     def __init__(self) -> None:
         self.pushed: ServiceView = a_service()
@@ -104,7 +106,7 @@ def stackd(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def interrupted(*arguments: str, once_said: str, stream: str) -> tuple[int, str]:
-    """Run a command, interrupt it once it has said something; its exit code and what it wrote to stderr."""
+    """Run a command, send it SIGINT once it prints `once_said`, and return its exit code and stderr."""
     command = subprocess.Popen([STACKD, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     try:
         said = getattr(command, stream)
@@ -126,7 +128,7 @@ def interrupted(*arguments: str, once_said: str, stream: str) -> tuple[int, str]
         (a_service(rollout=a_rollout("rollback_completed")), 6),
     ],
 )
-def test_apply_ends_with_what_became_of_the_rollout_though_the_daemon_goes_on(
+def test_apply_exits_with_the_rollout_result_while_the_watch_stream_stays_open(
     host: str, handler: Handler, shop: str, service: ServiceView, code: int
 ) -> None:
     handler.pushed = service
@@ -134,10 +136,10 @@ def test_apply_ends_with_what_became_of_the_rollout_though_the_daemon_goes_on(
     assert ended.returncode == code
     assert ended.stdout.startswith("Converged: 1 service in ") is (code == 0)
     assert ("error[rollout." in ended.stderr) is (code > 0)
-    assert handler.left.acquire(timeout=WAIT_SECONDS), "the daemon was not told that nobody listens any more"
+    assert handler.left.acquire(timeout=WAIT_SECONDS), "the CLI did not cancel its watch stream"
 
 
-def test_apply_ends_when_its_time_is_over(host: str, handler: Handler, shop: str) -> None:
+def test_apply_exits_with_4_on_timeout(host: str, handler: Handler, shop: str) -> None:
     handler.pushed = a_service(converged=False)
     ended = stackd("apply", "-f", shop, "--host", host, "--timeout", "100ms")
     assert ended.returncode == 4
@@ -145,14 +147,14 @@ def test_apply_ends_when_its_time_is_over(host: str, handler: Handler, shop: str
 
 
 @pytest.mark.parametrize("attempt", range(5))
-def test_an_interrupted_apply_ends_at_once_with_130(host: str, handler: Handler, shop: str, attempt: int) -> None:
+def test_apply_exits_promptly_with_130_on_sigint(host: str, handler: Handler, shop: str, attempt: int) -> None:
     handler.pushed = a_service(converged=False, running=0)
     code, err = interrupted("apply", "-f", shop, "--host", host, once_said="shop_web", stream="stderr")
     assert code == 130
-    assert err == "interrupted: the rollout goes on; `stackd status` shows it\n"
+    assert err == "interrupted: the rollout continues; run `stackd status` to check its progress\n"
 
 
-def test_interrupting_what_follows_events_ends_it_at_once_with_130(host: str) -> None:
+def test_events_follow_exits_promptly_with_130_on_sigint(host: str) -> None:
     assert interrupted("events", "--follow", "--host", host, once_said="shop_web", stream="stdout") == (130, "")
 
 
@@ -164,21 +166,21 @@ def test_interrupting_what_follows_events_ends_it_at_once_with_130(host: str) ->
         (("service", "ls", "--nothing"), 64, "", "No such option"),
     ],
 )
-def test_what_was_printed_is_out_when_a_command_ends(arguments: tuple[str, ...], code: int, stdout: str, stderr: str) -> None:
+def test_cli_flushes_stdout_and_stderr_before_exiting(arguments: tuple[str, ...], code: int, stdout: str, stderr: str) -> None:
     ended = stackd(*arguments)
     assert ended.returncode == code
     assert ended.stdout.startswith(stdout)
     assert stderr in ended.stderr
 
 
-def test_an_error_nobody_expected_is_shown_in_full_and_ends_with_1() -> None:
+def test_unexpected_exception_prints_a_traceback_and_exits_with_1() -> None:
     program = "from stackd.cli.core.exit import end_after\nend_after(lambda: 1 // 0)"
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
     assert ended.returncode == 1
     assert "ZeroDivisionError" in ended.stderr
 
 
-def test_a_thread_that_never_returns_holds_no_finished_command() -> None:
+def test_blocked_thread_does_not_delay_cli_exit() -> None:
     program = """
 import threading
 from concurrent.futures import ThreadPoolExecutor

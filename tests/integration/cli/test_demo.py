@@ -1,4 +1,4 @@
-"""The demo as a newcomer runs it: a node, the hello stack, a real request, and nothing left behind."""
+"""End-to-end tests of `make demo`: it starts a node, serves a real request and cleans up."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def port() -> int:
 
 @pytest.fixture
 def temporary(tmp_path: Path) -> Iterator[dict[str, str]]:
-    """An environment whose temporary files we see."""
+    """Yield an environment with a private TMPDIR, and assert afterwards that the directory is empty."""
     yield os.environ | {"TMPDIR": str(tmp_path)}
     assert list(tmp_path.iterdir()) == []
 
@@ -33,21 +33,21 @@ def demo(*arguments: str) -> list[str]:
     return [sys.executable, "-m", "stackd.cli.demo", "--executor", "process", *arguments]
 
 
-def test_the_demo_answers_a_request_and_leaves_nothing_behind(temporary: dict[str, str], port: int) -> None:
+def test_demo_serves_a_request_and_cleans_up(temporary: dict[str, str], port: int) -> None:
     ended = subprocess.run(
         demo("--once", "--port", str(port)), env=temporary, capture_output=True, text=True, timeout=LIMIT_SECONDS, check=False
     )
     assert ended.returncode == 0, ended.stderr
-    assert f"http://127.0.0.1:{port}/ answers: Hello from stackd" in ended.stdout
+    assert f"http://127.0.0.1:{port}/ responds: Hello from stackd" in ended.stdout
     assert "Everything is down." in ended.stdout
 
 
-def test_interrupting_the_demo_takes_everything_down(temporary: dict[str, str], port: int) -> None:
+def test_demo_cleans_up_on_sigint(temporary: dict[str, str], port: int) -> None:
     running = subprocess.Popen(demo("--port", str(port)), env=temporary, stdout=subprocess.PIPE, text=True)
     assert running.stdout is not None
     try:
         for line in running.stdout:
-            if "Ctrl-C takes everything down" in line:
+            if "Press Ctrl-C to stop" in line:
                 running.send_signal(signal.SIGINT)
                 break
         rest, _ = running.communicate(timeout=LIMIT_SECONDS)
@@ -58,7 +58,7 @@ def test_interrupting_the_demo_takes_everything_down(temporary: dict[str, str], 
     assert "Everything is down." in rest
 
 
-def test_a_port_in_use_is_said_before_anything_is_started(temporary: dict[str, str]) -> None:
+def test_demo_reports_a_port_in_use_before_starting_a_node(temporary: dict[str, str]) -> None:
     with socket.socket() as listener:
         listener.bind(("0.0.0.0", 0))
         listener.listen()

@@ -1,4 +1,4 @@
-"""`stackd doctor` on this very machine: what it says is checked with the pure rules; here it has to find its way."""
+"""Tests that `stackd doctor` can probe the real host. The rules that evaluate the probes have their own unit tests."""
 
 from __future__ import annotations
 
@@ -27,7 +27,9 @@ def listener() -> Any:
 
 
 def doctor(place: Path, *arguments: str) -> tuple[int, dict[str, dict[str, str]]]:
-    """The exit code, and the findings by name: of several, a problem if there is one."""
+    """Run `stackd doctor`, and return its exit code and findings by name. If findings share a name, a problem takes
+    precedence.
+    """
     command = [STACKD, "doctor", "-o", "json", "--data-dir", str(place / "data"), *arguments]
     command += ["--docker-host", f"unix://{place}/no-engine.sock"]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_SECONDS, check=False)
@@ -37,7 +39,7 @@ def doctor(place: Path, *arguments: str) -> tuple[int, dict[str, dict[str, str]]
     return ended.returncode, {item["name"]: item for item in items}
 
 
-def test_the_doctor_looks_at_a_machine_without_a_daemon(tmp_path: Path) -> None:
+def test_doctor_checks_a_host_without_a_daemon(tmp_path: Path) -> None:
     _, found = doctor(tmp_path)
     assert found["daemon"]["message"].startswith("not running for ")
     assert found["docker"]["level"] == "warning"
@@ -45,7 +47,7 @@ def test_the_doctor_looks_at_a_machine_without_a_daemon(tmp_path: Path) -> None:
     assert not (tmp_path / "data").exists()
 
 
-def test_a_port_that_a_stack_wants_and_somebody_has_is_a_problem(tmp_path: Path, listener: socket.socket) -> None:
+def test_doctor_reports_a_published_port_that_is_already_in_use(tmp_path: Path, listener: socket.socket) -> None:
     port = listener.getsockname()[1]
     stack = tmp_path / "stack.yaml"
     stack.write_text(f'name: shop\nservices:\n  web:\n    image: nginx:1.25\n    ports: ["{port}:80"]\n')
@@ -55,7 +57,7 @@ def test_a_port_that_a_stack_wants_and_somebody_has_is_a_problem(tmp_path: Path,
     assert f"process {os.getpid()}" in found["ports"]["message"]
 
 
-def test_the_doctor_knows_the_daemon_that_runs() -> None:
+def test_doctor_detects_a_running_daemon() -> None:
     with running_node("process", uid=None if os.geteuid() else NOBODY) as node:
         ended = node.cli("doctor", "--data-dir", node.data, "-o", "json", "--docker-host", f"unix://{node.home}/no-engine.sock")
         found = {item["name"]: item for item in ended.json()["items"]}

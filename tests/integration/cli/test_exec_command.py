@@ -1,4 +1,4 @@
-"""`stackd exec` as people type it, against a manager in this process whose one node runs the commands as plain processes."""
+"""Tests of `stackd exec`, `cp` and `stats` against an in-process manager whose node runs commands as plain processes."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def host(root: Path | None) -> AsyncIterator[Host]:
 
 
 def beside(story: Callable[[Host], Awaitable[None]], root: Path | None = None) -> None:
-    """`root` has the files of the tasks."""
+    """Run an async scenario against a fresh manager. `root` is the tasks' root file system."""
 
     async def main() -> None:
         async with host(root) as present:
@@ -64,7 +64,7 @@ def beside(story: Callable[[Host], Awaitable[None]], root: Path | None = None) -
     asyncio.run(main())
 
 
-def test_a_command_has_its_input_its_outputs_and_its_exit_code() -> None:
+def test_exec_forwards_stdin_stdout_stderr_and_the_exit_code() -> None:
     async def story(host: Host) -> None:
         said = await host.run("-e", "A=1", "shop_web", "sh", "-c", "echo $TASK$A; echo wrong >&2; exit 7")
         assert said == Ended(7, "11\n", "wrong\n")
@@ -79,7 +79,7 @@ def test_a_command_has_its_input_its_outputs_and_its_exit_code() -> None:
     beside(story)
 
 
-def test_a_shell_has_a_terminal_of_our_size_and_gets_ctrl_c() -> None:
+def test_exec_with_a_tty_forwards_ctrl_c_to_the_command() -> None:
     async def story(host: Host) -> None:
         ours, theirs = os.openpty()
         os.set_blocking(ours, False)
@@ -101,7 +101,7 @@ def test_a_shell_has_a_terminal_of_our_size_and_gets_ctrl_c() -> None:
     beside(story)
 
 
-def test_a_command_ends_with_whoever_wants_it() -> None:
+def test_exec_command_is_stopped_when_the_cli_is_killed() -> None:
     async def story(host: Host) -> None:
         process = await host.start("shop_web", "sleep", "1000", stdout=asyncio.subprocess.DEVNULL)
         async with asyncio.timeout(SECONDS):
@@ -116,7 +116,7 @@ def test_a_command_ends_with_whoever_wants_it() -> None:
 
 
 @pytest.mark.needs("root")
-def test_files_are_copied_out_of_a_task_and_into_it(tmp_path: Path) -> None:
+def test_cp_copies_files_from_and_to_a_task(tmp_path: Path) -> None:
     root, mine = tmp_path / "root", tmp_path / "mine"
     (root / "data/deep").mkdir(parents=True)
     (root / "data/deep/page").write_bytes(b"x" * 3_000_000)
@@ -129,7 +129,7 @@ def test_files_are_copied_out_of_a_task_and_into_it(tmp_path: Path) -> None:
             assert ended.code == 0, ended.err
             return ended
 
-        assert (await copied("shop_web:/data", str(mine))).err == "copied 4 files and folders from shop_web.1\n"
+        assert (await copied("shop_web:/data", str(mine))).err == "copied 4 files and directories from shop_web.1\n"
         assert (mine / "data/deep/page").stat().st_size == 3_000_000
         await copied("shop_web.1:data/deep/page", f"{mine}/new")
         await copied("-L", "shop_web:/data/now", str(mine))
@@ -148,10 +148,10 @@ def test_files_are_copied_out_of_a_task_and_into_it(tmp_path: Path) -> None:
         for source, target, words in (
             ("shop_web:/missing", str(mine), "/missing: No such file"),
             (f"{mine}/missing", "shop_web:/", "missing: No such file"),
-            (f"{mine}/data", "shop_web:/data/other", "is a file, and what is copied is a folder"),
+            (f"{mine}/data", "shop_web:/data/other", "cannot copy a directory onto the file"),
             (f"{mine}/small", "shop_web:/no/such/place", "/no/such: No such file"),
-            ("shop_web:/data", f"{mine}/no/such", "there is no folder"),
-            (str(mine), str(mine), "one of the two has to be in a task"),
+            ("shop_web:/data", f"{mine}/no/such", "no such directory"),
+            (str(mine), str(mine), "source and target must be in a task"),
         ):
             refused = await host.run(source, target, command="cp")
             assert (refused.code != 0, words in refused.err) == (True, True), refused
@@ -159,7 +159,7 @@ def test_files_are_copied_out_of_a_task_and_into_it(tmp_path: Path) -> None:
     beside(story, root)
 
 
-def test_a_detached_command_goes_on_without_whoever_began_it(tmp_path: Path) -> None:
+def test_detached_exec_keeps_running_after_the_cli_exits(tmp_path: Path) -> None:
     async def story(host: Host) -> None:
         wait = f"until test -e {tmp_path}/go; do sleep 0.05; done"
         script = f"echo lost; {wait}; test -t 1 && echo terminal > {tmp_path}/done || echo none > {tmp_path}/done"

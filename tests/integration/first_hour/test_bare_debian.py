@@ -1,4 +1,4 @@
-"""The first hour on a machine that has nothing: root and a normal user type there what the README and the tour say."""
+"""Runs the commands from the README and the tour on a minimal Debian system, as root and as a normal user."""
 
 from __future__ import annotations
 
@@ -27,30 +27,30 @@ def machine() -> Iterator[BareDebian]:
 
 
 @pytest.mark.parametrize("user", [ROOT, USER])
-def test_the_demo_answers(machine: BareDebian, user: int) -> None:
+def test_demo_works_on_bare_debian(machine: BareDebian, user: int) -> None:
     ended = machine.run("make demo ARGS=--once", user=user)
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert "http://127.0.0.1:8080/ answers: Hello from stackd" in ended.stdout
+    assert "http://127.0.0.1:8080/ responds: Hello from stackd" in ended.stdout
     assert "Converged" in ended.stdout
     assert "Everything is down." in ended.stdout
 
 
 @pytest.mark.parametrize("user", [ROOT, USER])
-def test_the_first_stack_of_the_readme_runs_as_it_says(machine: BareDebian, user: int) -> None:
+def test_readme_deploy_commands_work_on_bare_debian(machine: BareDebian, user: int) -> None:
     text = (CHECKOUT / "README.md").read_text().partition("\n## Deploy a stack\n")[2].partition("\n## ")[0]
     output = all_typed(machine, user, text)
     assert "hello_web.1" in output["stackd service ps hello_web"]
 
 
 @pytest.mark.parametrize("user", [ROOT, USER])
-def test_the_tour_goes_as_it_says(machine: BareDebian, user: int) -> None:
+def test_tour_commands_work_on_bare_debian(machine: BareDebian, user: int) -> None:
     output = all_typed(machine, user, "```\n. .venv/bin/activate\n```\n" + (CHECKOUT / "docs" / "tour.md").read_text())
     assert "work_worker" in output["stackd service ls"]
     assert output["stackd apply -f /tmp/bad.yaml; echo $?"].splitlines()[-1] == "6"
 
 
 @pytest.mark.parametrize("user", [ROOT, USER])
-def test_the_doctor_finds_no_problem_and_names_what_is_missing(machine: BareDebian, user: int) -> None:
+def test_doctor_on_bare_debian_succeeds_and_lists_missing_packages(machine: BareDebian, user: int) -> None:
     ended = machine.run(".venv/bin/stackd doctor", user=user)
     assert ended.returncode == 0, ended.stdout + ended.stderr
     assert "apt-get install docker.io" in ended.stdout
@@ -58,7 +58,7 @@ def test_the_doctor_finds_no_problem_and_names_what_is_missing(machine: BareDebi
 
 
 class Step(NamedTuple):
-    """A line that was typed, and what came of it."""
+    """A command line from the documentation, with its exit code and output."""
 
     line: str
     code: int
@@ -66,7 +66,7 @@ class Step(NamedTuple):
 
 
 def all_typed(machine: BareDebian, user: int, text: str) -> dict[str, str]:
-    """Type every command of a page, one after the other. None may fail; what each says."""
+    """Run every command in a Markdown page in order, assert that all succeed, and return the output by command."""
     blocks = re.findall(r"^```\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
     steps = [line for block in blocks for line in block.splitlines() if line]
     ended = machine.run("\n".join(map(typed, steps)), user=user, seconds=600)
@@ -78,7 +78,9 @@ def all_typed(machine: BareDebian, user: int, text: str) -> dict[str, str]:
 
 
 def typed(line: str) -> str:
-    """A line as a script types it: what stays in the foreground gets a terminal of its own, and Ctrl-C after a while."""
+    """Convert a documented command line to shell script. Long-running commands are backgrounded, or interrupted after a few
+    seconds.
+    """
     command = line.partition(" #")[0]
     if line.startswith(BACKGROUND):
         command += f" > /tmp/up.log 2>&1 & until {ALL_RUN}; do sleep 0.2; done"

@@ -1,4 +1,4 @@
-"""The demo where Docker is: with the image at hand, and where no registry can be reached."""
+"""Tests of the demo on a host with Docker Engine: with a local image, and without registry access."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ LIMIT_SECONDS = 110.0
 
 
 def demo(docker_host: str) -> subprocess.CompletedProcess[str]:
-    """The demo, once."""
+    """Run the demo with `--once` against the given Docker Engine."""
     command = [sys.executable, "-m", "stackd.cli.demo", "--once", "--port", str(free_port()), "--docker-host", docker_host]
     return subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_SECONDS, check=False)
 
 
-def test_the_demo_runs_in_a_container() -> None:
+def test_demo_uses_the_docker_executor_when_the_image_is_available() -> None:
     with private_dockerd() as engine:
         engine.import_image("python:3-alpine", python_archive())
         ended = demo(engine.url)
         assert ended.returncode == 0, ended.stdout + ended.stderr
-        assert " answers: Hello from stackd" in ended.stdout
+        assert " responds: Hello from stackd" in ended.stdout
         assert "is up with the docker executor" in ended.stderr
         assert engine.docker("ps", "--all", "--quiet") == ""
 
 
-def test_the_demo_needs_no_registry() -> None:
+def test_demo_falls_back_to_processes_when_no_registry_is_reachable() -> None:
     with private_dockerd(isolated=True) as engine:
         ended = demo(engine.url)
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert "Docker can't run it" in ended.stderr
-    assert " answers: Hello from stackd" in ended.stdout
+    assert "Docker failed to run the stack" in ended.stderr
+    assert " responds: Hello from stackd" in ended.stdout

@@ -1,4 +1,4 @@
-"""Commands that wait end at once when nothing will come, with the reason and what to do."""
+"""Tests that commands fail immediately, with a reason and a hint, when a task can never run."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from tests.support.hosts.node import RunningNode, running_node
 
 PROMPTLY_SECONDS = 30.0
-"""Against the ten minutes that a command waits for what may still come."""
+"""Time limit for failing fast, well below the default ten-minute timeout."""
 
 NO_COMMAND = """name: shop
 services:
@@ -38,7 +38,9 @@ def node() -> Iterator[RunningNode]:
     ("text", "reason", "way_out"),
     [(NO_COMMAND, "shop_web.1 rejected: ", "set `command`"), (NO_NODE, "no suitable node", "constraint")],
 )
-def test_apply_ends_when_its_task_cannot_run(node: RunningNode, tmp_path: Path, text: str, reason: str, way_out: str) -> None:
+def test_apply_fails_fast_when_its_task_cannot_run(
+    node: RunningNode, tmp_path: Path, text: str, reason: str, way_out: str
+) -> None:
     path = tmp_path / "stack.yaml"
     path.write_text(text)
     began = time.monotonic()

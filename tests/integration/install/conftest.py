@@ -1,4 +1,4 @@
-"""stackd as people install it: out of a package, into an environment that knows nothing of the checkout."""
+"""Fixtures that install stackd from a package into a virtual environment that is independent of the checkout."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LIMIT_SECONDS = 120.0
 
 
 def run(*command: str | Path, cwd: Path = Path("/"), env: dict[str, str] | None = None) -> str:
-    """What it prints. Raises AssertionError with all of its output if it fails."""
+    """Run a command and return its stdout. Raises AssertionError with all its output if it fails."""
     done = subprocess.run(
         command, cwd=cwd, env=env, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=LIMIT_SECONDS, check=False
     )
@@ -26,11 +26,11 @@ def run(*command: str | Path, cwd: Path = Path("/"), env: dict[str, str] | None 
 
 @pytest.fixture(scope="session")
 def repository(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A repository with one commit: this checkout as it is now, without what git ignores."""
+    """Create a git repository with one commit that holds the current working tree, without ignored files."""
     place = tmp_path_factory.mktemp("repository")
     names = run("git", "-C", ROOT, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
     for name in filter(None, names.split("\0")):
-        if (ROOT / name).exists():  # else it is deleted, and not committed yet
+        if (ROOT / name).exists():  # skip files that are deleted but not yet committed
             (place / name).parent.mkdir(parents=True, exist_ok=True)
             (place / name).write_bytes((ROOT / name).read_bytes())
     git = ("git", "-C", place, "-c", "user.name=test", "-c", "user.email=test@example.org")
@@ -41,8 +41,10 @@ def repository(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="session")
 def install(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
-    """Installs what pip can install into a new environment; its folder of programs. What stackd depends on is borrowed from the
-    environment of the tests, so that no registry is asked."""
+    """Return a function that pip-installs a requirement into a new virtual environment and returns its `bin` directory.
+
+    Dependencies come from the test environment, so no package index is needed.
+    """
 
     def installed(what: str) -> Path:
         place = tmp_path_factory.mktemp("environment")
@@ -59,5 +61,5 @@ def install(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Path]:
 
 @pytest.fixture(scope="session")
 def programs(repository: Path, install: Callable[[str], Path]) -> Path:
-    """The programs of an environment into which stackd was installed from the address of a repository."""
+    """Install stackd from a git URL, and return the environment's `bin` directory."""
     return install(f"git+{repository.as_uri()}")

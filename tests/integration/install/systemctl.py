@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""Stands in for systemctl where no systemd runs: `--user start|restart|disable --now` do with the unit what systemd would.
+"""A fake `systemctl` for hosts without systemd. It implements `--user start`, `restart` and `disable --now`.
 
-It reads the words of ExecStart and EnvironmentFile as `man systemd.service` has them, and starts the daemon with none of the
-caller's environment, below the folder that systemd starts a user's services in."""
+It parses ExecStart and EnvironmentFile as in `man systemd.service`. Like systemd, it starts the daemon in the user's home
+directory without the caller's environment.
+"""
 
 import contextlib
 import os
@@ -38,7 +39,7 @@ def stop() -> None:
     if PID.exists():
         pid = int(PID.read_text())
         PID.unlink()
-        with contextlib.suppress(ProcessLookupError, FileNotFoundError):  # it has ended
+        with contextlib.suppress(ProcessLookupError, FileNotFoundError):  # the process has exited
             os.kill(pid, getattr(signal, settings()["KillSignal"]))
             while Path(f"/proc/{pid}/stat").read_text().split()[2] != "Z":
                 time.sleep(0.02)

@@ -1,4 +1,4 @@
-"""A package holds all that the program needs, and what is installed does its job far from the checkout."""
+"""Tests that the stackd package contains all its files, and works when installed outside the checkout."""
 
 from __future__ import annotations
 
@@ -23,25 +23,27 @@ def _package(programs: Path) -> Path:
     return Path(run(programs / "python", "-c", "import stackd; print(stackd.__path__[0])").strip())
 
 
-def test_an_address_of_a_repository_installs_the_whole_package(repository: Path, programs: Path) -> None:
+def test_pip_install_from_a_git_url_includes_all_package_files(repository: Path, programs: Path) -> None:
     assert programs.parent in _package(programs).parents
     assert _files(_package(programs)) == _files(repository / "stackd")
 
 
-def test_a_source_package_installs_the_whole_package(repository: Path, install: Callable[[str], Path], tmp_path: Path) -> None:
+def test_pip_install_from_an_sdist_includes_all_package_files(
+    repository: Path, install: Callable[[str], Path], tmp_path: Path
+) -> None:
     build = "import sys; from setuptools.build_meta import build_sdist; build_sdist(sys.argv[1])"
     run(sys.executable, "-c", build, tmp_path, cwd=repository)
     (package,) = tmp_path.glob("stackd-*.tar.gz")
     assert _files(_package(install(str(package)))) == _files(repository / "stackd")
 
 
-def test_what_is_installed_deploys_its_example_and_answers_a_request(programs: Path, tmp_path: Path) -> None:
+def test_installed_package_runs_the_demo(programs: Path, tmp_path: Path) -> None:
     port = free_port()
     demo = (programs / "python", "-m", "stackd.cli.demo", "--once", "--executor", "process", "--port", str(port))
-    assert f"http://127.0.0.1:{port}/ answers: Hello from stackd" in run(*demo, cwd=tmp_path)
+    assert f"http://127.0.0.1:{port}/ responds: Hello from stackd" in run(*demo, cwd=tmp_path)
 
 
-def test_commands_without_a_daemon_find_what_they_need(programs: Path, tmp_path: Path) -> None:
+def test_installed_package_runs_commands_that_need_no_daemon(programs: Path, tmp_path: Path) -> None:
     stackd = programs / "stackd"
     run(stackd, "new", "shop", cwd=tmp_path)
     assert run(stackd, "validate", "-f", "shop", cwd=tmp_path) == "1 file, no errors\n"

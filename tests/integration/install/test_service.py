@@ -1,4 +1,4 @@
-"""The daemon as a service: what `stackd service-unit` writes runs the installed program, and systemd understands it."""
+"""Tests that the unit written by `stackd service-unit` runs the installed daemon, and is valid for systemd."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.needs("git")
 
 
 class Home:
-    """A user with stackd, and the stand-in for systemctl."""
+    """Runs the installed stackd in a temporary home directory, with the fake `systemctl` on $PATH."""
 
     def __init__(self, folder: Path, programs: Path) -> None:
         self.folder = folder
@@ -39,7 +39,7 @@ def home(programs: Path, tmp_path: Path) -> Iterator[Home]:
 
 
 @pytest.mark.timeout(300)
-def test_a_service_keeps_its_tasks_and_options_through_changes_and_removal(home: Home) -> None:
+def test_service_unit_keeps_tasks_and_options_across_reinstall_and_removal(home: Home) -> None:
     port, data = free_port(), home.folder / "data"
     options = ("--executor", "process", "--data-dir", str(data), "--metrics-addr", f"127.0.0.1:{port}")
     socket = ("--host", f"unix://{data}/stackd.sock")
@@ -47,7 +47,8 @@ def test_a_service_keeps_its_tasks_and_options_through_changes_and_removal(home:
     assert f"data in {data})" in home("service-unit", "install", "--user", *options)
     with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=10) as metrics:
         assert b"stackd_" in metrics.read()
-    here = f"127.9.{os.getpid() >> 8 & 0xFF}.{os.getpid() & 0xFF}"  # an address of its own: others may use the usual ports
+    # a unique loopback address, because other tests may use the default ports
+    here = f"127.9.{os.getpid() >> 8 & 0xFF}.{os.getpid() & 0xFF}"
     home("cluster", "init", "--listen-addr", here, "--advertise-addr", here, *socket)
     (home.folder / "stack.yaml").write_text("name: s\nservices: {a: {image: none, command: [sleep, '1000']}}\n")
     home("apply", "-f", "stack.yaml", *socket)
@@ -67,7 +68,7 @@ def test_a_service_keeps_its_tasks_and_options_through_changes_and_removal(home:
 
 @pytest.mark.needs("systemd")
 @pytest.mark.parametrize("scope", [(), ("--user",)])
-def test_systemd_understands_the_unit(programs: Path, tmp_path: Path, scope: tuple[str, ...]) -> None:
+def test_generated_unit_passes_systemd_analyze_verify(programs: Path, tmp_path: Path, scope: tuple[str, ...]) -> None:
     unit = tmp_path / "stackd.service"
     unit.write_text(run(programs / "stackd", "service-unit", "install", "--dry-run", *scope))
     environment = {**os.environ, "XDG_RUNTIME_DIR": str(tmp_path)}

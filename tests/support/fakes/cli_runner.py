@@ -1,4 +1,4 @@
-"""Runs the command line in this process against a control service that lives in memory."""
+"""Runs CLI commands in-process against an in-memory fake daemon."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NOW = Instant(round(datetime.fromisoformat("2026-05-01T12:00:00+00:00").timestam
 
 @dataclass(frozen=True)
 class Ended:
-    """How a command ended."""
+    """The exit code, stdout and stderr of a CLI command."""
 
     code: int
     out: str
@@ -24,7 +24,9 @@ class Ended:
 
 
 class Stackd:
-    """`stackd("service", "ls")` runs a command; `control` is what answers it, `read` gives what was printed since."""
+    """A callable CLI runner: `stackd("service", "ls")`. `control` is the fake daemon; `read` returns the newly captured
+    output.
+    """
 
     def __init__(self, read: Callable[[], tuple[str, str]]) -> None:
         self.control = MemoryDaemon()

@@ -1,4 +1,4 @@
-"""What stands for a daemon in the tests of commands, and builders of the views that it shows."""
+"""A fake daemon client for CLI tests, and builders for the API views that it returns."""
 
 from __future__ import annotations
 
@@ -104,11 +104,11 @@ from stackd.api.views import (
 from stackd.base.errors import NotFound, StackdError
 
 SILENCE_SECONDS = 30.0
-"""A bound on how long a silent daemon keeps a test."""
+"""Maximum time that a silent stream blocks a test."""
 
 
 def a_service(name: str = "shop_web", **fields: Any) -> ServiceView:
-    """A converged service with three running tasks, but for `fields`."""
+    """Build a converged service with three running tasks. `fields` override the defaults."""
     service = ServiceView(
         id="k3v5m1q0x8c2z7b4n6a9s1d3f",
         name=name,
@@ -136,7 +136,7 @@ def a_service(name: str = "shop_web", **fields: Any) -> ServiceView:
 
 
 def a_problem(**fields: Any) -> ProblemView:
-    """shop_web fails again and again, but for `fields`."""
+    """Build a problem for a crash-looping shop_web task. `fields` override the defaults."""
     problem = ProblemView(
         level="act",
         kind="failing",
@@ -152,7 +152,7 @@ def a_problem(**fields: Any) -> ProblemView:
 
 
 def a_revision(**fields: Any) -> RevisionView:
-    """A commit that another image came with, but for `fields`."""
+    """Build a converged revision that changes an image. `fields` override the defaults."""
     revision = RevisionView(
         id="r1",
         commit="8c0d2e1f9a7b4c5d6e7f",
@@ -189,7 +189,7 @@ def a_port(published: int = 8080, target: int = 80, mode: str = "ingress") -> Po
 
 
 def an_event(seq: int = 1, **fields: Any) -> EventView:
-    """Somebody has changed shop_web, but for `fields`. Its stack is what its subject begins with."""
+    """Build a `service.changed` event for shop_web. `fields` override the defaults; the stack is derived from the subject."""
     event = EventView(
         seq=seq,
         at="2026-05-01T11:59:00.000Z",
@@ -209,7 +209,7 @@ def a_rollout(state: str, started_at: str = "2026-05-01T11:59:00.000Z", message:
 
 
 def a_task(slot: int = 1, **fields: Any) -> TaskView:
-    """A task of shop_web that has been running for five minutes, but for `fields`."""
+    """Build a shop_web task that has been running for five minutes. `fields` override the defaults."""
     task = TaskView(
         id=f"{slot}aaaabbbbccccddddeeeeffff",
         name=f"shop_web.{slot}",
@@ -306,7 +306,7 @@ def a_node(**fields: Any) -> NodeView:
 
 
 def a_cluster(**fields: Any) -> ClusterInfoView:
-    """A cluster of two nodes with certificates, but for `fields`."""
+    """Build the info of a two-node cluster with a CA. `fields` override the defaults."""
     info = ClusterInfoView(
         cluster=some_settings(),
         leader="east",
@@ -331,7 +331,7 @@ def a_rotation(*behind: str) -> RootRotationView:
 
 
 def a_local_node(state: str = "manager", **fields: Any) -> LocalNodeView:
-    """This machine's node, in that state, but for `fields`."""
+    """Build the local node's view in the given state. `fields` override the defaults."""
     here = LocalNodeView(
         node_id="n0de5m1q0x8c2z7b4n6a9s1d3",
         cluster="c1uster",
@@ -345,7 +345,7 @@ def a_local_node(state: str = "manager", **fields: Any) -> LocalNodeView:
 
 
 def a_network(name: str = "shop_front", **fields: Any) -> NetworkView:
-    """An overlay with one service on it, but for `fields`."""
+    """Build an overlay network with one service. `fields` override the defaults."""
     network = NetworkView(
         id="netw5m1q0x8c2z7b4n6a9s1d3",
         name=name,
@@ -425,7 +425,7 @@ def a_plan(*services: ServicePlanView, **fields: Any) -> PlanView:
 
 
 class MemoryStream:
-    """What a daemon pushes, then silence until it is closed, or the end."""
+    """A fake response stream. After its items it ends or, if `silent`, blocks until it is closed."""
 
     def __init__(self, items: Callable[[], Iterable[Any]], ended: threading.Event, *, silent: bool = False) -> None:
         self._items = items
@@ -435,19 +435,20 @@ class MemoryStream:
     def __iter__(self) -> Iterator[Any]:
         yield from self._items()
         if self._silent:
-            assert self._ended.wait(SILENCE_SECONDS), "nobody has closed the stream"
+            assert self._ended.wait(SILENCE_SECONDS), "the stream was not closed"
 
     def close(self) -> None:
         self._ended.set()
 
 
 class MemoryDaemon:
-    """Stands for `stackd.api.transport.client.Client`: notes what is asked, and answers with what a test has given it.
+    """A fake `stackd.api.transport.client.Client` that records requests and returns canned responses.
 
-    It decides nothing. `answers` has a function of the request for each method; what it returns is carried over the wire's own
-    form, so that it can only be what a daemon can say. `pushed` is what `WATCH` sends, one snapshot after the other; `silent`
-    makes it say nothing more after the last one. `looks` are the nodes one time after the other, and `node_list` after that;
-    `rotations` likewise those of the root."""
+    `handlers` maps each method to a function of the request. Responses are round-tripped through the wire codec, so they are
+    always valid messages. `pushed` holds the snapshots that `WATCH` sends; with `silent`, the stream then stays open.
+    `node_polls` holds successive responses to `NODES`, followed by `node_list`. `rotations` likewise holds successive root
+    rotation states.
+    """
 
     def __init__(self) -> None:
         self.asked: list[tuple[AnyMethod, Any]] = []
@@ -530,7 +531,7 @@ class MemoryDaemon:
 
     @property
     def requests(self) -> list[Any]:
-        """What was asked, in order: the request, or the method where there is nothing to say with it."""
+        """Return the recorded requests in order. A call with an empty request is represented by its method."""
         return [method if request == Empty() else request for method, request in self.asked]
 
     def connect(self, *hosts: str, material: TlsMaterial | None = None) -> MemoryDaemon:

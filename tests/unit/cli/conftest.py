@@ -1,4 +1,4 @@
-"""Gives tests the command line as `stackd`."""
+"""Provides the `stackd` fixture, which runs CLI commands in-process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How commands find and read stack files: folders, variables, profiles, several files, other project folders."""
+"""Tests of how commands find and load stack files: directories, variables, profiles, overrides and project directories."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def image(ended: Ended) -> str:
     return str(long_form(ended)["services"]["web"]["image"])
 
 
-def test_variables_are_taken_from_the_file_beside_the_stack_file(stackd: Stackd, files: Path) -> None:
+def test_variables_are_read_from_the_dotenv_next_to_the_stack_file(stackd: Stackd, files: Path) -> None:
     write(files, {"shop/stack.yaml": WEB, "shop/.env": "TAG=1.27", ".env": "TAG=wrong"})
     command = ("config", "-f", "shop/stack.yaml", "-o", "json")
     assert image(stackd(*command)) == "nginx:1.27"
@@ -42,17 +42,18 @@ def test_variables_are_taken_from_the_file_beside_the_stack_file(stackd: Stackd,
     assert image(stackd(*command)) == "nginx:outside"
 
 
-def test_named_files_with_variables_take_its_place(stackd: Stackd, files: Path) -> None:
+def test_env_file_option_replaces_the_default_dotenv(stackd: Stackd, files: Path) -> None:
     write(files, {"shop/stack.yaml": WEB, "shop/.env": "TAG=no", "one.env": "TAG=1\nMINOR=5", "two.env": "TAG=2.$MINOR"})
     assert image(stackd("config", "-f", "shop", "--env-file", "one.env", "--env-file", "two.env", "-o", "json")) == "nginx:2.5"
     missing = stackd("validate", "-f", "shop", "--env-file", "three.env")
     assert (missing.code, missing.err) == (
         1,
-        'error[spec.file.missing]: file "three.env" not found\n  hint: --env-file starts from the current directory\n',
+        'error[spec.file.missing]: file "three.env" not found\n'
+        "  hint: --env-file paths are relative to the current directory\n",
     )
 
 
-def test_a_mistake_in_variables_is_shown_once_at_its_place(stackd: Stackd, files: Path) -> None:
+def test_dotenv_error_is_reported_once_with_its_position(stackd: Stackd, files: Path) -> None:
     write(files, {"a.yaml": WEB, "b.yaml": WEB, ".env": "TAG 1"})
     ended = stackd("validate", "-f", ".")
     assert ended.out == (
@@ -62,26 +63,26 @@ def test_a_mistake_in_variables_is_shown_once_at_its_place(stackd: Stackd, files
 
 
 @pytest.mark.parametrize("profiles", [("--profile", "debug"), ("--profile", "x", "--profile", "debug"), ("--profile", "*")])
-def test_a_profile_can_be_chosen(stackd: Stackd, files: Path, profiles: tuple[str, ...]) -> None:
+def test_profile_option_enables_services(stackd: Stackd, files: Path, profiles: tuple[str, ...]) -> None:
     write(files, {"shop.yaml": WEB + "  shell: {image: busybox, profiles: [debug]}\n"})
     assert list(long_form(stackd("config", "-f", "shop.yaml", "-o", "json"))["services"]) == ["web"]
     assert list(long_form(stackd("config", "-f", "shop.yaml", "-o", "json", *profiles))["services"]) == ["shell", "web"]
 
 
-def test_profiles_may_come_from_the_environment(stackd: Stackd, files: Path) -> None:
+def test_compose_profiles_variable_enables_services(stackd: Stackd, files: Path) -> None:
     write(files, {"shop.yaml": WEB + "  shell: {image: busybox, profiles: [debug]}\n"})
     stackd.environment["COMPOSE_PROFILES"] = "x,debug"
     assert "shell" in long_form(stackd("config", "-f", "shop.yaml", "-o", "json"))["services"]
 
 
-def test_paths_of_several_files_start_from_the_folder_of_the_first(stackd: Stackd, files: Path) -> None:
+def test_paths_in_merged_files_are_relative_to_the_first_file(stackd: Stackd, files: Path) -> None:
     mounts = "services:\n  web:\n    volumes: ['./{0}:/{0}']\n"
     write(files, {"a/one.yaml": WEB + "    volumes: ['./a:/a']\n", "b/two.yaml": mounts.format("b")})
     web = long_form(stackd("config", "-f", "a/one.yaml", "-f", "b/two.yaml", "-o", "json"))["services"]["web"]
     assert [mount["source"] for mount in web["volumes"]] == [f"{files}/a/a", f"{files}/a/b"]
 
 
-def test_paths_may_start_from_another_folder(stackd: Stackd, files: Path) -> None:
+def test_project_directory_sets_the_base_for_relative_paths(stackd: Stackd, files: Path) -> None:
     text = WEB + "    env_file: web.env\n    volumes: ['./html:/srv']\n    extends: {file: base.yml, service: app}\n"
     write(files, {"a/stack.yaml": text, "b/.env": "TAG=3", "b/web.env": "A=1", "b/base.yml": "services: {app: {user: u}}"})
     command = ("config", "-f", "a/stack.yaml", "--project-directory", "b")
@@ -97,7 +98,7 @@ def test_paths_may_start_from_another_folder(stackd: Stackd, files: Path) -> Non
     assert bodies["services"][0]["Name"] == "b_web"
 
 
-def test_mistakes_are_shown_in_the_file_that_has_them_wherever_paths_start(stackd: Stackd, files: Path) -> None:
+def test_error_in_an_extended_file_is_reported_at_its_real_path(stackd: Stackd, files: Path) -> None:
     text = "services: {web: {extends: {file: base.yml, service: app}}}"
     write(files, {"a/stack.yaml": text, "b/base.yml": "services: {app: {image: x, stop_signal: SIGFOO}}"})
     ended = stackd("validate", "-f", "a/stack.yaml", "--project-directory", "b")
@@ -107,7 +108,7 @@ def test_mistakes_are_shown_in_the_file_that_has_them_wherever_paths_start(stack
     assert ended.out.startswith("b/base.yml:1:41: error[spec.signal.bad]")
 
 
-def test_a_folder_of_several_stacks_has_each_read_in_its_own_folder(stackd: Stackd, files: Path) -> None:
+def test_each_stack_in_a_directory_uses_its_own_dotenv(stackd: Stackd, files: Path) -> None:
     needs = WEB.replace(":-none", ":?say which")
     write(files, {"a/stack.yaml": needs, "b/compose.yaml": needs, "a/.env": "TAG=1"})
     ended = stackd("validate", "-f", ".")
@@ -115,7 +116,7 @@ def test_a_folder_of_several_stacks_has_each_read_in_its_own_folder(stackd: Stac
     assert ended.out.endswith("2 files, 1 error\n")
 
 
-def test_what_is_deployed_and_planned_is_read_in_the_same_way(stackd: Stackd, files: Path) -> None:
+def test_plan_and_apply_load_stack_files_the_same_way(stackd: Stackd, files: Path) -> None:
     write(files, {"shop.yaml": WEB + "  shell: {image: busybox, profiles: [debug]}\n", "x.env": "TAG=4"})
     for command in (("plan",), ("apply", "--detach")):
         ended = stackd(*command, "-f", "shop.yaml", "--env-file", "x.env", "--profile", "debug", "-o", "json")
@@ -124,7 +125,7 @@ def test_what_is_deployed_and_planned_is_read_in_the_same_way(stackd: Stackd, fi
         assert [(each.name, each.task.container.image) for each in stack.services] == [("shell", "busybox"), ("web", "nginx:4")]
 
 
-def test_the_name_of_the_project_wins_over_the_files(stackd: Stackd, files: Path) -> None:
+def test_project_name_option_overrides_the_name_in_the_files(stackd: Stackd, files: Path) -> None:
     write(files, {"shop.yaml": "name: shop\n" + WEB, "more.yaml": "name: more\n"})
     assert long_form(stackd("config", "-f", "shop.yaml", "-p", "staging", "-o", "json"))["name"] == "staging"
     ended = stackd("apply", "--detach", "-f", "shop.yaml", "-f", "more.yaml", "--project-name", "staging")
@@ -134,21 +135,23 @@ def test_the_name_of_the_project_wins_over_the_files(stackd: Stackd, files: Path
 
 
 @pytest.mark.parametrize("command", [("config",), ("apply", "--detach"), ("plan",)])
-def test_a_name_that_loses_against_the_file_is_warned_of(stackd: Stackd, files: Path, command: tuple[str, ...]) -> None:
+def test_name_option_warns_if_the_file_sets_another_name(stackd: Stackd, files: Path, command: tuple[str, ...]) -> None:
     write(files, {"shop.yaml": "name: shop\n" + WEB})
     ended = stackd(*command, "-f", "shop.yaml", "-n", "staging")
     assert ended.code == 0
-    assert 'shop.yaml:1:7: warning[cli.name.unused]: the stack is "shop", as the file says, and not "staging"' in ended.err
-    assert "write -p staging" in ended.err
+    assert (
+        'shop.yaml:1:7: warning[cli.name.unused]: the stack is named "shop" in the file, so "staging" is ignored' in ended.err
+    )
+    assert "use -p staging" in ended.err
     for same in (("-n", "shop"), ("-n", "staging", "-p", "other")):
         assert "cli.name.unused" not in stackd(*command, "-f", "shop.yaml", *same).err
 
 
-def test_an_override_found_in_a_directory_is_warned_of_and_one_that_is_named_is_explained(stackd: Stackd, files: Path) -> None:
+def test_override_file_gives_a_warning_in_a_directory_and_a_merge_hint_when_named(stackd: Stackd, files: Path) -> None:
     write(files, {"compose.yaml": WEB, "compose.override.yaml": "services: {web: {user: u}}\n"})
     found = stackd("validate", "-f", ".")
     assert found.code == 0
     assert "warning[source.override.ignored]: compose.override.yaml is ignored" in found.out
     both = ("-f", "compose.yaml", "-f", "compose.override.yaml")
-    assert "with -n NAME the files become one stack" in stackd("validate", *both).out
+    assert "use -n NAME to merge the files" in stackd("validate", *both).out
     assert long_form(stackd("config", *both, "-o", "json"))["services"]["web"]["user"] == "u"

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The `stackd cluster` and `stackd node` commands: membership, settings, certificates and disaster recovery."""

@@ -1,4 +1,4 @@
-"""The certificate authority, and who may use the cluster from afar: `stackd cluster ca`."""
+"""`stackd cluster ca`: manage the cluster CA and the client certificates of remote users."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _ISSUE = "`stackd cluster ca user NAME --role ROLE`"
     ),
 )
 def ca() -> None:
-    """The certificates of nodes and people."""
+    """Manage the cluster CA and user certificates."""
 
 
 @ca.command(epilog=example("stackd cluster ca info"))
@@ -53,13 +53,13 @@ def ca() -> None:
 @host_option
 @pass_invocation
 def info(invocation: Invocation) -> None:
-    """Show the root certificate's digest, and how far a rotation is."""
+    """Show the root certificate digest and rotation progress."""
     with invocation.daemon() as daemon:
         found = daemon.call(CLUSTER_INFO, Empty())
     if invocation.as_json:
         click.echo(document("Authority", _facts(found)))
     else:
-        click.echo(page(authority_lines(found, invocation.now())) if found.root_digest else "The cluster has no certificates.")
+        click.echo(page(authority_lines(found, invocation.now())) if found.root_digest else "The cluster has no CA.")
 
 
 @ca.command(
@@ -69,21 +69,21 @@ def info(invocation: Invocation) -> None:
         "stackd cluster ca rotate > new-token    # with a user token in $STACKD_CONTEXT",
     )
 )
-@click.option("--ca-cert", metavar="FILE", help="Root certificate (PEM) to take instead of a new one.")
-@click.option("--ca-key", metavar="FILE", help="Its key (PEM).")
+@click.option("--ca-cert", metavar="FILE", help="Root certificate (PEM) to use instead of generating one.")
+@click.option("--ca-key", metavar="FILE", help="Private key (PEM) for --ca-cert.")
 @wait_options
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def rotate(invocation: Invocation, ca_cert: str | None, ca_key: str | None, detach: bool, timeout: Duration) -> None:
-    """Replace the root certificate.
+    """Rotate the root certificate.
 
-    The command ends when every node uses the new one. Nodes that are down hold it up; remove those that don't come back. Join
-    tokens are new afterwards. The contexts of people work until then, and have to be issued anew; one with which this is
-    called is replaced where it lies, and in place of a user token another one is printed.
+    Waits until every node uses the new certificate. Nodes that are down block the rotation; remove any that won't come back.
+    Join tokens are rotated too. User contexts work until the rotation ends and must then be reissued. The context used for this
+    command is replaced in place; if it is a user token, a new token is printed.
     """
     if bool(ca_cert) != bool(ca_key):
-        raise click.UsageError("--ca-cert and --ca-key belong together")
+        raise click.UsageError("--ca-cert and --ca-key must be used together")
     request = RotateRootRequest(root=content_of(ca_cert) if ca_cert else b"", key=content_of(ca_key) if ca_key else b"")
     with invocation.daemon() as daemon:
         found = daemon.call(ROTATE_ROOT, request)
@@ -93,23 +93,28 @@ def rotate(invocation: Invocation, ca_cert: str | None, ca_key: str | None, deta
         ]
     token = _put_in_place(invocation, own) if own is not None else ""
     if others:
-        click.echo(f"contexts work until the rotation ends; issue them anew for {', '.join(others)}: {_ISSUE}", err=True)
+        click.echo(f"contexts stop working when the rotation ends; reissue them for {', '.join(others)}: {_ISSUE}", err=True)
     try:
         if not detach:
-            with invocation.daemon() as daemon:  # with the new context: managers soon accept no other
-                settle(invocation, lambda: _sight(daemon), timeout, "it goes on; `stackd cluster ca info` shows it")
+            with invocation.daemon() as daemon:  # use the new context: managers will soon reject the old one
+                settle(
+                    invocation,
+                    lambda: _sight(daemon),
+                    timeout,
+                    "the rotation continues; run `stackd cluster ca info` to check its progress",
+                )
                 found = daemon.call(CLUSTER_INFO, Empty())
     finally:
         if invocation.as_json:
             click.echo(document("Authority", _facts(found) | ({"token": token} if token else {})))
     if not invocation.as_json:
-        how_far = "The root certificate is being replaced; `stackd cluster ca info` shows how far it is."
+        how_far = "Root certificate rotation started; run `stackd cluster ca info` to check its progress."
         done = f"Every node uses the new root certificate ({found.root_digest})."
         click.echo(how_far if detach else done, err=bool(token))
 
 
 def _issue_own_anew(invocation: Invocation, daemon: Daemon) -> Context | None:
-    """The context with which this was called, with a certificate of the new root; None if there is none."""
+    """Reissue the caller's context under the new root certificate. Return None if the command was run without a context."""
     if not invocation.given_context:
         return None
     present, key = load_context(invocation.given_context, invocation.environment), NodeKey.create()
@@ -119,15 +124,20 @@ def _issue_own_anew(invocation: Invocation, daemon: Daemon) -> Context | None:
 
 
 def _put_in_place(invocation: Invocation, context: Context) -> str:
-    """Let this context take the place of the one with which this was called, and go on with it; the user token that it is, ""
-    for a file. A token can't be replaced where it is, so it is shown at once: it counts whatever becomes of the waiting."""
+    """Replace the caller's context with `context` and use it for later calls. Return the new user token, or "" for a context
+    file.
+
+    A token can't be replaced in place, so it is printed immediately: the user needs it even if the wait for the rotation fails.
+    """
     if (path := invocation.context_file()) is not None:
         store_context(path, context)
-        click.echo(f"the context {path} is a new one", err=True)
+        click.echo(f"updated context {path}", err=True)
         return ""
     token = encode_token(context)
     invocation.go_on_with(token)
-    click.echo(f"the user token of {context.name} works until the rotation ends; this one takes its place", err=True)
+    click.echo(
+        f"the user token of {context.name} stops working when the rotation ends; replace it with this new token", err=True
+    )
     if not invocation.as_json:
         click.echo(token)
     return token
@@ -144,10 +154,10 @@ def _facts(found: ClusterInfoView) -> dict[str, object]:
 def _sight(daemon: Daemon) -> Sight:
     rotation = daemon.call(CLUSTER_INFO, Empty()).rotation
     if rotation is None:
-        return Sight({"root": "every node has moved"}, True)
+        return Sight({"root": "all nodes use the new root"}, True)
     names = {one.id: one.hostname for one in daemon.call(NODES, Empty()).items}
     behind = ", ".join(names.get(one, one) for one in rotation.behind)
-    return Sight({"root": f"{count(len(rotation.behind), 'node')} still to move: {behind}" if behind else "ending"}, False)
+    return Sight({"root": f"waiting for {count(len(rotation.behind), 'node')}: {behind}" if behind else "finishing"}, False)
 
 
 @ca.command(
@@ -161,18 +171,18 @@ def _sight(daemon: Daemon) -> Sight:
 )
 @click.argument("name")
 @click.option(
-    "--role", type=click.Choice([one.value for one in UserRole]), help="What that one may do: look, deploy, or everything."
+    "--role", type=click.Choice([one.value for one in UserRole]), help="Role of the user: read-only, deploy, or full access."
 )
-@click.option("--expiry", type=DURATION, help="How long the certificate lives (default: a year).")
-@click.option("--out", type=click.Path(path_type=Path, dir_okay=False), help="Write the context there, for its owner alone.")
+@click.option("--expiry", type=DURATION, help="Validity period of the certificate (default: one year).")
+@click.option("--out", type=click.Path(path_type=Path, dir_okay=False), help="Write the context to this file, with mode 0600.")
 @click.option(
     "--docker-certs",
     type=click.Path(path_type=Path, file_okay=False),
     metavar="DIR",
-    help="Write what $DOCKER_CERT_PATH wants there instead: ca.pem, cert.pem and key.pem.",
+    help="Write ca.pem, cert.pem and key.pem to DIR for $DOCKER_CERT_PATH, instead of a context.",
 )
-@click.option("--token", "as_token", is_flag=True, help="One line for $STACKD_CONTEXT instead, for a CI job's secrets.")
-@click.option("--rm", "remove", is_flag=True, help="Let that one in no longer; what is open ends at once.")
+@click.option("--token", "as_token", is_flag=True, help="Print a one-line token for $STACKD_CONTEXT, for use in CI.")
+@click.option("--rm", "remove", is_flag=True, help="Revoke the user's access and close their open connections.")
 @host_option
 @pass_invocation
 def user(
@@ -185,18 +195,18 @@ def user(
     as_token: bool,
     remove: bool,
 ) -> None:
-    """Let a person use the cluster from afar.
+    """Grant or revoke remote access for a user.
 
-    Prints the context for `--context`. The key in it is made here and is known to nobody else.
+    Prints a context for `--context`. Its private key is generated locally and is never sent to the cluster.
     """
     if remove is (role is not None):
-        raise click.UsageError("give either --role or --rm")
+        raise click.UsageError("specify either --role or --rm")
     if docker_certs is not None and (as_token or out is not None):
-        raise click.UsageError("--docker-certs goes without --out and --token")
+        raise click.UsageError("--docker-certs cannot be combined with --out or --token")
     if remove and (as_token or out is not None or docker_certs is not None or expiry):
-        raise click.UsageError("--rm goes alone")
+        raise click.UsageError("--rm cannot be combined with other options")
     if out is not None and out.exists():
-        raise _not_written(out, "there is a file already")
+        raise _not_written(out, "file already exists")
     with invocation.daemon() as daemon:
         if role is None:
             daemon.call(REMOVE_USER, UserRequest(name=name))
@@ -227,7 +237,7 @@ def _context(name: str, role: str, key: NodeKey, issued: IssuedUser) -> Context:
 
 
 def _hand_over(text: str, out: Path | None) -> None:
-    """Print the context, or write it to a new file that only its owner can read."""
+    """Print `text`, or write it to the new file `out` with mode 0600."""
     if out is None:
         click.echo(text, nl=False)
         return
@@ -241,7 +251,7 @@ def _hand_over(text: str, out: Path | None) -> None:
 
 
 def _not_written(out: Path, why: str) -> StackdError:
-    return StackdError("cli.context.not_written", f"can't write {out}: {why}", hint="choose another file with --out")
+    return StackdError("cli.context.not_written", f"cannot write {out}: {why}", hint="choose another file with --out")
 
 
 @ca.command(epilog=example("stackd cluster ca users"))
@@ -249,7 +259,7 @@ def _not_written(out: Path, why: str) -> StackdError:
 @host_option
 @pass_invocation
 def users(invocation: Invocation) -> None:
-    """List the people who may use the cluster from afar."""
+    """List the users who have remote access to the cluster."""
     with invocation.daemon() as daemon:
         found = daemon.call(USERS, Empty()).items
     match invocation.output:

@@ -1,4 +1,4 @@
-"""`stackd cluster`: the cluster as a whole."""
+"""`stackd cluster`: the command group, and the commands that show and update cluster settings."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from stackd.cli.render.formats import document
 
 _NO_LEADER = "manager.no_leader"
 _LOST_QUORUM = (
-    "if it stays so, bring back the managers that this one doesn't reach; only if they are gone for good: `stackd cluster "
+    "if this persists, restore the unreachable managers; only if they are permanently lost, see `stackd cluster "
     "force-new --help`"
 )
 _REMOVED = "daemon.removed"
@@ -47,7 +47,7 @@ _NO_CLUSTER_HERE = ("daemon.no_cluster", "daemon.not_a_manager", "daemon.locked"
     epilog=example("stackd cluster init --advertise-addr 10.0.0.1", "stackd cluster join --token STKN-1-... 10.0.0.1"),
 )
 def cluster() -> None:
-    """Form a cluster, and show and change it as a whole."""
+    """Manage the cluster."""
 
 
 @click.command(epilog=example("stackd cluster info", "stackd cluster info -o json"))
@@ -55,9 +55,10 @@ def cluster() -> None:
 @host_option
 @pass_invocation
 def info(invocation: Invocation) -> None:
-    """Show the cluster, and this node's place in it.
+    """Show information about the cluster and this node.
 
-    On a worker, or on a node in no cluster, only the latter; and while nobody leads, followed by the error that says so.
+    On a worker, or on a node that isn't in a cluster, only the node is shown. If the cluster has no leader, the node is shown
+    and the command then fails with that error.
     """
     with invocation.daemon() as daemon:
         here = daemon.call(LOCAL_NODE, Empty()) if invocation.is_local else None
@@ -89,44 +90,49 @@ def info(invocation: Invocation) -> None:
         "stackd cluster update --acme-email ops@example.com",
     )
 )
-@click.option("--rebalance", type=int, metavar="N", help="Move N tasks at a time to a node that joins or comes back; 0: none.")
-@click.option("--history", type=int, metavar="N", help="Records of tasks that are kept per slot.")
+@click.option(
+    "--rebalance", type=int, metavar="N", help="Move N tasks at a time to a node that joins or recovers (0 to disable)."
+)
+@click.option("--history", type=int, metavar="N", help="Number of task records to keep per slot.")
 @click.option(
     "--default-addr-pool",
     "pools",
     multiple=True,
     metavar="CIDR",
-    help="Where the subnets of new networks are taken from (repeatable; takes the place of those before).",
+    help="Address pool for the subnets of new networks (repeatable; replaces the current pools).",
 )
-@click.option("--default-addr-pool-mask-length", "mask_length", type=int, metavar="BITS", help="Size of those subnets.")
-@click.option("--cert-expiry", type=DURATION, help="How long certificates of nodes live that are issued from now on.")
-@click.option("--autolock/--no-autolock", default=None, help="Whether a manager needs the unlock key to start.")
+@click.option("--default-addr-pool-mask-length", "mask_length", type=int, metavar="BITS", help="Prefix length of new subnets.")
+@click.option("--cert-expiry", type=DURATION, help="Validity period of newly issued node certificates.")
+@click.option("--autolock/--no-autolock", default=None, help="Require the unlock key to start a manager.")
 @click.option(
     "--allow-add",
     "allow",
     multiple=True,
     metavar="PATH",
-    help="A path of hosts that stack files of deployers and git sources may use; `host` is everything (repeatable).",
+    help="Allow stacks from deployers and git sources to use a host path; `host` allows all host access (repeatable).",
 )
-@click.option("--backup-to", metavar="TARGET", help="Back up the cluster's own state there on a schedule. `off`: no more.")
-@click.option("--backup-schedule", metavar="CRON", help='When, in UTC (default: "0 4 * * *").')
-@click.option("--allow-rm", "disallow", multiple=True, metavar="PATH", help="One that they may not any more (repeatable).")
+@click.option(
+    "--backup-to", metavar="TARGET", help="Backup target for scheduled backups of the cluster state (`off` to disable)."
+)
+@click.option("--backup-schedule", metavar="CRON", help='Backup schedule, in UTC (default: "0 4 * * *").')
+@click.option("--allow-rm", "disallow", multiple=True, metavar="PATH", help="Remove an allowed host path (repeatable).")
 @click.option(
     "--acme-email",
     metavar="ADDRESS",
-    help="Get certificates for public host names, and agree to the authority's terms; it writes to ADDRESS. `off`: no more.",
+    help="Enable ACME certificates for public host names with this contact address, and accept the CA's terms (`off` to "
+    "disable).",
 )
-@click.option("--acme-directory", default="", metavar="URL", help="Of another authority than Let's Encrypt.")
-@click.option("--acme-roots", type=click.File("rb"), help="Root certificates to trust for it, beside the system's.")
+@click.option("--acme-directory", default="", metavar="URL", help="ACME directory URL (default: Let's Encrypt).")
+@click.option("--acme-roots", type=click.File("rb"), help="Additional root certificates to trust for the ACME server.")
 @click.option(
     "--acme-challenge",
     type=click.Choice(("http-01", "tls-alpn-01", "dns-01")),
-    help="How it sees that names are yours: it asks at port 80, at port 443, or in DNS (default: http-01).",
+    help="ACME challenge type, validated on port 80, on port 443 or in DNS respectively (default: http-01).",
 )
 @click.option(
     "--acme-hook",
     metavar="PROGRAM",
-    help="A program on all managers that changes DNS, for dns-01 and names with a *. `off`: none any more.",
+    help="Program that updates DNS records for dns-01 and wildcard names; must exist on all managers (`off` to remove).",
 )
 @output_option("table", "json")
 @host_option
@@ -149,9 +155,9 @@ def update(
     backup_to: str | None,
     backup_schedule: str | None,
 ) -> None:
-    """Change settings of the cluster, and show them."""
+    """Update the cluster settings and print them."""
     if acme_email is None and (acme_directory or acme_roots):
-        raise click.UsageError("an authority needs --acme-email, too")
+        raise click.UsageError("--acme-directory and --acme-roots require --acme-email")
     request = ClusterRequest(
         history=history,
         rebalance=rebalance,
@@ -178,5 +184,5 @@ def update(
 
 
 def _set_autolock(daemon: Daemon, on: bool | None) -> str:
-    """The unlock key if managers are locked from now on."""
+    """Turn autolock on or off, unless `on` is None. Return the unlock key if autolock was turned on, else ""."""
     return daemon.call(SET_AUTOLOCK, AutolockRequest(on=on)).key if on is not None else ""

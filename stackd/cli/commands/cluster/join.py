@@ -1,4 +1,4 @@
-"""How a node comes into a cluster and leaves it: `stackd cluster init|join|join-token|leave`."""
+"""`stackd cluster init|join|join-token|leave`: create, join and leave a cluster."""
 
 from __future__ import annotations
 
@@ -34,19 +34,19 @@ from stackd.engine.state.policy import HOST
 from stackd.engine.state.values import Availability, Role
 
 _IDLE, _ALONE = "idle", "alone"
-_GOES_ON = "what has begun goes on; `stackd cluster info` shows it"
+_GOES_ON = "the operation continues; run `stackd cluster info` to check its progress"
 
 _LISTEN = click.option(
     "--listen-addr",
     default="",
     metavar="HOST[:PORT]",
-    help="Where it listens as a manager, on this port and the two that follow (default: all addresses, port 2377).",
+    help="Manager listen address; the next two ports are used too (default: all addresses, port 2377).",
 )
 _ADVERTISE = click.option(
     "--advertise-addr",
     default="",
     metavar="HOST[:PORT]",
-    help="Where others reach it as a manager (default: the address of the default route).",
+    help="Manager address advertised to other nodes (default: the address of the default route).",
 )
 
 
@@ -59,9 +59,9 @@ _ADVERTISE = click.option(
 )
 @_LISTEN
 @_ADVERTISE
-@click.option("--ca-cert", metavar="FILE", help="Root certificate (PEM) to use instead of a new one.")
-@click.option("--ca-key", metavar="FILE", help="Its key (PEM).")
-@click.option("--git", metavar="URL", help="Repository to follow from the first minute, as the source main.")
+@click.option("--ca-cert", metavar="FILE", help="Root certificate (PEM) to use instead of generating one.")
+@click.option("--ca-key", metavar="FILE", help="Private key (PEM) for --ca-cert.")
+@click.option("--git", metavar="URL", help="Git repository to deploy from, added as the source main.")
 @repository_options
 @output_option("table", "json")
 @own_host_option
@@ -75,14 +75,14 @@ def init(
     git: str | None,
     said: dict[str, Any],
 ) -> None:
-    """Found a cluster that others can join.
+    """Initialize a cluster.
 
-    This node is its first manager: `stackd daemon` or `stackd up` runs here, and what it runs already stays.
+    This node becomes the first manager. `stackd daemon` or `stackd up` must be running on it; existing stacks keep running.
     """
     if bool(ca_cert) != bool(ca_key):
-        raise click.UsageError("--ca-cert and --ca-key belong together")
+        raise click.UsageError("--ca-cert and --ca-key must be used together")
     if said and not git:
-        raise click.UsageError("--ref, --path, --interval and what opens a repository belong to --git")
+        raise click.UsageError("--ref, --path, --interval and the other repository options require --git")
     if git:
         git = typed_url(git)
         check_repository(git, said)
@@ -104,24 +104,26 @@ def init(
         click.echo(document("Node", here))
         return
     click.echo(f"Cluster initialized: this node ({here.node_id}) is now a manager.\n\n{join_page('worker', token)}")
-    click.echo("To add a manager, run `stackd cluster join-token manager` and follow what it says.")
+    click.echo("To add a manager, run `stackd cluster join-token manager` and follow the instructions.")
     if git:
-        click.echo(f"\nIt follows {git} as the source {MAIN}; `stackd status` shows what comes of that.")
+        click.echo(f"\nAdded {git} as the source {MAIN}; run `stackd status` to see its sync status.")
     if HOST not in allowed:
         click.echo(f"\n{allowed_page(allowed)}")
 
 
 def _check_follows_nothing(daemon: Daemon) -> None:
-    """Raises Refused if `stackd up` has given the node its main source already: that is found before the cluster is founded."""
+    """Raise Refused if `stackd up` has already created the main source. This is checked before the cluster is initialized."""
     sources = daemon.call(SOURCES, Empty()).items if daemon.call(LOCAL_NODE, Empty()).state == _ALONE else ()
     if main := next((one for one in sources if one.name == MAIN), None):
-        hint = f"`stackd cluster init` without --git keeps it; then `stackd source update {MAIN} --git URL` changes it"
-        raise Refused("source.exists", f'there is a source "{MAIN}" already, which follows {main.location}', hint=hint)
+        hint = f"run `stackd cluster init` without --git, then `stackd source update {MAIN} --git URL` to change the source"
+        raise Refused("source.exists", f'source "{MAIN}" already exists, with location {main.location}', hint=hint)
 
 
 @click.command(epilog=example("stackd cluster join --token STKN-1-... 10.0.0.1", "stackd cluster join --token - 10.0.0.1:2377"))
 @click.argument("manager", metavar="HOST[:PORT]")
-@click.option("--token", required=True, metavar="TOKEN", help="What `join-token` prints on a manager; - reads it from stdin.")
+@click.option(
+    "--token", required=True, metavar="TOKEN", help="Join token from `stackd cluster join-token` (- to read from stdin)."
+)
 @_LISTEN
 @_ADVERTISE
 @click.option(
@@ -129,14 +131,14 @@ def _check_follows_nothing(daemon: Daemon) -> None:
     type=click.Choice([one.value for one in Availability]),
     default="active",
     show_default=True,
-    help="Whether it takes tasks.",
+    help="Availability of the node.",
 )
 @click.option(
     "--timeout",
     type=DURATION,
     default=DEFAULT_WAIT,
     show_default=True,
-    help="Stop waiting until it is ready. 0 waits for ever.",
+    help="Maximum time to wait for the node to be ready (0 for no limit).",
 )
 @output_option("table", "json")
 @own_host_option
@@ -150,10 +152,10 @@ def join(
     availability: str,
     timeout: Duration,
 ) -> None:
-    """Let this node join a cluster.
+    """Join a cluster as a worker or manager.
 
-    HOST is any of its managers. The token says whether the node comes as a worker or as a manager. `stackd daemon` runs here
-    already; the command ends when the node is ready.
+    HOST is the address of any manager. The token determines the node's role. `stackd daemon` must be running on this host. The
+    command waits until the node is ready.
     """
     request = JoinClusterRequest(
         token=content_of("-").decode("ascii", "replace").strip() if token == "-" else token,
@@ -163,7 +165,7 @@ def join(
         availability=availability,
     )
     with invocation.own_daemon() as daemon:
-        click.echo(f"asking {manager} for a place in its cluster", err=True)
+        click.echo(f"joining the cluster at {manager}", err=True)
         joined = in_background(lambda: daemon.call(JOIN_CLUSTER, request))
         settle(invocation, lambda: _join_sight(daemon, joined), timeout, _GOES_ON)
         joined.result()
@@ -175,7 +177,7 @@ def join(
 
 
 def _join_sight(daemon: Daemon, joined: Future[LocalNodeView]) -> Sight:
-    """How far the node is, which has come to the end of it when it is ready, or was refused."""
+    """Poll the progress of a join. The join is done when the node is ready or the request has failed."""
     here = daemon.call(LOCAL_NODE, Empty())
     if joined.done() and joined.exception() is not None:
         return Sight({}, True)
@@ -184,7 +186,9 @@ def _join_sight(daemon: Daemon, joined: Future[LocalNodeView]) -> Sight:
 
 
 def _progress(here: LocalNodeView, *, ready: bool) -> str:
-    """One line; "" while there is nothing to tell. What a command is at says more than what the node waits for."""
+    """Return a progress line for the joining node, or "". The current operation takes precedence over the node's status
+    message.
+    """
     if ready:
         return f"{here.state}: ready"
     if here.state == _IDLE:
@@ -195,15 +199,15 @@ def _progress(here: LocalNodeView, *, ready: bool) -> str:
 
 @click.command(epilog=example("stackd cluster join-token worker", "stackd cluster join-token --rotate manager"))
 @click.argument("role", type=click.Choice([one.value for one in Role]))
-@click.option("--rotate", is_flag=True, help="Make a new one first; the one before lets nobody in any more.")
-@click.option("-q", "--quiet", is_flag=True, help="Print the token alone.")
+@click.option("--rotate", is_flag=True, help="Rotate the join token; the old token stops working.")
+@click.option("-q", "--quiet", is_flag=True, help="Only print the token.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def join_token(invocation: Invocation, role: str, rotate: bool, quiet: bool) -> None:
-    """Show with which command another node joins.
+    """Print the command for joining the cluster.
 
-    A token is a secret: with a manager's one gets the keys of the cluster.
+    Keep join tokens secret: a manager token gives access to the cluster's keys.
     """
     request = JoinTokenRequest(role=Role(role))
     with invocation.daemon() as daemon:
@@ -213,7 +217,7 @@ def join_token(invocation: Invocation, role: str, rotate: bool, quiet: bool) -> 
     elif quiet:
         click.echo(answer.token)
     else:
-        done = f"The join token of {role}s is a new one.\n\n" if rotate else ""
+        done = f"Rotated the {role} join token.\n\n" if rotate else ""
         click.echo(f"{done}{join_page(role, answer)}", nl=False)
 
 
@@ -221,14 +225,14 @@ def join_token(invocation: Invocation, role: str, rotate: bool, quiet: bool) -> 
 @click.option(
     "--force",
     is_flag=True,
-    help="Also if no manager answers, or if this is a manager that the others can't do without: its part of the state is lost.",
+    help="Leave even if no manager responds, or if this manager is needed for quorum. Its copy of the cluster state is lost.",
 )
 @own_host_option
 @pass_invocation
 def leave(invocation: Invocation, force: bool) -> None:
-    """Take this node out of its cluster.
+    """Leave the cluster.
 
-    Its tasks are stopped, and start elsewhere. A manager is let go only if the others can agree on something without it.
+    The node's tasks are stopped and rescheduled on other nodes. A manager can leave only if the others keep a quorum.
     """
     with invocation.own_daemon() as daemon:
         left = in_background(lambda: daemon.call(LEAVE_CLUSTER, LeaveClusterRequest(force=force)))
@@ -238,7 +242,7 @@ def leave(invocation: Invocation, force: bool) -> None:
 
 
 def _leave_sight(daemon: Daemon, left: Future[LocalNodeView]) -> Sight:
-    """A node that has left has nothing more to tell."""
+    """Poll the progress of leaving the cluster. The node isn't queried once it has left."""
     if left.done():
         return Sight({}, True)
     here = daemon.call(LOCAL_NODE, Empty())

@@ -1,4 +1,4 @@
-"""`stackd node`: the machines, and what they are for."""
+"""`stackd node`: list, inspect, update and remove nodes."""
 
 from __future__ import annotations
 
@@ -29,21 +29,21 @@ from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.engine.state.values import Availability, Role
 
 SELF = "self"
-"""Stands for the node that answers, as in Docker."""
+"""Node name that refers to the node handling the request, as in Docker."""
 
 _NO_MANAGER = ("daemon.not_a_manager", "api.access.denied")
-"""How a node refuses that was a manager until now: of its own accord, or because the leader doesn't hear it any more."""
+"""Error codes from a manager that was just demoted: either it rejects the call itself, or the leader no longer accepts it."""
 
-_GOES_ON = "it goes on; `stackd node ls` shows it, and `stackd cluster info` there what a node waits for"
+_GOES_ON = "the change continues; run `stackd node ls`, or `stackd cluster info` on the node, to check its progress"
 
 _OVER = frozenset(state.word for state in TaskState if is_terminal(state))
 
 
 @click.group(cls=Group, epilog=example("stackd node ls", "stackd node update --availability drain east"))
 def node() -> None:
-    """Show and change the nodes of the cluster.
+    """Manage nodes.
 
-    A node is named by its hostname, its id or the beginning of it; `self` is the one that answers.
+    Specify a node by hostname, ID or ID prefix. `self` is the node that the CLI is connected to.
     """
 
 
@@ -52,7 +52,7 @@ def node() -> None:
 @host_option
 @pass_invocation
 def ls(invocation: Invocation) -> None:
-    """List nodes; a star marks the one that answers."""
+    """List nodes. An asterisk marks the connected node."""
     with invocation.daemon() as daemon:
         nodes = _nodes(daemon)
     print_list(invocation, "NodeList", nodes, lambda wide: node_table(nodes, wide=wide), (one.hostname for one in nodes))
@@ -64,7 +64,7 @@ def ls(invocation: Invocation) -> None:
 @host_option
 @pass_invocation
 def inspect(invocation: Invocation, name: str) -> None:
-    """Show one node in full."""
+    """Show detailed information about a node."""
     with invocation.daemon() as daemon:
         one = _node(daemon, name)
     click.echo(document("Node", one) if invocation.as_json else node_page(one, invocation.now()))
@@ -72,15 +72,15 @@ def inspect(invocation: Invocation, name: str) -> None:
 
 @node.command(epilog=example("stackd node ps", "stackd node ps east --no-history"))
 @click.argument("names", nargs=-1)
-@click.option("--no-history", is_flag=True, help="Leave out tasks that are over.")
-@click.option("--no-trunc", is_flag=True, help="Show whole ids and errors.")
+@click.option("--no-history", is_flag=True, help="Hide finished tasks.")
+@click.option("--no-trunc", is_flag=True, help="Don't truncate IDs and errors.")
 @output_option("table", "wide", "json", "name")
 @host_option
 @pass_invocation
 def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trunc: bool) -> None:
-    """List the tasks of nodes.
+    """List the tasks on one or more nodes.
 
-    Those of the node that answers if none is named.
+    Defaults to the node that the CLI is connected to.
     """
     with invocation.daemon() as daemon:
         ids = [_node(daemon, name).id for name in names or (SELF,)]
@@ -100,17 +100,19 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
 @click.option(
     "--availability",
     type=click.Choice([one.value for one in Availability]),
-    help="active takes tasks, pause keeps those it has and takes no more, drain moves all of them away.",
+    help="active accepts new tasks; pause keeps existing tasks but accepts no new ones; drain moves all tasks away.",
 )
-@click.option("--role", type=click.Choice([one.value for one in Role]), help="What it shall be, as `promote` and `demote`.")
+@click.option(
+    "--role", type=click.Choice([one.value for one in Role]), help="Role of the node (same as `promote` and `demote`)."
+)
 @click.option("--label-add", "labels", multiple=True, metavar="KEY[=VALUE]", help="Add or replace a label (repeatable).")
 @click.option("--label-rm", "labels_removed", multiple=True, metavar="KEY", help="Remove a label (repeatable).")
 @click.option(
     "--entry",
     metavar="on|off|HTTP:HTTPS",
-    help="Take requests for host names, at ports 80 and 443 or at these; or no more.",
+    help="Make this an entry node, which serves host names on ports 80 and 443 or on the given ports.",
 )
-@click.option("--yes", is_flag=True, help="Drain without asking, also where that stops services whose data is on the node.")
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation if draining stops services with data on the node.")
 @wait_options
 @host_option
 @pass_invocation
@@ -126,15 +128,15 @@ def update(
     detach: bool,
     timeout: Duration,
 ) -> None:
-    """Change a node, and wait until it is so.
+    """Update a node and wait for the change to take effect.
 
-    With `--availability drain` that is when nothing runs there any more. Services whose data lies on the node stop with it.
+    With `--availability drain`, waits until no tasks run on the node. Services with volumes on the node are stopped.
     """
     if entry is not None:
         _check_entry(entry)
         labels, labels_removed = (*labels, f"{ENTRY_LABEL}={entry}"), tuple({*labels_removed} - {ENTRY_LABEL})
     if not (availability or role or labels or labels_removed):
-        raise click.UsageError("say what to change: --availability, --role, --label-add, --label-rm or --entry")
+        raise click.UsageError("nothing to update: specify --availability, --role, --label-add, --label-rm or --entry")
     with invocation.daemon() as daemon:
         present = _node(daemon, name)
         if availability == Availability.DRAIN and present.availability != Availability.DRAIN:
@@ -156,19 +158,22 @@ def update(
 
 
 def _check_entry(value: str) -> None:
-    """Raises BadParameter for what is neither on, off nor two ports."""
+    """Raise BadParameter unless the `--entry` value is "on", "off" or a pair of ports."""
     ports = [int(part) for part in value.split(":") if part.isdecimal()]
     if value not in ("on", "off") and (value.count(":") != 1 or len(ports) != 2 or not all(0 < port < 65536 for port in ports)):
-        raise click.BadParameter(f'"{value}" is neither on, off nor two ports such as 8080:8443', param_hint="--entry")
+        raise click.BadParameter(f'"{value}" must be on, off or two ports such as 8080:8443', param_hint="--entry")
 
 
 def _tell_what_stops(invocation: Invocation, daemon: Daemon, target: NodeView, *, yes: bool) -> None:
-    """Say which tasks can't go elsewhere, and how they could. A person is asked; a script that drained nodes before goes on."""
+    """Warn about tasks that a drain would stop because their volumes are on the node, and show how to move them.
+
+    Only interactive users are asked to confirm, so that existing drain scripts keep working.
+    """
     try:
         volumes = daemon.call(VOLUMES, Empty()).items
     except StackdError as error:
         if error.code == "api.method.unknown":
-            return  # an older manager: it moves every task
+            return  # an older manager, which moves every task
         raise
     held = ((one.name, [slot for slot in one.used_by if _is_one_of_some(slot)]) for one in volumes if one.node_id == target.id)
     stopping = {name: slots for name, slots in held if slots}
@@ -176,15 +181,15 @@ def _tell_what_stops(invocation: Invocation, daemon: Daemon, target: NodeView, *
         return
     takers = [one.hostname for one in _nodes(daemon) if one.id != target.id and (one.state, one.availability) == _TAKES_TASKS]
     to = takers[0] if len(takers) == 1 else "NODE"
-    click.echo(f"These stop until {target.hostname} takes tasks again, unless you move their data first:", err=True)
+    click.echo(f"These tasks will stop until {target.hostname} is active again, unless you move their volumes first:", err=True)
     for name, slots in stopping.items():
         click.echo(f"  {', '.join(slots)}: `stackd volume move {name} --to {to}`", err=True)
-    if invocation.interactive and not yes and not click.confirm("Drain it now?", err=True):
+    if invocation.interactive and not yes and not click.confirm("Drain the node now?", err=True):
         raise Refused("node.drain.declined", "nothing was changed")
 
 
 def _is_one_of_some(slot: str) -> bool:
-    """Whether this is one of the tasks of a service, and not the one that a global service has on each node."""
+    """Return True if the task name has a slot number, i.e. the task doesn't belong to a global service."""
     return slot.rpartition(".")[2].isdigit()
 
 
@@ -194,7 +199,7 @@ def _is_one_of_some(slot: str) -> bool:
 @host_option
 @pass_invocation
 def promote(invocation: Invocation, names: tuple[str, ...], detach: bool, timeout: Duration) -> None:
-    """Make workers managers, and wait until they are."""
+    """Promote one or more nodes to manager."""
     _change_role(invocation, names, Role.MANAGER, detach=detach, timeout=timeout)
 
 
@@ -204,22 +209,22 @@ def promote(invocation: Invocation, names: tuple[str, ...], detach: bool, timeou
 @host_option
 @pass_invocation
 def demote(invocation: Invocation, names: tuple[str, ...], detach: bool, timeout: Duration) -> None:
-    """Make managers workers, and wait until they are.
+    """Demote one or more managers to worker.
 
-    Refused if the managers that are left could not agree on anything.
+    Fails if the remaining managers would not have a quorum.
     """
     _change_role(invocation, names, Role.WORKER, detach=detach, timeout=timeout)
 
 
 @node.command(epilog=example("stackd node rm west", "stackd node rm --force west"))
 @click.argument("names", nargs=-1, required=True)
-@click.option("--force", is_flag=True, help="Also if it isn't down; its tasks are started elsewhere at once.")
+@click.option("--force", is_flag=True, help="Remove the node even if it isn't down; its tasks are rescheduled immediately.")
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...], force: bool) -> None:
-    """Take nodes out of the cluster for good.
+    """Remove one or more nodes from the cluster.
 
-    A node that is up leaves by itself with `stackd cluster leave`; a manager is demoted first.
+    To remove a running node, run `stackd cluster leave` on it. Demote a manager before removing it.
     """
     with invocation.daemon() as daemon:
         for name in names:
@@ -229,25 +234,25 @@ def rm(invocation: Invocation, names: tuple[str, ...], force: bool) -> None:
 
 
 def _nodes(daemon: Daemon) -> tuple[NodeView, ...]:
-    """All nodes, the one that was asked marked."""
+    """Return all nodes, with `self_` set on the node that the CLI is connected to."""
     asked, nodes = daemon.call(VERSION, Empty()).node_id, daemon.call(NODES, Empty()).items
     return tuple(msgspec.structs.replace(one, self_=one.id == asked) for one in nodes) if asked else nodes
 
 
 def _node(daemon: Daemon, name: str) -> NodeView:
-    """The node that people call `name`. Raises NotFound("node.unknown") or Refused("node.ambiguous")."""
+    """Find a node by hostname, ID, ID prefix or "self". Raises NotFound("node.unknown") or Refused("node.ambiguous")."""
     nodes = _nodes(daemon)
     exactly = [one for one in nodes if name in (one.id, one.hostname) or (name == SELF and one.self_)]
     found = exactly or [one for one in nodes if len(name) >= 4 and one.id.startswith(name)]
     if not found:
-        raise NotFound("node.unknown", f'no node named "{name}"', hint="`stackd node ls` lists them")
+        raise NotFound("node.unknown", f'no node named "{name}"', hint="run `stackd node ls` to list nodes")
     if len(found) > 1:
         raise several_nodes(name, ((one.id, one.state) for one in found))
     return found[0]
 
 
 def _change_role(invocation: Invocation, names: Sequence[str], role: Role, *, detach: bool, timeout: Duration) -> None:
-    """One after the other: what the managers can do without depends on how many there are by then."""
+    """Change the role of each node in turn, because the quorum check depends on the current number of managers."""
     with invocation.daemon() as daemon:
         ids = [_node(daemon, name).id for name in names]
         waiting = _Waiting(invocation, daemon, timeout)
@@ -261,11 +266,13 @@ def _change_role(invocation: Invocation, names: Sequence[str], role: Role, *, de
 _TAKES_TASKS = ("ready", Availability.ACTIVE)
 
 _Judge = Callable[[NodeView], tuple[str, bool]]
-"""How far a node is, in words, and whether it is there."""
+"""A function that returns a node's progress message, and True if the node has reached the desired state."""
 
 
 class _Waiting:
-    """Waits for nodes. Made before anything is changed: the node that answers may be the one that can't be asked any more."""
+    """Waits for node updates to take effect. Create it before the update, which may demote the node that the CLI is connected
+    to.
+    """
 
     def __init__(self, invocation: Invocation, daemon: Daemon, timeout: Duration) -> None:
         self._invocation = invocation
@@ -279,7 +286,7 @@ class _Waiting:
         except Refused as refusal:
             if refusal.code not in _NO_MANAGER or self._asked != node_id:
                 raise
-            # The node that answers was demoted: that it refuses is what was waited for.
+            # The connected node was demoted, so its rejection shows that the change took effect.
             if self._invocation.is_local:
                 self._settle(self._own_sight)
 
@@ -291,7 +298,7 @@ class _Waiting:
             if one.id == node_id:
                 words, done = judge(one)
                 return Sight({node_id: f"{one.hostname}: {words}"}, done)
-        return Sight({}, True)  # it has left meanwhile
+        return Sight({}, True)  # the node has left the cluster
 
     def _own_sight(self) -> Sight:
         here = self._daemon.call(LOCAL_NODE, Empty())
@@ -299,14 +306,16 @@ class _Waiting:
 
 
 def _drained(daemon: Daemon, one: NodeView) -> tuple[str, bool]:
-    """Those count as well that were told to stop and haven't yet."""
+    """Return the progress of a node drain, and True once it is complete. Tasks that are still stopping count as remaining."""
     left = sum(task.state not in _OVER for task in daemon.call(TASKS, ListRequest(node=one.id)).items)
     return (f"{count(left, 'task')} left", False) if left else ("drained", True)
 
 
 def _has_role(one: NodeView) -> tuple[str, bool]:
-    """Whether it takes part in consensus, or not any more, and its certificate says so too; one that is away can't have
-    heard."""
+    """Return the progress of a role change, and True once both Raft membership and the node's certificate match the new role.
+
+    The certificate of a node that is down isn't checked, because the node can't renew it.
+    """
     is_manager = one.manager_status in ("leader", "reachable")
     if one.role == Role.MANAGER:
         away = "" if one.state == "ready" else f": the node is {one.state}"

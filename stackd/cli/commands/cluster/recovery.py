@@ -1,4 +1,4 @@
-"""Against loss: `stackd cluster backup|restore|force-new`."""
+"""`stackd cluster backup|restore|force-new`: disaster recovery for the cluster state."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ _FILE = click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @click.option(
     "--data-dir",
     type=click.Path(path_type=Path, file_okay=False, exists=True),
-    help="Read a manager's data directory, whose daemon isn't running, instead of asking the cluster.",
+    help="Back up from the data directory of a stopped manager instead of the running cluster.",
 )
 @host_option
 @pass_invocation
 def backup(invocation: Invocation, file: Path, data_dir: Path | None) -> None:
-    """Write the cluster's whole state to FILE.
+    """Back up the cluster state to FILE.
 
-    The cluster goes on meanwhile. Everything but what is in volumes: stacks, services, secrets, certificates, users. Whoever
-    has the file has the cluster's key as well, unless autolock is on; keep it as you would keep a key.
+    The cluster keeps running. The backup contains stacks, services, secrets, certificates and users, but no volume data. Unless
+    autolock is on, it also gives access to the cluster's key, so store it securely.
     """
     if data_dir is not None:
         from stackd.daemon.recovery import back_up
@@ -65,9 +65,12 @@ def backup(invocation: Invocation, file: Path, data_dir: Path | None) -> None:
 @DATA_DIR
 @EXECUTOR
 @DOCKER_HOST
-@click.option("--listen-addr", default="", metavar="HOST[:PORT]", help="As in `cluster init`.")
+@click.option("--listen-addr", default="", metavar="HOST[:PORT]", help="Manager listen address, as in `cluster init`.")
 @click.option(
-    "--advertise-addr", default="", metavar="HOST[:PORT]", help="As in `cluster init`: best that of a manager of old."
+    "--advertise-addr",
+    default="",
+    metavar="HOST[:PORT]",
+    help="Advertised address, as in `cluster init`; preferably that of a former manager.",
 )
 @pass_invocation
 def restore(
@@ -79,11 +82,11 @@ def restore(
     listen_addr: str,
     advertise_addr: str,
 ) -> None:
-    """Make a manager out of a backup.
+    """Restore a manager from a backup.
 
-    An empty data directory becomes the only manager of the cluster in FILE. Start `stackd daemon` on it afterwards, and let
-    other managers join. Workers of old come back by themselves if they find a manager where they knew one. Never do this while
-    the cluster of old still runs: there would be two.
+    Initializes an empty data directory as the only manager of the cluster in FILE. Then start `stackd daemon` on it and join
+    other managers. Existing workers reconnect automatically if a manager has an address that they know. Never restore while the
+    original cluster is running: that would create two clusters.
     """
     from stackd.daemon import UpOptions
     from stackd.daemon.recovery import restore_node
@@ -96,7 +99,7 @@ def restore(
     )
     held = f"{count(restored.stacks, 'stack')}, {count(restored.nodes, 'node')}"
     click.echo(
-        f"Node {restored.identity.node_id} is the manager of the cluster as it was at {rfc3339(restored.as_of)}: {held}."
+        f"Restored the cluster state of {rfc3339(restored.as_of)} with node {restored.identity.node_id} as its manager: {held}."
     )
     click.echo(f"Start it with `stackd daemon --data-dir {where}`; then remove the nodes that are gone (`stackd node ls`).")
 
@@ -106,31 +109,33 @@ def restore(
 @click.option("--yes", is_flag=True, help="Don't ask.")
 @pass_invocation
 def force_new(invocation: Invocation, data_dir: Path | None, yes: bool) -> None:
-    """Go on alone after a lost quorum.
+    """Recover from a lost quorum with a single manager.
 
-    The manager on this machine, whose daemon must not be running, becomes the only one, with all that its log holds. The others
-    are not heard any more, and must not be running either: those that come back have to leave and join anew.
+    Makes the manager on this host the only manager, keeping everything in its Raft log. Its daemon and all other managers must
+    be stopped. Former managers are rejected afterwards, and must leave and rejoin the cluster.
     """
     from stackd.daemon import recovery
 
     where = data_dir or default_data_dir(invocation.environment)
-    _confirm(invocation, f"Go on with the manager in {where} alone, and never hear the others again?", yes=yes)
+    _confirm(invocation, f"Make the manager in {where} the only manager, and permanently exclude the others?", yes=yes)
     identity = _unlocked(invocation, lambda key: recovery.force_new(where, key))
-    click.echo(f"Node {identity.node_id} is the only manager of its cluster now.")
+    click.echo(f"Node {identity.node_id} is now the only manager of its cluster.")
     click.echo(f"Start it with `stackd daemon --data-dir {where}`; then remove or demote the managers that are gone.")
 
 
 def _confirm(invocation: Invocation, question: str, *, yes: bool) -> None:
-    """Raises click.Abort, or Refused("cli.confirm") where nobody can be asked."""
+    """Ask for confirmation unless `yes` is set. Raises click.Abort if declined, or Refused("cli.confirm") if not
+    interactive.
+    """
     if yes:
         return
     if not invocation.interactive:
-        raise Refused("cli.confirm", question, hint="--yes goes ahead without asking")
+        raise Refused("cli.confirm", question, hint="use --yes to skip the confirmation")
     click.confirm(question, abort=True, err=True)
 
 
 def _unlocked(invocation: Invocation, work: Callable[[str], T]) -> T:
-    """What comes of the work; the unlock key is asked for, or read from stdin, if it takes one."""
+    """Call `work` without an unlock key. If the data is locked, prompt for the key or read it from stdin, and retry."""
     try:
         return work("")
     except StackdError as error:

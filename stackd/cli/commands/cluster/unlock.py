@@ -1,4 +1,4 @@
-"""Autolock: `stackd cluster unlock|unlock-key`."""
+"""`stackd cluster unlock|unlock-key`: unlock autolocked managers and manage the unlock key."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from stackd.cli.render.formats import document
 @own_host_option
 @pass_invocation
 def unlock(invocation: Invocation) -> None:
-    """Let a manager start that waits for its unlock key.
+    """Unlock a locked manager.
 
-    The key is asked for, or read from stdin; it is no argument, since those are visible to everybody on the machine.
+    Prompts for the unlock key or reads it from stdin. The key isn't an argument, because other users can see command lines.
     """
     with invocation.own_daemon() as daemon:
         here = daemon.call(UNLOCK, UnlockRequest(key=ask_unlock_key(invocation)))
@@ -30,21 +30,21 @@ def unlock(invocation: Invocation) -> None:
 
 
 @click.command(epilog=example("stackd cluster unlock-key", "stackd cluster unlock-key --rotate"))
-@click.option("--rotate", is_flag=True, help="Make a new one first.")
-@click.option("-q", "--quiet", is_flag=True, help="Print the key alone.")
+@click.option("--rotate", is_flag=True, help="Rotate the unlock key.")
+@click.option("-q", "--quiet", is_flag=True, help="Only print the key.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def unlock_key(invocation: Invocation, rotate: bool, quiet: bool) -> None:
-    """Show the key that managers need to start.
+    """Show or rotate the unlock key.
 
-    After a rotation keep the old key until every manager has been up once: one that was off still needs it.
+    After a rotation, keep the old key until every manager has been online: a manager that was offline still needs it.
     """
     with invocation.daemon() as daemon:
         key = daemon.call(UNLOCK_KEY, Empty()).key
         if not key:
-            hint = "`stackd cluster update --autolock` turns it on"
-            raise Refused("cli.autolock.off", "managers start without an unlock key", hint=hint)
+            hint = "run `stackd cluster update --autolock` to enable it"
+            raise Refused("cli.autolock.off", "autolock is disabled, so there is no unlock key", hint=hint)
         if rotate:
             key = daemon.call(SET_AUTOLOCK, AutolockRequest(on=True, rotate=True)).key
     if invocation.as_json:
@@ -54,6 +54,6 @@ def unlock_key(invocation: Invocation, rotate: bool, quiet: bool) -> None:
 
 
 def ask_unlock_key(invocation: Invocation) -> str:
-    """The unlock key from a person who doesn't see it, or from stdin."""
+    """Prompt for the unlock key without echo, or read it from stdin if not interactive."""
     key = click.prompt("Unlock key", hide_input=True, err=True) if invocation.interactive else sys.stdin.readline()
     return str(key).strip()

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Commands for the local host: run the daemon, install its systemd unit, check the host and open the dashboard."""

@@ -1,4 +1,4 @@
-"""Commands of this machine: start and end the daemon, version, shell completion."""
+"""`stackd up|daemon|down|version|completion`: start and stop the daemon, and print the version or a completion script."""
 
 from __future__ import annotations
 
@@ -22,46 +22,48 @@ _DOWN = "Everything is down."
 DATA_DIR = click.option(
     "--data-dir",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Where the node keeps its state (default: $STACKD_DATA_DIR, else /var/lib/stackd, or ~/.local/share/stackd).",
+    help="Data directory of the node (default: $STACKD_DATA_DIR, else /var/lib/stackd or ~/.local/share/stackd).",
 )
 DOCKER_HOST = click.option(
     "--docker-host",
     default="",
     metavar="URL",
-    help="Docker's address (default: that of the last start, else $DOCKER_HOST, else its usual socket).",
+    help="Docker Engine address (default: the last one used, else $DOCKER_HOST, else the default socket).",
 )
 EXECUTOR = click.option(
     "--executor",
     type=click.Choice(("auto", "docker", "process")),
     default="auto",
     show_default=True,
-    help="What runs tasks; auto takes Docker where an engine answers, else processes, and stays with it.",
+    help="Task executor. auto selects docker if Docker Engine is reachable, else process, and remembers the choice.",
 )
-_IN_FRONT = "`up` runs the node itself and stays; `stackd apply -f FILE` deploys to one that runs"
+_IN_FRONT = "`up` runs the node in the foreground; use `stackd apply -f FILE` to deploy to a running node"
 _LOG_LEVEL = click.option(
     "--log-level",
     type=click.Choice(("debug", "info", "warning", "error")),
     default="warning",
     show_default=True,
-    help="What the daemon logs to stderr.",
+    help="Level of the daemon's log on stderr.",
 )
 
 
 @click.command(epilog=example("stackd up ./stacks", "stackd up --git https://git.example.org/ops.git --ref main --path stacks"))
 @click.argument("directory", required=False, type=click.Path(path_type=Path, exists=True, file_okay=False))
-@click.option("-f", "--file", hidden=True, expose_value=False, callback=not_here("`stackd apply -f FILE` deploys one file"))
+@click.option(
+    "-f", "--file", hidden=True, expose_value=False, callback=not_here("use `stackd apply -f FILE` to deploy a single file")
+)
 @click.option("-d", "--detach", is_flag=True, hidden=True, expose_value=False, callback=not_here(_IN_FRONT))
-@click.option("--git", metavar="URL", help="Follow a git repository instead of a directory.")
-@click.option("--ref", default="", metavar="REF", help="Branch, tag or commit of the repository (default: its HEAD).")
+@click.option("--git", metavar="URL", help="Sync from a git repository instead of a directory.")
+@click.option("--ref", default="", metavar="REF", help="Git branch, tag or commit (default: HEAD).")
 @click.option("--path", default="", metavar="PATH", help="Directory inside the repository.")
-@click.option("--interval", type=DURATION, default="30s", show_default=True, help="Time between looks at the repository.")
+@click.option("--interval", type=DURATION, default="30s", show_default=True, help="Interval between polls of the repository.")
 @click.option(
     "--allow",
     "allowed",
     multiple=True,
     metavar="PATH",
     callback=entries,
-    help="A path of hosts that its stacks may use, `host` for everything (repeatable; default: what the cluster allows).",
+    help="Host path that the source's stacks may use; `host` allows all (repeatable; default: the cluster setting).",
 )
 @DATA_DIR
 @EXECUTOR
@@ -83,15 +85,15 @@ def up(
     docker_host: str,
     log_level: str,
 ) -> None:
-    """Run a node, and keep it what a directory or repository says.
+    """Start a node and sync it with a directory or git repository.
 
-    It stays in the foreground. Ctrl-C ends the daemon and leaves tasks running; `stackd down` removes them. Without
-    DIRECTORY and --git the node goes on with the source it had last.
+    Runs in the foreground. Ctrl-C stops the daemon and leaves tasks running; `stackd down` removes them. Without DIRECTORY or
+    --git, the node keeps its previous source.
     """
     if directory and git:
-        raise click.UsageError("give either a directory or --git, not both", ctx)
+        raise click.UsageError("specify either a directory or --git, not both", ctx)
     if (ref or path or allowed) and not git:
-        raise click.UsageError("--ref, --path and --allow belong to --git", ctx)
+        raise click.UsageError("--ref, --path and --allow require --git", ctx)
     from stackd.api.transport.client import hush_grpc
     from stackd.cli.commands.host.up_output import Announcer
     from stackd.daemon import UpOptions, run_up
@@ -131,65 +133,68 @@ def up(
     "metrics_address",
     default="",
     metavar="HOST:PORT",
-    help="Where to answer Prometheus (default: nowhere).",
+    help="Address to serve Prometheus metrics on (default: disabled).",
 )
 @click.option(
     "--docker-addr",
     "docker_address",
     default="",
     metavar="HOST[:PORT]",
-    help="Where a manager answers Docker's clients that have a certificate of `cluster ca user` (default: nowhere).",
+    help="Address on which a manager serves the Docker API to clients with a `cluster ca user` certificate (default: "
+    "disabled).",
 )
 @click.option(
     "--hooks-addr",
     "hooks_address",
     default="",
     metavar="HOST:PORT",
-    help="Where a manager answers the webhooks of forges, at /hooks/SOURCE (default: nowhere).",
+    help="Address on which a manager receives git webhooks, at /hooks/SOURCE (default: disabled).",
 )
 @click.option(
     "--hooks-cert",
     "hooks_certificate",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    help="Certificate (PEM, with its chain) for webhooks; needed unless the address is this host's own.",
+    help="TLS certificate chain (PEM) for webhooks; required unless --hooks-addr is a loopback address.",
 )
 @click.option(
-    "--hooks-key", type=click.Path(path_type=Path, exists=True, dir_okay=False), help="Its key, if that is another file."
+    "--hooks-key",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    help="Private key for --hooks-cert, if it is in a separate file.",
 )
 @click.option(
     "--ui-addr",
     "page_address",
     default="",
     metavar="HOST:PORT",
-    help="Where a manager serves the page to who is invited (`stackd ui invite`; default: nowhere).",
+    help="Address on which a manager serves the dashboard to users invited with `stackd ui invite` (default: disabled).",
 )
 @click.option(
     "--ui-url",
     "page_url",
     default="",
     metavar="URL",
-    help="The page's address for people, if that is another one: a proxy's, for example.",
+    help="Public URL of the dashboard, if it differs from --ui-addr (for example, behind a proxy).",
 )
 @click.option(
     "--listen-addr",
     "listen",
     default="",
     metavar="HOST[:PORT]",
-    help="Where it listens as a manager (default: what `cluster init` or `join` said, or the last start).",
+    help="Manager listen address (default: the one from `cluster init`, `cluster join` or the last start).",
 )
 @click.option(
     "--advertise-addr",
     "advertise",
     default="",
     metavar="HOST[:PORT]",
-    help="Where others reach it as a manager, if that has changed (default: as before).",
+    help="New manager address to advertise to other nodes (default: unchanged).",
 )
 @click.option(
     "--manager-addr",
     "managers",
     multiple=True,
     metavar="HOST[:PORT]",
-    help="Where another manager is, if it isn't any more where this node remembers it (repeatable).",
+    help="Address of another manager, if it has changed since this node last connected (repeatable).",
 )
 @_LOG_LEVEL
 @pass_invocation
@@ -212,10 +217,10 @@ def daemon(
     managers: tuple[str, ...],
     log_level: str,
 ) -> None:
-    """Run a node of a cluster.
+    """Run the daemon of a cluster node.
 
-    With an empty data directory it waits for `stackd cluster init` or `stackd cluster join`; afterwards it goes on with what it
-    was. It stays in the foreground, as a service manager wants it. A signal ends the daemon and leaves tasks running.
+    With an empty data directory, the daemon waits for `stackd cluster init` or `stackd cluster join`; otherwise it resumes its
+    previous role. It runs in the foreground, as service managers expect. A signal stops the daemon and leaves tasks running.
     """
     from stackd.cli.commands.host.up_output import Announcer
     from stackd.daemon import UpOptions, run_up
@@ -243,13 +248,13 @@ def daemon(
 @click.command(epilog=example("stackd down", "stackd down --keep-tasks"))
 @DATA_DIR
 @DOCKER_HOST
-@click.option("--keep-tasks", is_flag=True, help="Only end the daemon; tasks and state stay.")
+@click.option("--keep-tasks", is_flag=True, help="Only stop the daemon; keep tasks and state.")
 @pass_invocation
 @click.pass_context
 def down(ctx: click.Context, invocation: Invocation, data_dir: Path | None, docker_host: str, keep_tasks: bool) -> None:
-    """Remove all stacks and tasks, and end the daemon.
+    """Remove all stacks and tasks, and stop the daemon.
 
-    Also works with no daemon running. Volumes stay.
+    Also works if the daemon isn't running. Volumes are kept.
     """
     where = data_dir or _directory_of_host(invocation.environment) or default_data_dir(invocation.environment)
     invocation.host = f"unix://{socket_path(where)}"
@@ -259,7 +264,7 @@ def down(ctx: click.Context, invocation: Invocation, data_dir: Path | None, dock
         if error.code != _NO_DAEMON or keep_tasks:
             raise
         if not where.exists():
-            click.echo(f"No node runs here: there is no {where}.")
+            click.echo(f"No node found: {where} does not exist.")
             return
         from stackd.cli.commands.host.up_output import Announcer
         from stackd.daemon import UpOptions, run_down
@@ -272,33 +277,33 @@ def down(ctx: click.Context, invocation: Invocation, data_dir: Path | None, dock
 
 
 def _directory_of_host(environment: Mapping[str, str]) -> Path | None:
-    """That of the daemon whose socket $STACKD_HOST names, if it lies where daemons put theirs."""
+    """Return the data directory that contains the socket in $STACKD_HOST, or None if the socket isn't at the standard path."""
     path = Path(environment.get("STACKD_HOST", "").removeprefix("unix://"))
     return path.parent if path.is_absolute() and path == socket_path(path.parent) else None
 
 
 def _end_daemon(invocation: Invocation, *, remove: bool) -> None:
     from stackd.api.control.service import (
-        DOWN,  # the records of the API cost `stackd version` a fifth of its time
-        DownRequest,  # the records of the API cost `stackd version` a fifth of its time
+        DOWN,  # lazy import: the API types would take a fifth of the run time of `stackd version`
+        DownRequest,
     )
 
     with invocation.daemon() as daemon:
         for progress in daemon.stream(DOWN, DownRequest(remove=remove)):
             if progress.done:
-                click.echo(_DOWN if remove else "The daemon has ended.")
+                click.echo(_DOWN if remove else "The daemon has stopped.")
             else:
                 why = f": {progress.message}" if progress.message else ""
                 click.echo(f"{count(progress.remaining, 'task')} left{why}", err=True)
 
 
 @click.command(epilog=example("stackd version", "stackd version --daemon -o json"))
-@click.option("--daemon", "ask_daemon", is_flag=True, help="Also ask the daemon for its version.")
+@click.option("--daemon", "ask_daemon", is_flag=True, help="Also show the daemon's version.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def version(invocation: Invocation, ask_daemon: bool) -> None:
-    """Show the version of this command, and of the daemon."""
+    """Show the stackd version."""
     facts: dict[str, object] = {"version": __version__}
     if ask_daemon:
         from stackd.api.control.service import VERSION
@@ -321,11 +326,11 @@ def version(invocation: Invocation, ask_daemon: bool) -> None:
 @click.argument("shell", type=click.Choice(("bash", "zsh", "fish")))
 @click.pass_context
 def completion(ctx: click.Context, shell: str) -> None:
-    """Print the completion script of a shell."""
+    """Print a shell completion script."""
     from click.shell_completion import get_completion_class
 
     from stackd.cli.main import COMPLETE_VARIABLE
 
     kind = get_completion_class(shell)
-    assert kind is not None  # the choice above names only shells that click knows
+    assert kind is not None  # click supports every shell in the Choice above
     click.echo(kind(ctx.find_root().command, {}, "stackd", COMPLETE_VARIABLE).source())

@@ -1,4 +1,4 @@
-"""`stackd doctor`: what this machine has and lacks for running tasks."""
+"""`stackd doctor`: check that this host meets the requirements for running tasks."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from stackd.daemon.doctor.checks import Finding
 
 PROBLEMS = 1
-"""The exit code when something keeps tasks from running here."""
+"""Exit code of `stackd doctor` if a problem prevents tasks from running on this host."""
 
 
 @click.command(epilog=example("stackd doctor", "stackd doctor -f stacks/shop/stack.yaml", "stackd doctor -o json"))
@@ -37,10 +37,10 @@ PROBLEMS = 1
 def doctor(
     ctx: click.Context, invocation: Invocation, selection: StackSelection, data_dir: Path | None, docker_host: str
 ) -> None:
-    """Show what this machine has and lacks for running tasks, and the command that mends it.
+    """Check this host for problems and suggest fixes.
 
-    Works with and without a running daemon. With -f it also looks at the ports that these stacks publish. Exit code 1: there
-    is a problem, so that tasks won't run; warnings are no problem.
+    Works with or without a running daemon. With -f, also checks the ports that the given stacks publish. Exits with 1 if a
+    problem prevents tasks from running; warnings don't affect the exit code.
     """
     from stackd.daemon.doctor.checks import Level, examine, of_networks
     from stackd.daemon.doctor.probes import look
@@ -57,7 +57,7 @@ def doctor(
 
 
 def _daemon(invocation: Invocation, data_dir: Path) -> tuple[str, tuple[ServiceView, ...]]:
-    """The version of the daemon that runs on the directory, "" if none does, and its services, if it is a manager."""
+    """Return the version of the daemon on `data_dir` ("" if it isn't running), and its services if it is a manager."""
     invocation.host = f"unix://{socket_path(data_dir)}"
     version = ""
     try:
@@ -69,7 +69,7 @@ def _daemon(invocation: Invocation, data_dir: Path) -> tuple[str, tuple[ServiceV
 
 
 def _networks(invocation: Invocation) -> tuple[NetworkNodeView, ...]:
-    """The networks of all nodes, if this is a manager that can ask them."""
+    """Return the network status of all nodes, or () if the local node isn't a manager or the request fails."""
     try:
         with invocation.daemon() as daemon:
             return daemon.call(NETWORK_NODES, NameRequest(name="")).items
@@ -78,13 +78,13 @@ def _networks(invocation: Invocation) -> tuple[NetworkNodeView, ...]:
 
 
 def _ports_of_idle(services: Sequence[ServiceView]) -> list[WantedPort]:
-    """The ports of services of which nothing runs: perhaps for want of them."""
+    """Return the published ports of services with no running tasks, since a port conflict may be the cause."""
     idle = (service for service in services if service.replicas and not service.running)
     return [WantedPort(port.published, port.protocol, one.name) for one in idle for port in one.ports if port.published]
 
 
 def _ports_of_files(invocation: Invocation, selection: StackSelection, services: Sequence[ServiceView]) -> list[WantedPort]:
-    """The ports that stack files publish, without those that services of this cluster have already."""
+    """Return the ports that the stack files publish, except those that the cluster's services already use."""
     ours = {(port.published, port.protocol) for service in services for port in service.ports}
     return [
         WantedPort(port.published, port.protocol, f"{file.spec.name}_{service.name}")
@@ -100,12 +100,12 @@ def _record(finding: Finding) -> dict[str, str]:
 
 
 def _page(findings: Sequence[Finding]) -> str:
-    """A line for each finding, and below it what mends it."""
+    """Format the findings as a table, with the suggested fix below each finding."""
 
     def rows() -> Iterator[tuple[str, str, str]]:
         for one in findings:
             yield one.name, one.level.value, one.message
             if one.remedy:
-                yield "", "", f"  mend it: {one.remedy}"
+                yield "", "", f"  fix: {one.remedy}"
 
     return table(("CHECK", "STATE", "FINDING"), rows())

@@ -1,4 +1,4 @@
-"""`stackd explain`: what an error code means, and what to do."""
+"""`stackd explain`: look up the cause and remedy of an error code."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ _IN_BRACKETS = re.compile(r"\[([^]]*)\]")
 @output_option("table", "json")
 @pass_invocation
 def explain(invocation: Invocation, code: str) -> None:
-    """Say what an error code means, and what to do.
+    """Explain an error code.
 
-    CODE stands in brackets after the word `error`. The beginning of a code shows all that begin so, no code shows all.
+    CODE is shown in brackets in error messages, as in `error[CODE]`. A prefix lists all matching codes. Without CODE, all codes
+    are listed.
     """
     known = list(all_codes())
     quoted = _IN_BRACKETS.search(code)
@@ -31,8 +32,8 @@ def explain(invocation: Invocation, code: str) -> None:
     found = [one for one in known if not wanted or one.code == wanted or one.code.startswith(f"{wanted}.")]
     if not found:
         similar = difflib.get_close_matches(wanted, [one.code for one in known], n=1)
-        hint = f'did you mean "{similar[0]}"?' if similar else "`stackd explain` lists all codes"
-        raise NotFound("cli.explain.unknown", f'there is no error code "{wanted}"', hint=hint)
+        hint = f'did you mean "{similar[0]}"?' if similar else "run `stackd explain` to list all codes"
+        raise NotFound("cli.explain.unknown", f'unknown error code "{wanted}"', hint=hint)
     click.echo(list_document("ErrorCodeList", found) if invocation.as_json else "\n".join(map(_paragraph, found)))
 
 

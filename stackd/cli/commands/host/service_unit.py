@@ -1,4 +1,4 @@
-"""`stackd service-unit`: the daemon as a service of systemd, run by the stackd that this is typed with."""
+"""`stackd service-unit`: install or remove a systemd unit that runs the daemon from the current stackd installation."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example
 
 START_SECONDS = 30.0
-"""A daemon that doesn't answer after this time won't by itself."""
+"""Maximum time to wait for the daemon to respond after its systemd unit starts."""
 _LOOK_AGAIN_SECONDS = 0.1
 
-_USER = click.option("--user", is_flag=True, help="A service of your own, without root.")
+_USER = click.option("--user", is_flag=True, help="Use a systemd user service, which doesn't need root.")
 _ROOT = click.option(
     "--root",
     metavar="DIR",
     type=click.Path(path_type=Path, exists=True, file_okay=False),
-    help="For the host that the tree in DIR will be, such as an image: nothing is started or ended.",
+    help="Operate on the root file system in DIR, such as an image; nothing is started or stopped.",
 )
 
 
@@ -43,7 +43,7 @@ _ROOT = click.option(
     epilog=example("stackd service-unit install", "stackd service-unit remove"),
 )
 def service_unit() -> None:
-    """Run the daemon as a service of systemd."""
+    """Manage the daemon's systemd service."""
 
 
 @click.command(
@@ -56,14 +56,14 @@ def service_unit() -> None:
 )
 @_USER
 @_ROOT
-@click.option("--dry-run", is_flag=True, help="Print the unit, and change nothing.")
+@click.option("--dry-run", is_flag=True, help="Print the unit file without installing it.")
 @click.argument("options", nargs=-1, type=click.UNPROCESSED, metavar="[OPTIONS OF stackd daemon]")
 @pass_invocation
 def install(invocation: Invocation, user: bool, root: Path | None, dry_run: bool, options: tuple[str, ...]) -> None:
-    """Start the daemon now, and whenever the host starts.
+    """Install the systemd service, enable it and start it.
 
-    The unit runs the stackd that this is typed with. Options of the daemon lie in a file beside it, and stay until others are
-    given. Type it again at any time: after an upgrade it brings what is new in the unit.
+    The unit runs this stackd executable. Daemon options are saved in a separate environment file, and are kept until you pass
+    new ones. Run the command again after an upgrade to update the unit.
     """
     manager = _manager(invocation, user, root)
     environment = _read(manager.options)
@@ -82,15 +82,15 @@ def install(invocation: Invocation, user: bool, root: Path | None, dry_run: bool
         is_new |= _write(manager.options, environment)
     if root:
         manager.call("enable", UNIT)
-        click.echo(f"{manager.unit} starts with the host.")
+        click.echo(f"Enabled {manager.unit} to start at boot.")
         return
     manager.call("daemon-reload")
     manager.call("enable", UNIT)
     manager.call("restart" if is_new else "start", UNIT)
     _wait_until_it_answers(invocation, data_dir, manager)
-    click.echo(f"It starts with {'your session' if user else 'the host'}.")
+    click.echo(f"The service starts at {'login' if user else 'boot'}.")
     if user:
-        click.echo("To have it run while you aren't logged in: loginctl enable-linger", err=True)
+        click.echo("To keep it running while you are logged out, run: loginctl enable-linger", err=True)
 
 
 @click.command(epilog=example("stackd service-unit remove", "stackd service-unit remove --user"))
@@ -98,13 +98,14 @@ def install(invocation: Invocation, user: bool, root: Path | None, dry_run: bool
 @_ROOT
 @pass_invocation
 def remove(invocation: Invocation, user: bool, root: Path | None) -> None:
-    """End the daemon, and start it no more.
+    """Stop the daemon and remove the systemd service.
 
-    Tasks run on, and the node's state stays; `stackd down`, or `stackd cluster leave` in a cluster, removes them before.
+    Tasks keep running and the node's state is kept. To remove them, first run `stackd down`, or `stackd cluster leave` in a
+    cluster.
     """
     manager = _manager(invocation, user, root)
     if not manager.unit.exists():
-        click.echo(f"There is no {manager.unit}.")
+        click.echo(f"{manager.unit} does not exist.")
         return
     manager.check()
     manager.call("disable", *(() if root else ("--now",)), UNIT)
@@ -114,27 +115,27 @@ def remove(invocation: Invocation, user: bool, root: Path | None) -> None:
         raise _not_ours(manager.unit, error) from error
     if not root:
         manager.call("daemon-reload")
-    click.echo(f"{manager.unit} is removed.")
+    click.echo(f"Removed {manager.unit}.")
 
 
 def _manager(invocation: Invocation, user: bool, root: Path | None) -> ServiceManager:
     if user and root:
-        raise click.UsageError("give either --user or --root, not both")
+        raise click.UsageError("specify either --user or --root, not both")
     return ServiceManager.of_user(invocation.environment) if user else ServiceManager.of_host(root)
 
 
 def _data_dir(environment: str, manager: ServiceManager) -> Path | None:
-    """The data directory that the daemon's options name. Raises click.UsageError where the daemon wouldn't take them."""
+    """Return the `--data-dir` from the daemon's environment file, if any. Raises click.UsageError if the daemon options are
+    invalid.
+    """
     try:
         options = options_in(environment)
     except ValueError as error:
-        raise StackdError("cli.unit.file", f"STACKD_OPTIONS in {manager.options} can't be read: {error}") from error
+        raise StackdError("cli.unit.file", f"cannot parse STACKD_OPTIONS in {manager.options}: {error}") from error
     with daemon.make_context("stackd daemon", list(options)) as context:
         data_dir: Path | None = context.params["data_dir"]
     if data_dir and not data_dir.is_absolute():
-        raise click.UsageError(
-            f"a service starts in another directory, so name the whole path: --data-dir {data_dir.absolute()}"
-        )
+        raise click.UsageError(f"a service needs an absolute data directory: use --data-dir {data_dir.absolute()}")
     return data_dir
 
 
@@ -148,7 +149,7 @@ def _read(path: Path) -> str:
 
 
 def _write(path: Path, text: str, *, keep: bool = False) -> bool:
-    """Whether that changed the file. `keep`: what was there before stays beside it, as NAME~."""
+    """Write `text` to `path`, and return True if the file changed. With `keep`, save the previous content as NAME~."""
     if _read(path) == text:
         return False
     fresh = path.with_name(f"{path.name}.new")
@@ -164,24 +165,26 @@ def _write(path: Path, text: str, *, keep: bool = False) -> bool:
 
 
 def _not_ours(path: Path, error: OSError) -> StackdError:
-    hint = f"as root: {' '.join(program(sys.argv[0], sys.executable))} service-unit ...; without root there is --user"
+    hint = f"run `{' '.join(program(sys.argv[0], sys.executable))} service-unit ...` as root, or use --user"
     return StackdError("cli.unit.file", f"{path}: {error.strerror}", hint=hint)
 
 
 def _refuse_second(invocation: Invocation, data_dir: Path, manager: ServiceManager) -> None:
-    """Raises Refused("cli.unit.second") if somebody has started a daemon there by hand: the service couldn't."""
+    """Raise Refused("cli.unit.second") if a manually started daemon uses `data_dir`, which would prevent the service from
+    starting.
+    """
     if manager.is_active():
         return
     try:
         pid = _ask(invocation, data_dir).pid
     except Unavailable:
         return
-    hint = f"end it, its tasks go on: stackd down --keep-tasks --data-dir {data_dir}"
-    raise Refused("cli.unit.second", f"a daemon that is no service runs on {data_dir} (pid {pid})", hint=hint)
+    hint = f"stop it first (tasks keep running): stackd down --keep-tasks --data-dir {data_dir}"
+    raise Refused("cli.unit.second", f"a daemon is already running on {data_dir} outside systemd (pid {pid})", hint=hint)
 
 
 def _wait_until_it_answers(invocation: Invocation, data_dir: Path, manager: ServiceManager) -> None:
-    """Say which daemon runs, and what it waits for. Raises StackdError("cli.unit.silent")."""
+    """Wait for the daemon to respond, then print its version and status. Raises StackdError("cli.unit.silent") on timeout."""
     deadline = time.monotonic() + START_SECONDS
     while True:
         try:
@@ -190,17 +193,17 @@ def _wait_until_it_answers(invocation: Invocation, data_dir: Path, manager: Serv
         except Unavailable as error:
             if time.monotonic() > deadline:
                 see = " ".join(("journalctl", *manager.scope, "--unit", UNIT))
-                message = f"the service is started, but no daemon answers on {data_dir}"
-                raise StackdError("cli.unit.silent", message, hint=f"its log says why: {see}") from error
+                message = f"the service started, but the daemon on {data_dir} is not responding"
+                raise StackdError("cli.unit.silent", message, hint=f"check its log: {see}") from error
         time.sleep(_LOOK_AGAIN_SECONDS)
-    click.echo(f"stackd {answer.version} runs as a service (pid {answer.pid}, data in {answer.data_dir}).")
+    click.echo(f"stackd {answer.version} is running as a service (pid {answer.pid}, data in {answer.data_dir}).")
     with invocation.daemon() as client:
         if waits_for := client.call(LOCAL_NODE, Empty()).message:
             click.echo(waits_for, err=True)
 
 
 def _ask(invocation: Invocation, data_dir: Path) -> VersionResponse:
-    """Which daemon runs on `data_dir`. Raises Unavailable if none does."""
+    """Return the version information of the daemon on `data_dir`. Raises Unavailable if it isn't running."""
     invocation.host = f"unix://{socket_path(data_dir)}"
     with invocation.daemon() as client:
         return client.call(VERSION, Empty())

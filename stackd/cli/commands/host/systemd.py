@@ -1,4 +1,4 @@
-"""The door to systemd: where a unit and its options lie, and `systemctl`."""
+"""Adapter for systemd: the paths of the unit and its environment file, and calls to `systemctl`."""
 
 from __future__ import annotations
 
@@ -13,13 +13,14 @@ from stackd.base.errors import StackdError
 from stackd.cli.commands.host.unit_file import UNIT
 
 _SECONDS = 120.0
-"""Ending a busy daemon may take the unit's TimeoutStopSec, and some more on a slow host."""
+"""Timeout for `systemctl`. Stopping a busy daemon can take the unit's TimeoutStopSec, or longer on a slow host."""
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceManager:
-    """The host's, or that of one user. `data_dir` is where the daemon keeps its state unless its options say otherwise;
-    `scope` is what each call of `systemctl` begins with."""
+    """A system or per-user systemd instance. `data_dir` is the daemon's default data directory; `scope` holds the arguments
+    that are passed to every `systemctl` call.
+    """
 
     unit: Path
     options: Path
@@ -28,31 +29,31 @@ class ServiceManager:
 
     @classmethod
     def of_host(cls, root: Path | None = None) -> ServiceManager:
-        """The one of this host, or of the host that the tree below `root` will be."""
+        """Return the system-wide systemd instance of this host, or of the file system under `root`."""
         top = root or Path("/")
         scope = ("--root", str(top.absolute())) if root else ()
         return cls(top / "etc/systemd/system" / UNIT, top / "etc/default/stackd", Path("/var/lib/stackd"), scope)
 
     @classmethod
     def of_user(cls, environment: Mapping[str, str]) -> ServiceManager:
-        """The one of whoever types this. It doesn't know what the shell has set for stackd."""
+        """Return the current user's systemd instance. $STACKD_DATA_DIR is ignored, because systemd doesn't see the shell's
+        variables.
+        """
         home = environment.get("HOME") or os.path.expanduser("~")
         config = Path(environment.get("XDG_CONFIG_HOME") or os.path.join(home, ".config"))
         data_dir = default_data_dir({name: value for name, value in environment.items() if name != "STACKD_DATA_DIR"})
         return cls(config / "systemd/user" / UNIT, config / "stackd/daemon.env", data_dir, ("--user",))
 
     def check(self) -> None:
-        """Raises StackdError("cli.unit.no_systemd") where nothing could carry out what is asked for."""
+        """Raise StackdError("cli.unit.no_systemd") if systemd isn't available."""
         try:
             self.call("--version" if self.scope[:1] == ("--root",) else "show-environment")
         except StackdError as error:
-            hint = (
-                "where something else starts services, let it run `stackd daemon`; for the tree of another host there is --root"
-            )
-            raise StackdError("cli.unit.no_systemd", f"systemd doesn't answer: {error.message}", hint=hint) from error
+            hint = "with another init system, configure it to run `stackd daemon`; to install into an image, use --root"
+            raise StackdError("cli.unit.no_systemd", f"systemd is not available: {error.message}", hint=hint) from error
 
     def is_active(self) -> bool:
-        """Whether the service runs."""
+        """Return True if the stackd service is running."""
         try:
             self.call("is-active", UNIT)
         except StackdError:
@@ -60,7 +61,7 @@ class ServiceManager:
         return True
 
     def call(self, *words: str) -> None:
-        """Raises StackdError("cli.unit.systemctl") with what systemctl says."""
+        """Run `systemctl`. Raises StackdError("cli.unit.systemctl") with its error output if it fails."""
         command = ("systemctl", *self.scope, *words)
         try:
             done = subprocess.run(
@@ -74,8 +75,8 @@ class ServiceManager:
             )
             why = done.stderr.strip() or f"exit code {done.returncode}" if done.returncode else ""
         except FileNotFoundError:
-            why = "there is no such program"
+            why = "command not found"
         except subprocess.TimeoutExpired:
-            why = f"not done after {_SECONDS:g} s"
+            why = f"timed out after {_SECONDS:g} s"
         if why:
             raise StackdError("cli.unit.systemctl", f"{' '.join(command)}: {why}")

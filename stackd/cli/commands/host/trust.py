@@ -1,4 +1,4 @@
-"""`stackd trust`: have this machine's programs trust the cluster's own host names."""
+"""`stackd trust`: add the cluster's root certificate for local host names to the system trust store."""
 
 from __future__ import annotations
 
@@ -15,14 +15,17 @@ _CLUSTER_DIGITS = 12
 
 
 @click.command(epilog=example("sudo stackd trust", "sudo stackd trust --remove", "stackd trust --print > names.pem"))
-@click.option("--print", "prints", is_flag=True, help="Print the root certificate, for a browser or another machine.")
-@click.option("--remove", is_flag=True, help="Trust it no longer.")
+@click.option(
+    "--print", "prints", is_flag=True, help="Print the root certificate, to import it into a browser or on another host."
+)
+@click.option("--remove", is_flag=True, help="Remove the root certificate from the trust store.")
 @host_option
 @pass_invocation
 def trust(invocation: Invocation, prints: bool, remove: bool) -> None:
-    """Trust the https of names that end in .localhost, .test and .internal.
+    """Trust the cluster's certificates for local host names.
 
-    The cluster signs for these itself. Its root certificate counts for no other names, whoever has its key.
+    The cluster issues its own HTTPS certificates for names under .localhost, .test and .internal. Its root certificate is
+    constrained to these domains, so its key can't sign for any other name.
     """
     with invocation.daemon() as daemon:
         root = daemon.call(NAMES_ROOT, Empty())
@@ -31,10 +34,14 @@ def trust(invocation: Invocation, prints: bool, remove: bool) -> None:
         return
     store = find_store()
     if store is None:
-        hint = "`stackd trust --print` prints the certificate for the program that is to trust it"
-        raise Refused("trust.unknown", "where this system keeps the roots that it trusts isn't known", hint=hint)
+        hint = "run `stackd trust --print` and import the certificate manually"
+        raise Refused("trust.unknown", "cannot find this system's certificate trust store", hint=hint)
     name = f"stackd-{root.cluster[:_CLUSTER_DIGITS]}"
     if remove:
-        click.echo("It is trusted no longer." if store.remove(name) else "It wasn't trusted.")
+        click.echo(
+            "Removed the root certificate from the trust store."
+            if store.remove(name)
+            else "The root certificate is not in the trust store."
+        )
         return
-    click.echo(f"Trusted: {store.add(name, root.pem)}. Browsers with roots of their own take `stackd trust --print`.")
+    click.echo(f"Trusted: {store.add(name, root.pem)}. For browsers with their own trust store, use `stackd trust --print`.")

@@ -1,4 +1,4 @@
-"""Where a system keeps the root certificates that its programs trust, and how it takes in another one."""
+"""Adds and removes root certificates in the operating system's trust store."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ _SECONDS = 60.0
 
 @dataclass(frozen=True, slots=True)
 class TrustStore:
-    """Roots are files in `folder`; `command` has the system read them."""
+    """A system trust store: `folder` holds the root certificates, and `command` reloads them."""
 
     folder: Path
     command: tuple[str, ...]
 
     def add(self, name: str, pem: bytes) -> Path:
-        """Trust a root from now on; its file. Raises StackdError."""
+        """Add a root certificate to the trust store and return its path. Raises StackdError."""
         path = self.folder / f"{name}.crt"
         try:
             path.write_bytes(pem)
@@ -31,7 +31,7 @@ class TrustStore:
         return path
 
     def remove(self, name: str) -> bool:
-        """Trust it no longer; whether it was there. Raises StackdError."""
+        """Remove a root certificate from the trust store, and return True if it was present. Raises StackdError."""
         path = self.folder / f"{name}.crt"
         try:
             path.unlink()
@@ -51,7 +51,7 @@ class TrustStore:
 
 
 def find_store(root: Path = Path("/")) -> TrustStore | None:
-    """That of this system: of Debian and what takes after it, of Fedora and its family; None for others."""
+    """Return the system trust store on Debian- and Fedora-based distributions, or None on others."""
     for folder, program, *options in (
         ("usr/local/share/ca-certificates", "update-ca-certificates"),
         ("etc/pki/ca-trust/source/anchors", "update-ca-trust", "extract"),
@@ -63,5 +63,5 @@ def find_store(root: Path = Path("/")) -> TrustStore | None:
 
 
 def _denied(path: Path, error: OSError) -> StackdError:
-    hint = "be root (sudo), or have the root printed: `stackd trust --print`"
-    return Refused("trust.denied", f"{path} can't be changed: {(error.strerror or str(error)).lower()}", hint=hint)
+    hint = "run the command with sudo, or run `stackd trust --print` to print the certificate"
+    return Refused("trust.denied", f"cannot modify {path}: {(error.strerror or str(error)).lower()}", hint=hint)

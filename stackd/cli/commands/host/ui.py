@@ -1,4 +1,4 @@
-"""`stackd ui`: the page that shows the cluster, on this machine and for this person, or for others on a manager's address."""
+"""`stackd ui`: serve the dashboard locally, or invite a user to the dashboard that a manager serves."""
 
 from __future__ import annotations
 
@@ -24,21 +24,21 @@ from stackd.cli.render.qrcode import in_terminal
     invoke_without_command=True,
     epilog=example("stackd ui", "stackd ui --context shop", "stackd ui --no-browser --port 8400", "stackd ui invite ann"),
 )
-@click.option("--port", type=click.IntRange(0, 65535), default=0, help="The port of the page; any free one without it.")
-@click.option("--no-browser", is_flag=True, help="Only print the link.")
+@click.option("--port", type=click.IntRange(0, 65535), default=0, help="Port for the dashboard (default: any free port).")
+@click.option("--no-browser", is_flag=True, help="Print the link without opening a browser.")
 @host_option
 @pass_invocation
 @click.pass_context
 def ui(ctx: click.Context, invocation: Invocation, port: int, no_browser: bool) -> None:
-    """Open a page that shows the cluster and keeps up with it.
+    """Open the web dashboard.
 
-    The page calls the cluster as you: it can do what your commands can. It is on this machine only, and ends with Ctrl-C
-    or after 12 hours.
+    The dashboard has the same permissions as your CLI. It listens on localhost only, and runs until you press Ctrl-C or for 12
+    hours.
     """
     if ctx.invoked_subcommand is not None:
         return
     with invocation.daemon() as daemon:
-        daemon.call(STATUS, Empty())  # an error is said here, and not on an empty page
+        daemon.call(STATUS, Empty())  # report connection errors here rather than in an empty dashboard
     asyncio.run(_serve(invocation, port, opens=not no_browser))
 
 
@@ -46,7 +46,7 @@ async def _serve(invocation: Invocation, port: int, *, opens: bool) -> None:
     from stackd.web.server import LIFE_SECONDS, serve_page
 
     async with serve_page(invocation.daemon, port) as url:
-        click.echo(f"The page is at {url}\nThe link works once, for five minutes. Ctrl-C ends it.")
+        click.echo(f"Dashboard: {url}\nThe link works once and expires in five minutes. Press Ctrl-C to stop.")
         if opens:
             await asyncio.to_thread(webbrowser.open, url)
         await asyncio.sleep(LIFE_SECONDS)
@@ -54,18 +54,18 @@ async def _serve(invocation: Invocation, port: int, *, opens: bool) -> None:
 
 @ui.command(epilog=example("stackd ui invite ann", "stackd ui invite ann --for 30m", "stackd ui invite ann -o json"))
 @click.argument("user")
-@click.option("--for", "stay", type=DURATION, default="12h", show_default=True, help="How long the browser sees the page.")
+@click.option("--for", "stay", type=DURATION, default="12h", show_default=True, help="Duration of the browser session.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def invite(invocation: Invocation, user: str, stay: Duration) -> None:
-    """Print a link, and its QR code, with which a phone sees the page as USER.
+    """Print a dashboard sign-in link and QR code for USER.
 
-    Run it on a manager whose daemon has --ui-addr. The link works once, within an hour. USER is one of
-    `stackd cluster ca users`: what they may do, the page may.
+    Run this on a manager whose daemon has --ui-addr. The link works once and expires in an hour. USER must be listed in `stackd
+    cluster ca users`; the session has that user's permissions.
     """
     if not stay:
-        raise click.BadParameter("must be more than 0", param_hint="--for")
+        raise click.BadParameter("must be greater than 0", param_hint="--for")
     with invocation.daemon() as daemon:
         found = daemon.call(INVITE, InviteRequest(user=user, stay_seconds=stay / SECOND))
     if invocation.as_json:
@@ -73,4 +73,4 @@ def invite(invocation: Invocation, user: str, stay: Duration) -> None:
         return
     if sys.stdout.isatty() and (code := in_terminal(found.url)):
         click.echo(code)
-    click.echo(f"{found.url}\nIt works once, within an hour, and shows the page as {user} ({found.role}).")
+    click.echo(f"{found.url}\nThe link works once, expires in an hour, and signs in as {user} ({found.role}).")

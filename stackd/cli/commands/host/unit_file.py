@@ -1,7 +1,6 @@
-"""The unit that runs the daemon under systemd, and the file with the daemon's options. Text only: `commands.serviceunit` puts
-both in their places.
+"""Generates the daemon's systemd unit and environment file. The `service_unit` module installs them.
 
-`packaging/stackd.service` is the same text, for whoever sets it up by hand; a test keeps the two equal.
+`packaging/stackd.service` has the same text, for manual installation; a test keeps the two equal.
 """
 
 from __future__ import annotations
@@ -14,41 +13,41 @@ from pathlib import Path
 UNIT = "stackd.service"
 
 ON_THE_PATH = ("/usr/bin/env", "stackd")
-"""For a unit that doesn't know where the program is."""
+"""Command that finds stackd on $PATH, for a unit that doesn't know where it is installed."""
 
 _TEXT = """\
-# A node of a stackd cluster. `stackd service-unit install` writes this file for the stackd that it is typed with. By hand: copy
-# it to /etc/systemd/system/stackd.service, then `systemctl enable --now stackd`. What you want to have otherwise belongs in
-# `systemctl edit stackd`, where it outlives upgrades.
+# systemd unit for a stackd node, as written by `stackd service-unit install`. To install it manually, copy
+# it to /etc/systemd/system/stackd.service, then run `systemctl enable --now stackd`. Put local changes in
+# `systemctl edit stackd`, so that they survive upgrades.
 
 [Unit]
-Description=stackd: runs what a git repository says on a cluster of container hosts
+Description=stackd container orchestrator
 {order}
 [Service]
 Type=exec
-# More options of `stackd daemon` go there, such as STACKD_OPTIONS="--metrics-addr 10.0.0.1:9323"
+# Set `stackd daemon` options in this file, for example STACKD_OPTIONS="--metrics-addr 10.0.0.1:9323"
 EnvironmentFile=-{options_file}
 ExecStart={program} daemon{data_dir} --log-level info $STACKD_OPTIONS
 {state}
-# Tasks outlive the daemon: only the daemon itself is ended, and what runs is taken up again at the next start.
+# Stop only the daemon. Tasks keep running, and the daemon adopts them at its next start.
 KillMode=process
 KillSignal=SIGTERM
 TimeoutStopSec=30
 
-# A daemon that has ended for any reason comes back; one that can't start tries for as long as it takes.
+# Restart the daemon after any exit, and keep retrying if it fails to start.
 Restart=always
 RestartSec=2
 
-# Control groups of tasks are for the daemon to make. Those without limits stay in the unit's own, which has none either.
-# They are made beside the daemon's own. Before systemd 254, which warns of a line that it doesn't know, they are elsewhere.
+# The daemon creates the tasks' cgroups. Tasks without limits stay in the unit's cgroup, which is unlimited.
+# Task cgroups are siblings of the daemon's. systemd before 254 warns about DelegateSubgroup, and they are created elsewhere.
 Delegate=yes
 DelegateSubgroup=daemon
 TasksMax=infinity
 
-# Each agent takes a connection at the leader.
+# The leader holds one connection per agent.
 LimitNOFILE=65536
 
-# The keys of the cluster are in the daemon's memory, and must not get into a core file.
+# Disable core dumps, because the daemon's memory holds the cluster's keys.
 LimitCORE=0
 
 [Install]
@@ -58,8 +57,8 @@ WantedBy={target}
 _SYSTEM = {
     "order": """\
 Wants=network-online.target
-# Docker's engine, where there is one: it starts first and is not waited for when it doesn't. A manager that starts alone goes
-# by the host's clock.
+# Start after Docker Engine if it is installed, but don't require it. Wait for time sync, because a manager that starts alone
+# relies on the host's clock.
 After=network-online.target docker.service time-sync.target
 """,
     "options_file": "/etc/default/stackd",
@@ -70,36 +69,36 @@ After=network-online.target docker.service time-sync.target
 _USER = {"order": "", "options_file": "%E/stackd/daemon.env", "data_dir": "", "state": "", "target": "default.target"}
 
 _ASSIGNMENT = re.compile(r"""^STACKD_OPTIONS=((?:"(?:[^"\\]|\\.)*"|'[^']*'|\\.|[^"'\\\n])*)\n?""", re.MULTILINE | re.DOTALL)
-"""Quotes and backslashes may carry the value on to the next line."""
+"""Matches the STACKD_OPTIONS assignment. Quotes and backslashes can continue its value on the next line."""
 
 
 def unit_text(program: Sequence[str], *, user: bool = False) -> str:
-    """The unit that runs `program daemon`: for the host, or for one user's own service manager."""
+    """Return the text of a system or user unit that runs `program daemon`."""
     return _TEXT.format(program=" ".join(map(_word, program)), **(_USER if user else _SYSTEM))
 
 
 def with_options(text: str, options: Sequence[str]) -> str:
-    """The text of an environment file in which the daemon gets these options and no others; what else it says stays."""
+    """Return the environment file `text` with STACKD_OPTIONS set to `options`. Other lines are kept."""
     kept = _ASSIGNMENT.sub("", text)
     separator = "\n" if kept and not kept.endswith("\n") else ""
     return f"{kept}{separator}STACKD_OPTIONS={_quoted(' '.join(map(_plain_or_quoted, options)))}\n"
 
 
 def options_in(text: str) -> tuple[str, ...]:
-    """The options of the daemon that an environment file names. Raises ValueError for a quote that doesn't end."""
+    """Parse the daemon options from an environment file. Raises ValueError for an unterminated quote."""
     values = _ASSIGNMENT.findall(text)
     return tuple(shlex.split(" ".join(shlex.split(values[-1])))) if values else ()
 
 
 def program(script: str, interpreter: str) -> tuple[str, ...]:
-    """How to call the stackd that runs from anywhere: by its script, or by the interpreter where there is none."""
+    """Return the absolute command for the running stackd: its console script, or else the interpreter with `-m`."""
     if Path(script).name == "stackd":
         return (str(Path(script).absolute()),)
     return (interpreter, "-P", "-m", "stackd.cli")
 
 
 def _word(text: str) -> str:
-    """A word of ExecStart, in which systemd replaces %x."""
+    """Quote an ExecStart argument, escaping % so that systemd doesn't expand it as a specifier."""
     return _plain_or_quoted(text).replace("%", "%%")
 
 

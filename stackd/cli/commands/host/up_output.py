@@ -1,6 +1,6 @@
-"""What `stackd up` shows while it runs: that it is up, and every service as it changes. Plain lines on stderr.
+"""Output of `stackd up`: a startup message, then a plain line on stderr whenever a service changes.
 
-It watches like any other client, over the node's own socket, from a thread of its own.
+A separate thread watches the services over the node's socket, like any other client.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from stackd.cli.wait.verdict import Expectation, progress_lines, verdicts
 
 
 class Announcer:
-    """An observer of the daemon (`stackd.daemon.Observer`)."""
+    """Prints daemon startup and service progress. Implements `stackd.daemon.Observer`."""
 
     def __init__(self, connect: Callable[[str], Daemon], *, watches: bool = True, interactive: bool = False) -> None:
-        """`watches`: show the services, else only what the daemon itself says. `interactive`: somebody may press Ctrl-C."""
+        """With `watches`, print service progress as well as daemon messages. With `interactive`, explain what Ctrl-C does."""
         self._connect = connect
         self._watches = watches
         self._interactive = interactive
@@ -31,26 +31,26 @@ class Announcer:
         self._watcher: threading.Thread | None = None
 
     def ready(self, socket: Path, executor: str) -> None:
-        """Say that the node is up, and follow its services from now on."""
+        """Print that the node is up, and start watching its services."""
         address = f"unix://{socket}"
         if not self._watches:
-            click.echo(f"stackd {__version__} runs; API on {address}", err=True)
+            click.echo(f"stackd {__version__} is running; API on {address}", err=True)
             if not executor:
-                click.echo("It waits for `stackd cluster init` or `stackd cluster join`.", err=True)
+                click.echo("Waiting for `stackd cluster init` or `stackd cluster join`.", err=True)
             return
         click.echo(f"stackd {__version__} is up with the {executor} executor; API on {address}", err=True)
         if self._interactive:
-            click.echo("Ctrl-C ends the daemon and leaves tasks running; `stackd down` removes them.", err=True)
+            click.echo("Ctrl-C stops the daemon and leaves tasks running; `stackd down` removes them.", err=True)
         self._client = self._connect(address)
         self._watcher = threading.Thread(target=self._watch, args=(self._client,), name="announcer", daemon=True)
         self._watcher.start()
 
     def note(self, message: str) -> None:
-        """Something a person should know, in one sentence."""
+        """Print a one-sentence notice from the daemon to stderr."""
         click.echo(message, err=True)
 
     def close(self) -> None:
-        """End the watching; nothing is shown afterwards."""
+        """Stop watching the services. Nothing is printed afterwards."""
         if self._client is not None and self._watcher is not None:
             self._client.close()
             self._watcher.join(timeout=2)
@@ -62,4 +62,4 @@ class Announcer:
                 everything = Expectation(services=tuple(service.name for service in snapshot.items))
                 lines.show(progress_lines(verdicts(snapshot.items, everything), snapshot.items))
         except StackdError:
-            return  # the daemon is ending; it says so itself
+            return  # the daemon is shutting down, and reports that itself

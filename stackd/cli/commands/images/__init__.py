@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The `stackd image` and `stackd registry` commands."""

@@ -1,4 +1,4 @@
-"""`stackd image`: the images on this node, where no engine keeps them."""
+"""`stackd image`: manage the node's built-in image store, and images pushed to the cluster."""
 
 from __future__ import annotations
 
@@ -45,14 +45,16 @@ if TYPE_CHECKING:
     from stackd.base.time import Instant
 
 
-_PUSHED = click.option("--pushed", is_flag=True, help="Those that the cluster has itself (`stackd image push`).")
+_PUSHED = click.option("--pushed", is_flag=True, help="Operate on images pushed to the cluster with `stackd image push`.")
 
 
 @click.group(cls=Group, epilog=example("stackd image ls", "docker save shop/web:1.4 | stackd image load", "stackd image prune"))
 def image() -> None:
-    """Show, pull, load and remove the images on this node, and push them to all nodes.
+    """Manage images.
 
-    Those on this node are for services with `x-stackd: {executor: container}` on nodes without Docker Engine."""
+    Local images are used by services with `x-stackd: {executor: container}` on nodes without Docker Engine. Pushed images are
+    available to all nodes.
+    """
 
 
 @image.command(epilog=example("stackd image ls", "stackd image ls -o json"))
@@ -61,7 +63,7 @@ def image() -> None:
 @host_option
 @pass_invocation
 def ls(invocation: Invocation, pushed: bool) -> None:
-    """List the images on this node, with the tasks that use them, or those that were pushed to the cluster."""
+    """List local images and their tasks, or pushed images."""
     if pushed:
         with invocation.daemon() as daemon:
             shared = daemon.call(PUSHED_IMAGES, Empty()).items
@@ -74,18 +76,19 @@ def ls(invocation: Invocation, pushed: bool) -> None:
 
 @image.command(epilog=example("docker save shop/web:1.4 | stackd image load", "stackd image load web.tar --name shop/web:1.4"))
 @click.argument("file", type=click.File("rb"), default="-")
-@click.option("--name", default="", metavar="NAME:TAG", help="How to call an image that has no name in the archive.")
+@click.option("--name", default="", metavar="NAME:TAG", help="Name for an image that is unnamed in the archive.")
 @output_option("table", "json")
 @own_host_option
 @pass_invocation
 def load(invocation: Invocation, file: BinaryIO, name: str) -> None:
-    """Take images from an archive of `docker save`, or from an OCI archive.
+    """Load images from a `docker save` or OCI archive.
 
-    Without FILE the archive is read from stdin."""
+    Without FILE, the archive is read from stdin.
+    """
     if file.isatty():
-        raise click.UsageError("name the archive, or pipe it in: `docker save NAME | stackd image load`")
+        raise click.UsageError("specify an archive, or pipe one in: `docker save NAME | stackd image load`")
     with invocation.own_daemon() as daemon:
-        # The daemon opens what is open here: it may see other folders, and has no part in a pipe.
+        # Pass our file descriptor by its /proc path: the daemon may have another mount namespace, and the input may be a pipe.
         path = f"/proc/{os.getpid()}/fd/{file.fileno()}"
         _print_brought(invocation, daemon.stream(LOAD_IMAGE, LoadImageRequest(file=path, name=name)))
 
@@ -96,9 +99,11 @@ def load(invocation: Invocation, file: BinaryIO, name: str) -> None:
 @own_host_option
 @pass_invocation
 def pull(invocation: Invocation, name: str) -> None:
-    """Get an image from its registry, with the cluster's login if the node has it, else with the node's own (`docker login`).
+    """Pull an image from a registry.
 
-    Tasks do this by themselves; it is for doing it beforehand."""
+    Uses the cluster's registry login if the node has it, otherwise the node's `docker login`. Tasks pull their images
+    automatically; use this command to pull in advance.
+    """
     with invocation.own_daemon() as daemon:
         _print_brought(invocation, daemon.stream(PULL_IMAGE, PullImageRequest(image=name)))
 
@@ -111,20 +116,21 @@ def pull(invocation: Invocation, name: str) -> None:
     )
 )
 @click.argument("name", metavar="[IMAGE]", default="")
-@click.option("--file", type=click.File("rb"), help="Archive with it; - is stdin. IMAGE is for one without a name.")
+@click.option("--file", type=click.File("rb"), help="Image archive to push (- for stdin). IMAGE names an unnamed image in it.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def push(invocation: Invocation, name: str, file: BinaryIO | None) -> None:
-    """Let all nodes have an image, without a registry.
+    """Push an image to all nodes without a registry.
 
-    It is taken from this node, from the Docker Engine that `docker` reaches, or from --file. The managers keep it, and nodes
-    fetch it now. One that is away or joins later does so when a task needs it. Services whose image has this name get the new
-    one with their next tasks."""
+    The image is read from this node, from the Docker Engine that `docker` uses, or from --file. The managers store it and nodes
+    fetch it immediately. Nodes that are down or join later fetch it when a task needs it. Services that use this image name get
+    the new image in their next tasks.
+    """
     from stackd.cli.commands.images.push import saved, send, spooled
 
     if not name and file is None:
-        raise click.UsageError("name the image, or its archive with --file")
+        raise click.UsageError("specify an image, or an archive with --file")
     with saved(invocation, name) if file is None else spooled(file) as archive, invocation.daemon() as daemon:
         request = PushImagesRequest(content=send(invocation, daemon, archive), name=name if file is not None else "")
         found = daemon.call(PUSH_IMAGES, request).items
@@ -136,11 +142,14 @@ def push(invocation: Invocation, name: str, file: BinaryIO | None) -> None:
 @own_host_option
 @pass_invocation
 def save(invocation: Invocation, name: str) -> None:
-    """Write an image of this node to stdout, as an archive for `stackd image load` and `docker load`."""
+    """Save a local image to stdout as an archive.
+
+    The archive can be read by `stackd image load` and `docker load`.
+    """
     from stackd.cli.commands.images.push import saved_by_daemon
 
     if sys.stdout.isatty():
-        raise click.UsageError("send it to a file: `stackd image save IMAGE > FILE`")
+        raise click.UsageError("cannot write an archive to a terminal; use `stackd image save IMAGE > FILE`")
     with tempfile.TemporaryFile() as file:
         saved_by_daemon(invocation, name, file)
         file.seek(0)
@@ -153,9 +162,10 @@ def save(invocation: Invocation, name: str) -> None:
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, images: tuple[str, ...], pushed: bool) -> None:
-    """Remove images, given by name or by the beginning of their id.
+    """Remove one or more images by name or ID prefix.
 
-    With --pushed the cluster keeps them no longer; nodes that have one can still run it."""
+    With --pushed, removes them from the managers; nodes that already have an image can still run it.
+    """
     if pushed:
         with invocation.daemon() as daemon:
             for name in images:
@@ -168,14 +178,15 @@ def rm(invocation: Invocation, images: tuple[str, ...], pushed: bool) -> None:
 
 
 @image.command(epilog=example("stackd image prune", "stackd image prune --all"))
-@click.option("--all", "loaded", is_flag=True, help="Also images that were loaded from archives: they can't be pulled again.")
+@click.option("--all", "loaded", is_flag=True, help="Also remove images loaded from archives, which can't be pulled again.")
 @output_option("table", "json")
 @own_host_option
 @pass_invocation
 def prune(invocation: Invocation, loaded: bool) -> None:
-    """Remove the images that no task uses or has used lately.
+    """Remove images that no task has used recently.
 
-    Those that were pulled go by themselves, once no task has used them for a week."""
+    Pulled images are removed automatically after a week without use.
+    """
     with invocation.own_daemon() as daemon:
         pruned = daemon.call(PRUNE_IMAGES, PruneImagesRequest(loaded=loaded))
         left = () if loaded else daemon.call(LIST_IMAGES, Empty()).items
@@ -186,11 +197,11 @@ def prune(invocation: Invocation, loaded: bool) -> None:
         click.echo(name)
     click.echo(f"{count(len(pruned.images), 'image')} removed, {binary_size(pruned.freed_bytes) or '0B'} freed", err=True)
     if kept := [one.name for one in left if one.loaded and not (one.used_by or one.ended)]:
-        click.echo(f"Kept, since they were loaded from archives: {', '.join(kept)}; --all removes them, too.", err=True)
+        click.echo(f"Kept images loaded from archives: {', '.join(kept)}. Use --all to remove them.", err=True)
 
 
 def _print_brought(invocation: Invocation, progress: Iterator[ImageProgress]) -> None:
-    """Say how far it is, then what there is now."""
+    """Print the progress of a pull or load, then a table of the resulting images."""
     brought = []
     for one in progress:
         if one.image is not None:
@@ -206,7 +217,9 @@ def _pushed_table(images: Sequence[PushedImageView], now: Instant) -> str:
 
 
 def _users(image: ImageView) -> str:
-    """The tasks; of those that have ended how many there are, since an earlier one is often called like its successor."""
+    """Format the tasks that use an image. Ended tasks are only counted, because they often have the same name as their
+    replacement.
+    """
     return ", ".join((*image.used_by, *([count(len(image.ended), "ended task")] if image.ended else ())))
 
 

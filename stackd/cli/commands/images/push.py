@@ -1,4 +1,4 @@
-"""Sends images to the cluster: finds them on this machine, and brings their archive to the manager that leads."""
+"""Client side of `stackd image push`: exports a local image and uploads the archive to the leader."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from stackd.base.sizes import binary_size
 from stackd.cli.core.invocation import Daemon, Invocation
 
 _TELL_SHARE = 10
-"""How far it is, is said after each tenth."""
+"""Number of progress messages printed during an upload."""
 
 _ELSEWHERE = ("image.unknown", "image.engine", "image.needs_root", "daemon.no_cluster", "api.no_daemon", "api.method.unknown")
-"""Why the daemon of this machine has no such image: Docker may have it."""
+"""Error codes from the local daemon after which the image is looked up in Docker Engine instead."""
 
 
 @contextmanager
 def saved(invocation: Invocation, image: str) -> Iterator[BinaryIO]:
-    """An archive with an image of this node, or of the Docker Engine that `docker` reaches. Raises StackdError."""
+    """Yield a temporary archive of `image`, exported from this node or else with `docker save`. Raises StackdError."""
     with tempfile.TemporaryFile() as file:
         if not (invocation.is_local and _is_here(invocation, image, file)):
             _saved_by_docker(invocation, image, file)
@@ -36,7 +36,7 @@ def saved(invocation: Invocation, image: str) -> Iterator[BinaryIO]:
 
 
 def saved_by_daemon(invocation: Invocation, image: str, file: BinaryIO) -> None:
-    """Have an image of this node written to a file. Raises StackdError."""
+    """Export an image from the local daemon into `file`. Raises StackdError."""
     with invocation.own_daemon() as daemon:
         path = f"/proc/{os.getpid()}/fd/{file.fileno()}"
         for progress in daemon.stream(SAVE_IMAGE, SaveImageRequest(image=image, file=path)):
@@ -45,7 +45,7 @@ def saved_by_daemon(invocation: Invocation, image: str, file: BinaryIO) -> None:
 
 
 def _is_here(invocation: Invocation, image: str, file: BinaryIO) -> bool:
-    """Save it if the daemon of this machine has it."""
+    """Export an image from the local daemon into `file`. Return False if the daemon doesn't have the image."""
     try:
         saved_by_daemon(invocation, image, file)
     except StackdError as error:
@@ -56,7 +56,7 @@ def _is_here(invocation: Invocation, image: str, file: BinaryIO) -> bool:
 
 
 def _saved_by_docker(invocation: Invocation, image: str, file: BinaryIO) -> None:
-    hint = "`stackd image ls` and `docker image ls` list what is here; `stackd image push --file ARCHIVE` takes it from a file"
+    hint = "run `stackd image ls` or `docker image ls` to list images, or use `stackd image push --file ARCHIVE`"
     try:
         done = subprocess.run(
             ["docker", "save", "--", image],
@@ -67,15 +67,15 @@ def _saved_by_docker(invocation: Invocation, image: str, file: BinaryIO) -> None
             env=dict(invocation.environment),
         )
     except FileNotFoundError:
-        raise NotFound("image.unknown", f'this node has no image "{image}"', hint=hint) from None
+        raise NotFound("image.unknown", f'image "{image}" not found on this node', hint=hint) from None
     if done.returncode:
         words = " ".join(done.stderr.decode(errors="replace").split())
-        raise NotFound("image.unknown", f"neither this node nor Docker has the image: {words}", hint=hint)
+        raise NotFound("image.unknown", f"image not found on this node or in Docker Engine: {words}", hint=hint)
 
 
 @contextmanager
 def spooled(file: BinaryIO) -> Iterator[BinaryIO]:
-    """An archive that may come through a pipe, so that it can be read twice."""
+    """Yield a seekable version of `file`. A pipe is copied to a temporary file, because the archive is read twice."""
     if file.seekable():
         yield file
         return
@@ -87,8 +87,8 @@ def spooled(file: BinaryIO) -> Iterator[BinaryIO]:
 
 
 def send(invocation: Invocation, daemon: Daemon, file: BinaryIO) -> str:
-    """Bring a file to the manager that leads, as far as it isn't there yet; the name of its content."""
-    digest = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]  # it reads like any other
+    """Upload a file to the leader, resuming a partial upload. Return its SHA-256 digest."""
+    digest = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]  # BinaryIO supports the required reads
     size = file.seek(0, os.SEEK_END)
     arrived = daemon.call(SEND_CONTENT, SendContentRequest(digest=digest, size_bytes=size)).arrived_bytes
     told = 0

@@ -1,4 +1,4 @@
-"""`stackd registry`: the cluster's logins to registries of images. What they hold is never shown."""
+"""`stackd registry`: manage the cluster's image registry logins. Passwords and tokens are never printed."""
 
 from __future__ import annotations
 
@@ -23,9 +23,11 @@ from stackd.images.logins import RegistryLogin
     epilog=example("stackd registry login registry.example.com -u ann < password", "stackd registry ls"),
 )
 def registry() -> None:
-    """Log the cluster in to registries of images.
+    """Manage the cluster's image registry logins.
 
-    A node gets a login while it runs tasks whose images come from there. It counts before the node's own `docker login`."""
+    A node receives a login while it runs tasks with images from that registry. The cluster's login takes precedence over the
+    node's own `docker login`.
+    """
 
 
 @registry.command(
@@ -36,27 +38,28 @@ def registry() -> None:
     )
 )
 @click.argument("name", metavar="HOST[:PORT]")
-@click.option("-u", "--username", metavar="NAME", default="", help="Who to be there. The password is read from stdin.")
-@click.option("--password-stdin", is_flag=True, help="Never ask. Stdin is read anyway if it is no terminal.")
-@click.option("--token", is_flag=True, help="Stdin has an identity token, which needs no user name.")
-@click.option("--ca", metavar="FILE", help="Root certificate (PEM) of the registry, if it is a private one.")
-@click.option("--no-check", is_flag=True, help="Store it without asking the registry, if managers can't reach it.")
+@click.option("-u", "--username", metavar="NAME", default="", help="Registry username. The password is read from stdin.")
+@click.option("--password-stdin", is_flag=True, help="Read the password from stdin (the default if stdin is not a terminal).")
+@click.option("--token", is_flag=True, help="Read an identity token from stdin instead of a password; no username is needed.")
+@click.option("--ca", metavar="FILE", help="CA certificate (PEM) of a registry that uses a private CA.")
+@click.option("--no-check", is_flag=True, help="Store the login without verifying it, if managers can't reach the registry.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def login(
     invocation: Invocation, name: str, username: str, password_stdin: bool, token: bool, ca: str | None, no_check: bool
 ) -> None:
-    """Have all nodes pull from a registry with this login.
+    """Log all nodes in to a registry.
 
-    A manager tries it first. It takes the place of the one before. The cluster keeps it encrypted and shows it to nobody."""
+    A manager verifies the login first. It replaces any previous login for the registry, is stored encrypted and is never shown.
+    """
     if token and username:
-        raise click.UsageError("an identity token goes without --username")
+        raise click.UsageError("--token cannot be combined with --username")
     asks = invocation.interactive and not password_stdin
     if not (username or token or ca) and asks:
         username = click.prompt("Username", err=True)
     if not (username or token or ca):
-        raise click.UsageError("say who to be there: --username NAME, or --token")
+        raise click.UsageError("specify --username NAME or --token")
     secret = _secret(asks=asks) if username or token else ""
     asked = RegistryLogin(
         registry=name,
@@ -71,11 +74,11 @@ def login(
 
 
 def _secret(*, asks: bool) -> str:
-    """The password or token, typed unseen or piped in."""
+    """Prompt for the password or token without echo, or read it from stdin."""
     if asks:
         return str(click.prompt("Password", hide_input=True, err=True))
     if sys.stdin.isatty():
-        raise click.UsageError("pipe the password in: `stackd registry login HOST -u NAME < FILE`")
+        raise click.UsageError("pass the password on stdin: `stackd registry login HOST -u NAME < FILE`")
     return content_of("-").decode(errors="replace").rstrip("\r\n")
 
 
@@ -84,7 +87,10 @@ def _secret(*, asks: bool) -> str:
 @host_option
 @pass_invocation
 def logout(invocation: Invocation, names: tuple[str, ...]) -> None:
-    """Forget logins, on the nodes as well. Images that are there stay."""
+    """Log all nodes out of one or more registries.
+
+    Images that were already pulled are kept.
+    """
     with invocation.daemon() as daemon:
         for name in names:
             daemon.call(LOG_OUT, LogoutRequest(registry=name))
@@ -96,7 +102,7 @@ def logout(invocation: Invocation, names: tuple[str, ...]) -> None:
 @host_option
 @pass_invocation
 def ls(invocation: Invocation) -> None:
-    """List the registries that the cluster has a login to."""
+    """List the cluster's registry logins."""
     with invocation.daemon() as daemon:
         found = daemon.call(REGISTRIES, Empty()).items
     rows = [(one.name, one.user, ", ".join(one.credentials), ago(one.changed_at, invocation.now())) for one in found]

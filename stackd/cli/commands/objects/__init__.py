@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The `stackd network`, `stackd config` and `stackd secret` commands, including SOPS file encryption."""

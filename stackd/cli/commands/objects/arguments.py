@@ -1,4 +1,4 @@
-"""What `stackd network`, `stackd config` and `stackd secret` share: reading what people give, and removing by name."""
+"""Argument helpers, and the `update` and `rm` commands, shared by `stackd network`, `stackd config` and `stackd secret`."""
 
 from __future__ import annotations
 
@@ -23,19 +23,19 @@ Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
 
 def label_option(command: Decorated) -> Decorated:
-    """`--label`, for whatever can have labels."""
-    return click.option(
-        "-l", "--label", "labels", multiple=True, metavar="KEY=VALUE", help="Label of the object (repeatable)."
-    )(command)
+    """Add the `--label` option to a command."""
+    return click.option("-l", "--label", "labels", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")(
+        command
+    )
 
 
 def key_values(texts: Iterable[str]) -> dict[str, str]:
-    """`KEY=VALUE` texts as a mapping; a key alone has the empty value."""
+    """Parse `KEY=VALUE` strings into a dict. A key without `=` gets an empty value."""
     return {key: value for key, _, value in (text.partition("=") for text in texts)}
 
 
 def content_of(path: str) -> bytes:
-    """The content of a file, of stdin for "-". An unreadable file is an error of usage."""
+    """Read a file, or stdin if `path` is "-". Raises click.BadParameter if the file can't be read."""
     if path == "-":
         return sys.stdin.buffer.read()
     try:
@@ -45,28 +45,28 @@ def content_of(path: str) -> bytes:
 
 
 def one_named(items: Iterable[Any], kind: ExternalKind, name: str) -> Any:
-    """The item with this name, or whose id begins with it. Raises NotFound."""
+    """Find an object by name or unique ID prefix. Raises NotFound."""
     found = list(items)
     for one in found:
         if one.name == name:
             return one
     matches = [one for one in found if len(name) >= 4 and one.id.startswith(name)]
     if len(matches) != 1:
-        raise NotFound("object.unknown", f'no {kind} named "{name}"', hint=f"`stackd {kind} ls` lists them")
+        raise NotFound("object.unknown", f'no {kind} named "{name}"', hint=f"run `stackd {kind} ls` to list {kind}s")
     return matches[0]
 
 
 def update_command(kind: ExternalKind) -> click.Command:
-    """`stackd KIND update NAME FILE`."""
+    """Build the `update NAME FILE` command for configs or secrets."""
     file = "./nginx.conf" if kind is ExternalKind.CONFIG else "./password.txt"
 
     @click.command(
         "update",
         epilog=example(f"stackd {kind} update common {file}", f"stackd {kind} update common - < {file}"),
-        help=f"""Give a {kind} another content, from a file or from stdin with `-`.
+        help=f"""Update a {kind} from a file, or from stdin with `-`.
 
-        The services that use it are updated, and this waits until their tasks are replaced. It is for {kind}s that were made by
-        hand: those of a stack change with its files.""",
+        Updates the services that use the {kind} and waits until their tasks are replaced. Only for manually created {kind}s:
+        to change one that belongs to a stack, edit the stack's files.""",
     )
     @click.argument("name")
     @click.argument("path", metavar="FILE")
@@ -79,7 +79,7 @@ def update_command(kind: ExternalKind) -> click.Command:
             users = next((one.services for one in _listed(daemon, kind) if one.name == name), ())
             if not users:
                 daemon.call(UPDATE_CONTENT, request)
-                click.echo(f"{name}: no service uses it")
+                click.echo(f"{name}: not used by any service")
                 return
         change_services(
             invocation, users, lambda daemon: daemon.call(UPDATE_CONTENT, request).items, detach=detach, timeout=timeout
@@ -95,9 +95,9 @@ def _listed(daemon: Daemon, kind: ExternalKind) -> Iterable[ConfigView | SecretV
 
 
 def remove_command(kind: ExternalKind) -> click.Command:
-    """`stackd KIND rm NAME...`."""
+    """Build the `rm NAME...` command for networks, configs or secrets."""
 
-    @click.command("rm", epilog=example(f"stackd {kind} rm old"), help=f"Remove {kind}s that no service uses.")
+    @click.command("rm", epilog=example(f"stackd {kind} rm old"), help=f"Remove one or more unused {kind}s.")
     @click.argument("names", nargs=-1, required=True)
     @override_option
     @host_option

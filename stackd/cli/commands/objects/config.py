@@ -1,4 +1,4 @@
-"""`stackd config ls|create|inspect|rm`: the configs of the cluster."""
+"""`stackd config ls|create|inspect|update|rm`: manage config objects."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from stackd.spec.stack import ExternalKind
 
 @click.group(epilog=example("stackd config ls", "stackd config create site ./nginx.conf"))
 def config() -> None:
-    """Show, make and remove configs."""
+    """Manage configs."""
 
 
 config.add_command(remove_command(ExternalKind.CONFIG))
@@ -43,7 +43,7 @@ def ls(invocation: Invocation) -> None:
 @host_option
 @pass_invocation
 def inspect(invocation: Invocation, name: str) -> None:
-    """Show one config with its content (in JSON as base64)."""
+    """Show a config and its content (base64 in JSON)."""
     with invocation.daemon() as daemon:
         detail = daemon.call(INSPECT_CONFIG, NameRequest(name=name))
     if invocation.as_json:
@@ -56,12 +56,15 @@ def inspect(invocation: Invocation, name: str) -> None:
 @config.command(epilog=example("stackd config create site ./nginx.conf", "stackd config create site - < nginx.conf"))
 @click.argument("name")
 @click.argument("path", metavar="FILE")
-@click.option("--template-driver", default="", metavar="NAME", help="Engine that fills in the content, such as golang.")
+@click.option("--template-driver", default="", metavar="NAME", help="Template driver, such as golang.")
 @label_option
 @host_option
 @pass_invocation
 def create(invocation: Invocation, name: str, path: str, template_driver: str, labels: tuple[str, ...]) -> None:
-    """Make a config from a file, or from stdin with `-`; stacks use it as `external: true`."""
+    """Create a config from a file, or from stdin with `-`.
+
+    Stack files refer to it with `external: true`.
+    """
     request = FileRequest(name=name, data=content_of(path), labels=key_values(labels), template=template_driver)
     with invocation.daemon() as daemon:
         click.echo(daemon.call(CREATE_CONFIG, request).name)

@@ -1,4 +1,4 @@
-"""`stackd network`: the networks that services join."""
+"""`stackd network`: manage networks and attach standalone containers to them."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from stackd.spec.stack import ExternalKind, NetworkSpec, Pool
 
 @click.group(cls=Group, epilog=example("stackd network ls", "stackd network create --subnet 10.9.0.0/16 common"))
 def network() -> None:
-    """Show, make and remove networks."""
+    """Manage networks."""
 
 
 network.add_command(remove_command(ExternalKind.NETWORK))
@@ -57,12 +57,12 @@ def ls(invocation: Invocation) -> None:
     )
 )
 @click.argument("name")
-@click.option("-v", "--verbose", is_flag=True, help="Also ask each node how it has the network.")
+@click.option("-v", "--verbose", is_flag=True, help="Also show the network's status on each node.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def inspect(invocation: Invocation, name: str, verbose: bool) -> None:
-    """Show one network: its subnets, who is attached, how many addresses are left."""
+    """Show a network's subnets, attachments and address usage."""
     with invocation.daemon() as daemon:
         one = one_named(daemon.call(NETWORKS, Empty()).items, ExternalKind.NETWORK, name)
         nodes = daemon.call(NETWORK_NODES, NameRequest(name=one.name)).items if verbose else ()
@@ -81,17 +81,20 @@ def inspect(invocation: Invocation, name: str, verbose: bool) -> None:
 @host_option
 @pass_invocation
 def attach(invocation: Invocation, name: str, container: str) -> None:
-    """Let a container that is no task join a network.
+    """Attach a standalone container to a network.
 
-    It is one of this node's Docker engine, by name or id, made with `docker run` for example. The network has to be attachable.
-    Tasks and other containers there find it by its name, and it finds them. Prints its address.
+    CONTAINER is the name or ID of a container in this node's Docker Engine, such as one started with `docker run`. The network
+    must be attachable. The container, tasks and other attached containers can resolve each other by name. Prints the
+    container's address.
     """
     with invocation.own_daemon() as daemon:
         found = daemon.call(ATTACH, AttachRequest(network=name, container=container))
     if invocation.as_json:
         click.echo(document("Attachment", found))
         return
-    click.echo(f"{found.container} is on {found.network} as {', '.join(one.partition('/')[0] for one in found.addresses)}")
+    click.echo(
+        f"{found.container} attached to {found.network} as {', '.join(one.partition('/')[0] for one in found.addresses)}"
+    )
 
 
 @network.command(epilog=example("stackd network detach common my-shell"))
@@ -100,24 +103,32 @@ def attach(invocation: Invocation, name: str, container: str) -> None:
 @host_option
 @pass_invocation
 def detach(invocation: Invocation, name: str, container: str) -> None:
-    """Take a container off a network that it was attached to. It runs on."""
+    """Detach a container from a network without stopping it."""
     with invocation.own_daemon() as daemon:
         daemon.call(DETACH, AttachRequest(network=name, container=container))
-    click.echo(f"{container} is not on {name} any more")
+    click.echo(f"{container} detached from {name}")
 
 
 @network.command(
     epilog=example("stackd network create common", "stackd network create --subnet 10.9.0.0/16 --gateway 10.9.0.1 common")
 )
 @click.argument("name")
-@click.option("-d", "--driver", default="overlay", show_default=True, help="Driver of the network.")
-@click.option("--subnet", "subnets", multiple=True, metavar="CIDR", help="Subnet (repeatable); one is chosen if none is given.")
-@click.option("--gateway", "gateways", multiple=True, metavar="ADDRESS", help="Gateway of the subnet of the same position.")
-@click.option("--ip-range", "ranges", multiple=True, metavar="CIDR", help="Part of the subnet that addresses are taken from.")
-@click.option("--opt", "options", multiple=True, metavar="KEY=VALUE", help="Option for the driver (repeatable).")
-@click.option("--ipv6", is_flag=True, help="Give out IPv6 addresses as well.")
-@click.option("--internal", is_flag=True, help="No way out of the network.")
-@click.option("--attachable", is_flag=True, help="Containers of other tools may join.")
+@click.option("-d", "--driver", default="overlay", show_default=True, help="Network driver.")
+@click.option(
+    "--subnet", "subnets", multiple=True, metavar="CIDR", help="Subnet (repeatable; default: allocated automatically)."
+)
+@click.option("--gateway", "gateways", multiple=True, metavar="ADDRESS", help="Gateway for the corresponding --subnet.")
+@click.option(
+    "--ip-range",
+    "ranges",
+    multiple=True,
+    metavar="CIDR",
+    help="Range of the corresponding --subnet to allocate addresses from.",
+)
+@click.option("--opt", "options", multiple=True, metavar="KEY=VALUE", help="Driver option (repeatable).")
+@click.option("--ipv6", is_flag=True, help="Enable IPv6.")
+@click.option("--internal", is_flag=True, help="Block traffic out of the network.")
+@click.option("--attachable", is_flag=True, help="Allow standalone containers to attach.")
 @label_option
 @host_option
 @pass_invocation
@@ -134,7 +145,10 @@ def create(
     attachable: bool,
     labels: tuple[str, ...],
 ) -> None:
-    """Make a network that stacks can use as `external: true`."""
+    """Create a network.
+
+    Stack files refer to it with `external: true`.
+    """
     spec = NetworkSpec(
         name=name,
         driver=driver,
@@ -154,29 +168,29 @@ def create(
 @host_option
 @pass_invocation
 def renew_keys(invocation: Invocation, detach: bool, timeout: Duration) -> None:
-    """Have the nodes of encrypted networks change their keys now.
+    """Rotate the keys of encrypted networks now.
 
-    They do so by themselves every week. Connections go on.
+    Keys are also rotated automatically every week. Connections are not interrupted.
     """
     with invocation.daemon() as daemon:
         found = daemon.call(RENEW_NETWORK_KEYS, Empty())
         if not found.nodes:
-            click.echo("no node is on an encrypted network: each gets a new key before it needs one")
+            click.echo("nothing to rotate: no node is on an encrypted network, and nodes get a new key before they join one")
             return
         if not detach:
-            goes_on = "nodes go on changing their keys; `stackd node ls` shows those that are out of touch"
+            goes_on = "key rotation continues; run `stackd node ls` to check for unreachable nodes"
             settle(invocation, lambda: _key_sight(daemon.call(NETWORK_KEYS, Empty())), timeout, goes_on)
             click.echo(f"{found.nodes} node{'s have' if found.nodes > 1 else ' has'} new keys")
 
 
 def _key_sight(found: NetworkKeysView) -> Sight:
-    return Sight({name: f"{name} is to get a new key" for name in found.waiting}, done=not found.waiting)
+    return Sight({name: f"{name}: waiting for a new key" for name in found.waiting}, done=not found.waiting)
 
 
 def _pools(subnets: tuple[str, ...], gateways: tuple[str, ...], ranges: tuple[str, ...]) -> tuple[Pool, ...]:
-    """The pools that the options describe, each from the options of one position."""
+    """Build address pools by pairing each `--subnet` with the `--gateway` and `--ip-range` at the same position."""
     if max(len(gateways), len(ranges)) > len(subnets):
-        raise click.UsageError("--gateway and --ip-range belong to a --subnet: give as many subnets")
+        raise click.UsageError("each --gateway and --ip-range requires a corresponding --subnet")
     return tuple(
         Pool(subnet=subnet, gateway=_at(gateways, number), ip_range=_at(ranges, number))
         for number, subnet in enumerate(subnets)

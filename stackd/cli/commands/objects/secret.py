@@ -1,4 +1,4 @@
-"""`stackd secret`: the secrets of the cluster. What they hold is never shown."""
+"""`stackd secret`: manage secrets. Their values are never printed."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from stackd.spec.stack import ExternalKind
     cls=Group, epilog=example("stackd secret ls", "stackd secret create db_password -", "stackd secret encrypt db.yaml")
 )
 def secret() -> None:
-    """Show, make and remove secrets, and encrypt files for git."""
+    """Manage secrets and encrypt files for git."""
 
 
 for _command in (remove_command(ExternalKind.SECRET), update_command(ExternalKind.SECRET), keygen, encrypt, edit):
@@ -52,7 +52,7 @@ def ls(invocation: Invocation) -> None:
 @host_option
 @pass_invocation
 def inspect(invocation: Invocation, name: str) -> None:
-    """Show one secret: who uses it, never what it is."""
+    """Show a secret's metadata and services, but not its value."""
     with invocation.daemon() as daemon:
         one = one_named(daemon.call(SECRETS, Empty()).items, ExternalKind.SECRET, name)
     click.echo(document("Secret", one) if invocation.as_json else secret_page(one, invocation.now()))
@@ -63,12 +63,15 @@ def inspect(invocation: Invocation, name: str) -> None:
 )
 @click.argument("name")
 @click.argument("path", metavar="FILE")
-@click.option("--template-driver", default="", metavar="NAME", help="Engine that fills in the content, such as golang.")
+@click.option("--template-driver", default="", metavar="NAME", help="Template driver, such as golang.")
 @label_option
 @host_option
 @pass_invocation
 def create(invocation: Invocation, name: str, path: str, template_driver: str, labels: tuple[str, ...]) -> None:
-    """Make a secret from a file, or from stdin with `-`; stacks use it as `external: true`."""
+    """Create a secret from a file, or from stdin with `-`.
+
+    Stack files refer to it with `external: true`.
+    """
     request = FileRequest(name=name, data=content_of(path), labels=key_values(labels), template=template_driver)
     with invocation.daemon() as daemon:
         click.echo(daemon.call(CREATE_SECRET, request).name)

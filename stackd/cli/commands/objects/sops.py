@@ -1,4 +1,4 @@
-"""`stackd secret keygen|encrypt|edit`: secrets that lie encrypted in git."""
+"""`stackd secret keygen|encrypt|edit`: manage SOPS-encrypted secret files for git."""
 
 from __future__ import annotations
 
@@ -22,20 +22,19 @@ from stackd.cli.render.formats import list_document
         "stackd secret keygen --import ~/.config/sops/age/keys.txt",
     )
 )
-@click.option("--show", is_flag=True, help="Only print it, and make none.")
-@click.option("--new", is_flag=True, help="Make another one. Files that are encrypted for earlier ones can still be opened.")
-@click.option("--import", "path", metavar="FILE", help="Take the private keys that `age-keygen` wrote to FILE (- is stdin).")
+@click.option("--show", is_flag=True, help="Print the existing public key; don't create one.")
+@click.option("--new", is_flag=True, help="Create a new key. Files encrypted for older keys can still be decrypted.")
+@click.option("--import", "path", metavar="FILE", help="Import private keys from an `age-keygen` file (- for stdin).")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def keygen(invocation: Invocation, show: bool, new: bool, path: str | None) -> None:
-    """Print the key that files in git are encrypted for.
+    """Print the cluster's public key for encrypting files.
 
-    The first call makes it. It prints the public half, a key of age. The private half stays in the cluster, sealed, where every
-    manager can use it.
+    The first call creates an age key pair. The private key is stored encrypted in the cluster, where every manager can use it.
     """
     if show + new + (path is not None) > 1:
-        raise click.UsageError("--show, --new and --import exclude each other")
+        raise click.UsageError("--show, --new and --import are mutually exclusive")
     with invocation.daemon() as daemon:
         if show:
             found = daemon.call(FILE_KEYS, Empty())
@@ -51,7 +50,9 @@ def keygen(invocation: Invocation, show: bool, new: bool, path: str | None) -> N
     elif found.items:
         click.echo(found.items[0].recipient)
     else:
-        raise Refused("secret.file.no_key", "the cluster has no key for files yet", hint="`stackd secret keygen` makes one")
+        raise Refused(
+            "secret.file.no_key", "the cluster has no file encryption key", hint="run `stackd secret keygen` to create one"
+        )
 
 
 @click.command(
@@ -62,25 +63,25 @@ def keygen(invocation: Invocation, show: bool, new: bool, path: str | None) -> N
     )
 )
 @click.argument("path", metavar="FILE")
-@click.option("--to", metavar="FILE", help="Write another file and leave this one as it is.")
-@click.option("--for", "others", multiple=True, metavar="KEY", help="Public key of age that can open it as well (repeatable).")
+@click.option("--to", metavar="FILE", help="Write to this file instead of encrypting in place.")
+@click.option("--for", "others", multiple=True, metavar="KEY", help="Additional age public key to encrypt for (repeatable).")
 @host_option
 @pass_invocation
 def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str, ...]) -> None:
-    """Encrypt a file in place, so that it can lie in git.
+    """Encrypt a file in place so that it can be committed to git.
 
-    The cluster can open it. The file has the format of SOPS: in .yaml, .json, .env and .ini files names stay legible, and each
-    value is encrypted on its own; any other file is encrypted as a whole. If the repository has a .sops.yaml, that says who can
-    open the file, and what in it is encrypted.
+    The file is encrypted for the cluster, in SOPS format. In .yaml, .json, .env and .ini files, keys stay readable and each
+    value is encrypted separately; other files are encrypted as a whole. If the repository has a .sops.yaml, it determines the
+    recipients and which values are encrypted.
 
-    An encrypted file is encrypted anew if others are to open it than before.
+    A file that is already encrypted is re-encrypted if its recipients have changed.
 
-    A stack uses it as any file: `secrets: {db: {file: ./db.yaml}}`, or `./db.yaml#password` for one value.
+    Use it in a stack like any other file: `secrets: {db: {file: ./db.yaml}}`, or `./db.yaml#password` for a single value.
     """
     from stackd.cli.commands.objects.sops_files import encrypted, replace_file
 
     if path == "-" and to is None:
-        raise click.UsageError("where to? Name a file with --to")
+        raise click.UsageError("--to is required when reading from stdin")
     target = Path(to or path)
     content = content_of(path)
     data, recipients = encrypted(invocation, content, target, others)
@@ -94,12 +95,11 @@ def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str
 @host_option
 @pass_invocation
 def edit(invocation: Invocation, path: Path) -> None:
-    """Edit an encrypted file in your editor, or begin a new one.
+    """Edit or create an encrypted file in your editor.
 
-    The text lies in memory while you edit it. Values that you don't change stay as they are in the file, byte for byte.
-
-    The file is opened with a key of yours, where SOPS looks for it ($SOPS_AGE_KEY, $SOPS_AGE_KEY_FILE or
-    ~/.config/sops/age/keys.txt), or else by the cluster, if you are an admin of it.
+    The plaintext is kept on an in-memory file system while you edit. Unchanged values keep their exact ciphertext. The file is
+    decrypted with your own age key ($SOPS_AGE_KEY, $SOPS_AGE_KEY_FILE or ~/.config/sops/age/keys.txt), or else by the cluster
+    if you are an admin.
     """
     from stackd.cli.commands.objects.sops_files import asked_for, data_key, edited, now, replace_file
     from stackd.security.sops import file as sops
@@ -130,6 +130,6 @@ def edit(invocation: Invocation, path: Path) -> None:
             if not invocation.interactive:
                 raise
             click.echo(str(error), err=True)
-            if not click.confirm("Edit it again? Else what you wrote is lost", default=True, err=True):
+            if not click.confirm("Edit again? Otherwise your changes are lost", default=True, err=True):
                 raise
     click.echo(f"{path}: saved", err=True)

@@ -1,6 +1,6 @@
-"""Encrypted files on the disk of whoever writes them: for whom they are encrypted, who opens them, and how they are edited.
+"""Local handling of SOPS files: choosing recipients, finding decryption keys and running an editor.
 
-What is decrypted lies in memory while an editor has it, and nowhere else.
+Decrypted content is written only to an in-memory file system, and only while the editor runs.
 """
 
 from __future__ import annotations
@@ -34,12 +34,14 @@ _IN_MEMORY = ("tmpfs", "ramfs")
 
 
 def now(invocation: Invocation) -> str:
-    """The time as encrypted files have it."""
+    """Return the current time in the timestamp format of SOPS files."""
     return datetime.fromtimestamp(invocation.now() // 10**9, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def asked_for(invocation: Invocation, path: Path) -> Wanted:
-    """What the repository's `.sops.yaml` says of this file; without one, everything in it is for the cluster."""
+    """Return the recipients and rules for `path` from the repository's `.sops.yaml`. By default, encrypt all values for the
+    cluster.
+    """
     full = Path(os.path.abspath(path))
     for folder in full.parents:
         config = folder / FILE
@@ -52,8 +54,11 @@ def asked_for(invocation: Invocation, path: Path) -> Wanted:
 
 
 def encrypted(invocation: Invocation, content: bytes, path: Path, others: Sequence[str]) -> tuple[bytes, tuple[str, ...]]:
-    """The content as a file for everybody who is to open it, and their keys. One that is encrypted already is opened, and
-    encrypted for them; without a `.sops.yaml` whoever can open it now still can."""
+    """Encrypt `content`, and return the SOPS file and its recipients.
+
+    Content that is already encrypted is re-encrypted for the new recipients. Without a `.sops.yaml`, its existing recipients
+    are kept.
+    """
     asked = asked_for(invocation, path)
     if not is_encrypted(content):
         recipients = tuple(dict.fromkeys((*asked.recipients, *others)))
@@ -67,16 +72,18 @@ def encrypted(invocation: Invocation, content: bytes, path: Path, others: Sequen
 
 
 def cluster_key(invocation: Invocation) -> str:
-    """The key that files are encrypted for. Raises Refused("secret.file.no_key") if the cluster has none."""
+    """Return the cluster's age public key. Raises Refused("secret.file.no_key") if it has none."""
     with invocation.daemon() as daemon:
         keys = daemon.call(FILE_KEYS, Empty()).items
     if not keys:
-        raise Refused("secret.file.no_key", "the cluster has no key for files yet", hint="`stackd secret keygen` makes one")
+        raise Refused(
+            "secret.file.no_key", "the cluster has no file encryption key", hint="run `stackd secret keygen` to create one"
+        )
     return keys[0].recipient
 
 
 def data_key(invocation: Invocation, file: EncryptedFile) -> bytes:
-    """The file's key, opened with a key of one's own as SOPS finds it, or else by the cluster."""
+    """Decrypt the file's data key with one of the user's own age keys, or else through the cluster."""
     own = file.data_key(tuple(_own_identities(invocation.environment)))
     if own is not None:
         return own
@@ -85,7 +92,9 @@ def data_key(invocation: Invocation, file: EncryptedFile) -> bytes:
 
 
 def _own_identities(environment: Mapping[str, str]) -> Iterator[str]:
-    """The private keys in $SOPS_AGE_KEY, $SOPS_AGE_KEY_FILE and `sops/age/keys.txt` among one's settings."""
+    """Yield the age private keys from $SOPS_AGE_KEY, $SOPS_AGE_KEY_FILE and `sops/age/keys.txt` in the user's config
+    directory.
+    """
     if key := environment.get("SOPS_AGE_KEY"):
         yield from age.identities_in(key)
     home = environment.get("XDG_CONFIG_HOME") or os.path.join(environment.get("HOME", ""), ".config")
@@ -95,7 +104,7 @@ def _own_identities(environment: Mapping[str, str]) -> Iterator[str]:
 
 
 def edited(content: bytes, name: str, environment: Mapping[str, str]) -> bytes:
-    """`content` as it is after somebody had it in an editor. Raises StackdError("cli.editor.failed")."""
+    """Open `content` in the user's editor and return the result. Raises StackdError("cli.editor.failed")."""
     editor = environment.get("SOPS_EDITOR") or environment.get("VISUAL") or environment.get("EDITOR") or _any_editor()
     with _private_folder(environment) as folder:
         path = folder / name
@@ -104,10 +113,10 @@ def edited(content: bytes, name: str, environment: Mapping[str, str]) -> bytes:
         try:
             code = subprocess.run([*shlex.split(editor), str(path)], check=False).returncode
         except (OSError, ValueError) as error:
-            hint = "name another one in $EDITOR"
-            raise StackdError("cli.editor.failed", f'the editor "{editor}" can\'t be started: {error}', hint=hint) from error
+            hint = "set $EDITOR to another editor"
+            raise StackdError("cli.editor.failed", f'cannot start editor "{editor}": {error}', hint=hint) from error
         if code != 0:
-            raise StackdError("cli.editor.failed", f'the editor "{editor}" ended with {code}', hint="nothing was changed")
+            raise StackdError("cli.editor.failed", f'editor "{editor}" exited with code {code}', hint="nothing was changed")
         return path.read_bytes()
 
 
@@ -117,10 +126,10 @@ def _any_editor() -> str:
 
 @contextmanager
 def _private_folder(environment: Mapping[str, str]) -> Iterator[Path]:
-    """A folder that only this user can open, in memory if the machine has such a place; gone afterwards."""
+    """Yield a temporary directory that only this user can access, on an in-memory file system if there is one."""
     places = [place for place in (environment.get("XDG_RUNTIME_DIR"), "/dev/shm") if place and _is_in_memory(place)]
     if not places:
-        click.echo("This machine has no place in memory for files: the text lies on its disk while you edit it.", err=True)
+        click.echo("No in-memory file system found: the plaintext is stored on disk while you edit it.", err=True)
     folder = Path(tempfile.mkdtemp(prefix="stackd-secret-", dir=places[0] if places else None))
     before = {number: signal.signal(number, _end) for number in (signal.SIGTERM, signal.SIGHUP)}
     try:
@@ -132,7 +141,7 @@ def _private_folder(environment: Mapping[str, str]) -> Iterator[Path]:
 
 
 def _end(number: int, _frame: FrameType | None) -> None:
-    """End in order, so that nothing is left behind."""
+    """Turn a signal into SystemExit, so that the temporary plaintext is removed."""
     raise SystemExit(128 + number)
 
 
@@ -148,7 +157,7 @@ def _is_in_memory(place: str) -> bool:
 
 
 def replace_file(path: Path, content: bytes) -> None:
-    """Write the file as a whole or not at all, with the rights that it has. A link keeps leading to it."""
+    """Replace a file atomically, keeping its permissions. If `path` is a symlink, replace its target."""
     real = Path(os.path.realpath(path))
     mode = real.stat().st_mode & 0o7777 if real.exists() else 0o644
     descriptor, fresh = tempfile.mkstemp(prefix=f".{real.name}.", dir=real.parent)

@@ -1,4 +1,4 @@
-"""`stackd service create` and `update`, with the options of Docker's commands."""
+"""`stackd service create` and `stackd service update`, with Docker-compatible options."""
 
 from __future__ import annotations
 
@@ -19,13 +19,15 @@ from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, not_here, override_option, wait_options
 from stackd.cli.wait.service_change import change_services
 
-_CREDENTIALS = "the cluster logs in for all nodes: `stackd registry login HOST`"
-_AT_ONCE = "all runs of a job start at once"
+_CREDENTIALS = "not needed; run `stackd registry login HOST` to log in all nodes"
+_AT_ONCE = "not supported; all tasks of a job start at once"
 _MODES = ("replicated", "global", "replicated-job", "global-job")
 
 _LOGIN = click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False, callback=not_here(_CREDENTIALS))
-_QUIET = click.option("-q", "--quiet", is_flag=True, help="Don't show how far it is.")
-_AS_WRITTEN = click.option("--no-resolve-image", is_flag=True, help="Don't ask a registry what the image's tag stands for.")
+_QUIET = click.option("-q", "--quiet", is_flag=True, help="Suppress progress output.")
+_AS_WRITTEN = click.option(
+    "--no-resolve-image", is_flag=True, help="Don't query the registry to resolve the image tag to a digest."
+)
 
 
 @click.command(
@@ -39,12 +41,14 @@ _AS_WRITTEN = click.option("--no-resolve-image", is_flag=True, help="Don't ask a
 )
 @click.argument("image")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="[COMMAND] [ARG]...")
-@click.option("--name", metavar="NAME", help="Name of the service, and of its stack (default: that of its image).")
-@click.option("--replicas", type=click.IntRange(min=0), help="Number of tasks; of a job, how often it has to complete.")
-@click.option("--mode", type=click.Choice(_MODES), default="replicated", show_default=True, help="How its tasks are spread.")
+@click.option("--name", metavar="NAME", help="Name of the service and its stack (default: the image name).")
+@click.option("--replicas", type=click.IntRange(min=0), help="Number of tasks, or of completions for a job.")
+@click.option("--mode", type=click.Choice(_MODES), default="replicated", show_default=True, help="Service mode.")
 @create_options
-@click.option("--env-file", "env_files", multiple=True, metavar="FILE", help="File with environment variables (repeatable).")
-@click.option("--print-stack", is_flag=True, help="Print the stack file that it amounts to, and make nothing.")
+@click.option(
+    "--env-file", "env_files", multiple=True, metavar="FILE", help="Read environment variables from a file (repeatable)."
+)
+@click.option("--print-stack", is_flag=True, help="Print the equivalent stack file instead of creating the service.")
 @_LOGIN
 @click.option("--max-concurrent", hidden=True, expose_value=False, callback=not_here(_AT_ONCE))
 @_AS_WRITTEN
@@ -68,19 +72,19 @@ def create(
     timeout: Duration,
     **said: Any,
 ) -> None:
-    """Make a service from a command line, as `docker service create` does.
+    """Create a service, like `docker service create`.
 
-    It gets a stack of its own, of the same name. --print-stack shows the file of that stack: keep it in git, and go on from
-    there. Deploying it changes nothing of what runs.
+    The service gets its own stack with the same name. Use --print-stack to get the equivalent stack file, which you can commit
+    to git. Deploying that file doesn't change the running service.
     """
     from stackd.cli.commands.services.implicit_stack import (
-        name_for,  # loading stack files takes a while
-        stack_of,  # loading stack files takes a while
-        stack_text,  # loading stack files takes a while
+        name_for,  # lazy import: the stack file loader is slow to import
+        stack_of,
+        stack_text,
     )
 
     if replicas is not None and mode.startswith("global"):
-        raise click.UsageError(f"--replicas: a {mode} service runs once on every node")
+        raise click.UsageError(f"--replicas cannot be used with a {mode} service, which runs one task on every node")
     name = name or name_for(image)
     said["env"] = (*_from_files(env_files), *_with_values(said["env"], invocation))
     spec = {
@@ -115,14 +119,14 @@ def _mode(mode: str, replicas: int | None) -> dict[str, Any]:
 
 
 def _from_files(paths: Sequence[str]) -> list[str]:
-    """The variables of env files, read as Docker does."""
+    """Read `KEY=VALUE` entries from env files, using Docker's syntax."""
     from stackd.cli.commands.services.env_file import variables_of
 
     return [f"{name}={value}" for path in paths for name, value in variables_of(Path(path)).items()]
 
 
 def _with_values(entries: Sequence[str], invocation: Invocation) -> list[str]:
-    """A variable without a value has the one that it has here, if it has one."""
+    """Fill in `--env` entries that have no value from the CLI's environment. Drop those that aren't set there."""
     environment = invocation.environment
     return [
         entry if "=" in entry else f"{entry}={environment[entry]}" for entry in entries if "=" in entry or entry in environment
@@ -138,17 +142,19 @@ def _with_values(entries: Sequence[str], invocation: Invocation) -> list[str]:
     ),
 )
 @click.argument("name")
-@click.option("--image", metavar="IMAGE", help="Run this image.")
-@click.option("--args", metavar="COMMAND", help="Run this command.")
+@click.option("--image", metavar="IMAGE", help="Service image.")
+@click.option("--args", metavar="COMMAND", help="Service command arguments.")
 @click.option("--replicas", type=click.IntRange(min=0), help="Number of tasks.")
-@click.option("--max-concurrent", type=click.IntRange(min=0), help="Of a job: how many runs there are at once; 0 means all.")
+@click.option(
+    "--max-concurrent", type=click.IntRange(min=0), help="Maximum number of job tasks to run at once (0 for no limit)."
+)
 @click.option("--env-add", multiple=True, metavar="KEY=VALUE", help="Set an environment variable (repeatable).")
 @click.option("--env-rm", multiple=True, metavar="KEY", help="Remove an environment variable (repeatable).")
-@click.option("--update-parallelism", type=click.IntRange(min=0), help="Tasks replaced at once; 0 means all.")
+@click.option("--update-parallelism", type=click.IntRange(min=0), help="Maximum number of tasks to update at once (0 for all).")
 @click.option(
     "--update-order",
     type=click.Choice(("stop-first", "start-first")),
-    help="Whether the old task stops before the new one starts.",
+    help="Stop the old task first, or start the new task first.",
 )
 @click.option("--force", is_flag=True, help="Replace all tasks even if nothing has changed.")
 @update_options("env-add", "env-rm", "update-parallelism", "update-order")
@@ -156,7 +162,11 @@ def _with_values(entries: Sequence[str], invocation: Invocation) -> list[str]:
 @_AS_WRITTEN
 @_QUIET
 @click.option(
-    "--rollback", is_flag=True, hidden=True, expose_value=False, callback=not_here("`stackd service rollback NAME` does that")
+    "--rollback",
+    is_flag=True,
+    hidden=True,
+    expose_value=False,
+    callback=not_here("not supported; use `stackd service rollback NAME`"),
 )
 @override_option
 @wait_options
@@ -182,9 +192,9 @@ def update(
     timeout: Duration,
     **said: Any,
 ) -> None:
-    """Change one service by hand, and wait until its tasks are replaced.
+    """Update a service and wait for the rollout.
 
-    The options are those of `docker service update`. What they don't name stays.
+    Takes the same options as `docker service update`. Settings that you don't specify are unchanged.
     """
     request = UpdateRequest(
         name=name,
@@ -213,16 +223,16 @@ def update(
         change_services(invocation, (name,), change, detach=detach, timeout=timeout, quiet=quiet)
         return
     if request == UpdateRequest(name=name, override=override, as_written=no_resolve_image):
-        raise click.UsageError("nothing to change: give --image, --env-add, --env-rm, --update-... or --force")
+        raise click.UsageError("nothing to update: specify --image, --env-add, --env-rm, --update-... or --force")
     change_services(
         invocation, (name,), lambda daemon: [daemon.call(UPDATE, request)], detach=detach, timeout=timeout, quiet=quiet
     )
 
 
 def _at_once(mode: dict[str, Any], runs: int) -> dict[str, Any]:
-    """The mode of a job with so many runs at a time."""
+    """Return a replicated job's mode with MaxConcurrent set to `runs`; 0 means all completions at once."""
     if (job := mode.get("ReplicatedJob")) is None:
-        raise click.UsageError("--max-concurrent: it is no job that completes several times")
+        raise click.UsageError("--max-concurrent can only be used with a replicated job")
     return {"ReplicatedJob": {**job, "MaxConcurrent": runs or job["TotalCompletions"]}}
 
 
@@ -234,7 +244,7 @@ def _assignments(entries: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _edited(spec: dict[str, Any], *, image: str | None, args: str | None, replicas: int | None, force: bool) -> dict[str, Any]:
-    """`spec` with what has no place in the table of options."""
+    """Apply the update options that aren't in the option table to `spec`, and return it."""
     from stackd.spec.shorthand import command
 
     task, mode = spec["TaskTemplate"], spec["Mode"]
@@ -246,7 +256,7 @@ def _edited(spec: dict[str, Any], *, image: str | None, args: str | None, replic
         task["ForceUpdate"] = task.get("ForceUpdate", 0) + 1
     if replicas is not None:
         if "Replicated" not in mode and "ReplicatedJob" not in mode:
-            raise click.UsageError("--replicas: it is a global service, and runs once on every node")
+            raise click.UsageError("--replicas cannot be used with a global service, which runs one task on every node")
         kind, key = ("Replicated", "Replicas") if "Replicated" in mode else ("ReplicatedJob", "TotalCompletions")
         mode[kind] = {**mode[kind], key: replicas}
     return spec
@@ -255,7 +265,9 @@ def _edited(spec: dict[str, Any], *, image: str | None, args: str | None, replic
 def _change(
     daemon: Daemon, name: str, edit: Callable[[dict[str, Any]], dict[str, Any]], *, override: bool, as_written: bool
 ) -> ServiceView:
-    """Change a service as Docker's clients do: read the whole spec, change it, and send it back. What it can't say stays."""
+    """Update a service as Docker clients do: read its spec, edit it and send it back. Settings outside Docker's API are
+    preserved.
+    """
     shown = _asked(daemon, DockerRequest(method="GET", path=("services", name), query={"insertDefaults": "true"}))
     networks = {one["Id"]: one["Name"] for one in _asked(daemon, DockerRequest(method="GET", path=("networks",)))}
     for one in shown["Spec"]["TaskTemplate"].get("Networks", ()):
@@ -269,9 +281,11 @@ def _change(
 
 
 def _asked(daemon: Daemon, request: DockerRequest) -> Any:
-    """The answer as JSON. Raises Refused("service.refused")."""
+    """Send a Docker API request and return the decoded JSON response. Raises Refused("service.refused") for an error status."""
     answer = daemon.call(READ_DOCKER if request.method == "GET" else WRITE_DOCKER, request)
     told = msgspec.json.decode(answer.body) if answer.body else None
     if answer.status >= 400:
-        raise Refused("service.refused", told["message"] if isinstance(told, dict) else f"refused with {answer.status}")
+        raise Refused(
+            "service.refused", told["message"] if isinstance(told, dict) else f"request failed with status {answer.status}"
+        )
     return told

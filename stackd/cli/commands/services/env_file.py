@@ -1,4 +1,4 @@
-"""The file behind `--env-file`."""
+"""Reader for the file given with `--env-file`."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from stackd.spec.surroundings import FileText
 
 
 def variables_of(path: Path) -> dict[str, str]:
-    """Its variables; warnings go to stderr. Raises StackdError."""
+    """Parse an env file and return its variables. Warnings are printed to stderr. Raises StackdError."""
     try:
         text = FileText(path.read_bytes(), str(path))
     except OSError as error:
-        raise StackdError("cli.option.bad", f"--env-file: can't read {path}: {error.strerror}") from error
+        raise StackdError("cli.option.bad", f"--env-file: cannot read {path}: {error.strerror}") from error
     problems = Problems()
     found = parse(text, os.environ, problems)
     if warnings := problems.warnings():

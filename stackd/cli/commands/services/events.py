@@ -1,4 +1,4 @@
-"""`stackd events`: what the cluster decided and why, in order."""
+"""`stackd events`: print the cluster's event log."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from stackd.cli.render.formats import json_line, list_document
 
 DEFAULT_LIMIT = 100
 EVENTS_MAX = 1_000
-"""As many as clusters keep."""
+"""Number of events that a cluster retains."""
 
 
 @click.command(
@@ -25,18 +25,20 @@ EVENTS_MAX = 1_000
         "stackd events --limit 20", "stackd events --since 10m", "stackd events --follow --stack shop", "stackd events --audit"
     )
 )
-@click.option("--follow", is_flag=True, help="Go on with events as they happen.")
-@click.option("--stack", default="", metavar="NAME", help="Only events of this stack.")
-@click.option("--since", type=SINCE, help="Only events since then: 10m, or 2026-05-01T12:00:00Z.")
+@click.option("--follow", is_flag=True, help="Stream new events.")
+@click.option("--stack", default="", metavar="NAME", help="Only show events of this stack.")
+@click.option("--since", type=SINCE, help="Only show events since a relative time (10m) or a timestamp (2026-05-01T12:00:00Z).")
 @click.option(
     "--limit",
     type=click.IntRange(min=1),
     default=DEFAULT_LIMIT,
     show_default=True,
-    help="At most this many past events. With --since all of them, unless you say how many.",
+    help="Maximum number of past events. With --since, the default is all events.",
 )
-@click.option("--after", type=click.IntRange(min=0), default=0, metavar="SEQ", help="Only events after this number.")
-@click.option("--audit", is_flag=True, help="Only what somebody did, a person or a source, with the name.")
+@click.option(
+    "--after", type=click.IntRange(min=0), default=0, metavar="SEQ", help="Only show events after this sequence number."
+)
+@click.option("--audit", is_flag=True, help="Only show actions of users and sources, with their names.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
@@ -49,9 +51,9 @@ def events(
     after: int,
     audit: bool,
 ) -> None:
-    """Show what was decided, and why.
+    """Show cluster events.
 
-    With --follow, JSON comes one event per line.
+    With --follow, JSON output has one event per line.
     """
     is_said = click.get_current_context().get_parameter_source("limit") is not ParameterSource.DEFAULT
     limit = limit if is_said or since is None else EVENTS_MAX
@@ -71,6 +73,8 @@ def _is_since(event: EventView, begin: int) -> bool:
 
 
 def event_line(event: EventView) -> str:
-    """`2026-05-01T12:00:00.000Z  service.changed  shop_web  image: v1 -> v2  (source:main, shop/stack.yaml:6)`."""
+    """Format an event as a line: `2026-05-01T12:00:00.000Z service.changed shop_web image: v1 -> v2 (source:main,
+    stack.yaml:6)`.
+    """
     place = f", {event.file}:{event.line}" if event.file else ""
     return f"{event.at}  {event.kind:<26}  {event.subject}  {event.message}  ({event.principal}{place})"

@@ -1,4 +1,4 @@
-"""The stack that a service amounts to which somebody makes by itself: its file, and what that means."""
+"""Builds the single-service stack that `stackd service create` deploys."""
 
 from __future__ import annotations
 
@@ -20,16 +20,18 @@ Body = dict[str, Any]
 
 
 def name_for(image: str) -> str:
-    """What a service is called that nobody has named: as its image, without registry and tag."""
+    """Return the default service name: the image name without its registry and tag."""
     return image_with_tag(image).partition("@")[0].rpartition("/")[2].partition(":")[0]
 
 
 def stack_text(spec: Body) -> str:
-    """The stack file of a service, given as Docker's JSON. Raises StackdError for a name that no stack can have."""
+    """Convert a service spec in Docker's JSON format to a stack file. Raises StackdError if the name isn't a valid stack
+    name.
+    """
     name = stack_name(spec["Name"])
     container = spec["TaskTemplate"]["ContainerSpec"]
     for mount in container.get("Mounts", ()):
-        if mount["Type"] == "volume" and mount.get("Source"):  # it is made with the stack
+        if mount["Type"] == "volume" and mount.get("Source"):  # the volume is created with the stack
             options = mount.setdefault("VolumeOptions", {})
             options["Labels"] = {**options.get("Labels", {}), NAMESPACE_LABEL: name}
     told = {"ID": name, "Spec": {**spec, "Labels": {**spec.get("Labels", {}), NAMESPACE_LABEL: name}}}
@@ -37,10 +39,10 @@ def stack_text(spec: Body) -> str:
     networks = tuple(Network(id=one, name=one) for one in joined)
     (found,) = stacks_of(Swarm(services=(understood(told, Service),), networks=networks))
     for service in found.document["services"].values():
-        service["x-stackd"] = {"executor": CONTAINER}  # its image is meant, also where there is no engine
+        service["x-stackd"] = {"executor": CONTAINER}  # use the image even on nodes without Docker Engine
     return yaml_text(as_stack_file({"name": name, **found.document}))
 
 
 def stack_of(text: str, file: str) -> StackSpec:
-    """What the file means. Raises SpecErrors."""
+    """Parse the text of a stack file into a StackSpec. Raises SpecErrors."""
     return load_stack(text.encode(), Surroundings(file, None, DirectoryFiles(Path()), {}, variable_files=())).spec

@@ -1,4 +1,4 @@
-"""`stackd service logs`: what a service writes, merged over its tasks."""
+"""`stackd service logs`: print the merged logs of a service's tasks."""
 
 from __future__ import annotations
 
@@ -22,10 +22,12 @@ from stackd.cli.render.formats import json_line
 
 @click.command(epilog=example("stackd service logs hello_web --follow --tail 20", "stackd service logs hello_web --since 10m"))
 @click.argument("name", metavar="SERVICE|TASK")
-@click.option("-f", "--follow", is_flag=True, help="Go on with lines as they are written.")
-@click.option("--tail", type=click.IntRange(min=0), metavar="N", help="Only the last N lines of each task, and what follows.")
-@click.option("--since", type=SINCE, help="Only lines since then: 10m, or 2026-05-01T12:00:00Z.")
-@click.option("-t", "--timestamps", is_flag=True, help="Begin each line with its time.")
+@click.option("-f", "--follow", is_flag=True, help="Follow log output.")
+@click.option(
+    "--tail", type=click.IntRange(min=0), metavar="N", help="Number of lines to show from the end of each task's log."
+)
+@click.option("--since", type=SINCE, help="Only show lines since a relative time (10m) or a timestamp (2026-05-01T12:00:00Z).")
+@click.option("-t", "--timestamps", is_flag=True, help="Show timestamps.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
@@ -37,10 +39,9 @@ def logs(
     since: Duration | datetime | None,
     timestamps: bool,
 ) -> None:
-    """Show what a service or one task writes.
+    """Show the logs of a service or task.
 
-    A service is named as in `stackd service ls`, a task by its id or the beginning of it. JSON comes one line of the log
-    per line.
+    Specify a service by its name in `stackd service ls`, or a task by ID or ID prefix. JSON output has one object per log line.
     """
     request = LogsRequest(
         name=name,
@@ -57,14 +58,16 @@ def logs(
 
 
 def _blocks(daemon: Daemon, request: LogsRequest) -> Iterator[Sequence[LogLineView]]:
-    """What is there at once, each time; an older daemon sends line by line."""
+    """Yield log lines in batches. An older daemon sends single lines, which become batches of one."""
     for block in daemon.stream(LOGS, request):
         yield block if isinstance(block, tuple) else (block,)
 
 
 def _followed(daemon: Daemon, request: LogsRequest) -> Iterator[Sequence[LogLineView]]:
-    """Lines as they come. After a lost connection they go on from the latest; times are told to the millisecond, so those of
-    that one come again and are left out."""
+    """Follow the logs, resuming from the latest timestamp after a lost connection.
+
+    Timestamps have millisecond precision, so lines from the last millisecond are received again and are skipped.
+    """
     moment, seen = "", Counter[LogLineView]()
 
     def connect() -> Iterator[Sequence[LogLineView]]:
@@ -84,7 +87,7 @@ def _followed(daemon: Daemon, request: LogsRequest) -> Iterator[Sequence[LogLine
 
 
 def _take(lines: Counter[LogLineView], line: LogLineView) -> bool:
-    """Whether `line` is among `lines`, which then have one less."""
+    """Remove one occurrence of `line` from `lines`. Return False if there was none."""
     if not lines[line]:
         return False
     lines[line] -= 1
@@ -92,7 +95,7 @@ def _take(lines: Counter[LogLineView], line: LogLineView) -> bool:
 
 
 class _Json:
-    """One line of the log per line, warnings among them."""
+    """Formats each log line, including warnings, as one line of JSON."""
 
     def is_error(self, _line: LogLineView) -> bool:
         return False
@@ -102,7 +105,7 @@ class _Json:
 
 
 class _Text:
-    """Lines with their origin before them, in a column as wide as the widest so far."""
+    """Formats log lines with a task@node prefix, padded to the widest prefix seen so far."""
 
     def __init__(self, *, timestamps: bool) -> None:
         self._timestamps = timestamps

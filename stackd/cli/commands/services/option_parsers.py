@@ -1,6 +1,6 @@
-"""What people write behind the options of `docker service create`, as the JSON of Docker's API. Pure.
+"""Parsers that convert the option values of `docker service create` to Docker API JSON. No I/O.
 
-Each function takes one text and raises StackdError with a sentence about it.
+Each parser takes one string, and raises StackdError if it is invalid.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from stackd.spec.ports import LARGEST_PORT, PROTOCOLS, ports
 Body = dict[str, Any]
 
 _YES = ("", "true", "1")
-_HOST_FILES = "a stack file can say that: `ports: [{target: 80, published: 8080, host_ip: 127.0.0.1}]`"
+_HOST_FILES = "use a stack file instead: `ports: [{target: 80, published: 8080, host_ip: 127.0.0.1}]`"
 
 
 def _bad(message: str, hint: str = "") -> StackdError:
@@ -25,29 +25,29 @@ def _bad(message: str, hint: str = "") -> StackdError:
 
 
 def assignment(text: str) -> tuple[str, str]:
-    """`KEY=VALUE`; without a value it is empty."""
+    """Parse `KEY=VALUE`. A missing value is empty."""
     key, _, value = text.partition("=")
     if not key.strip():
-        raise _bad(f'"{text}" has no name', "write KEY=VALUE")
+        raise _bad(f'"{text}" has an empty key', "use KEY=VALUE")
     return key, value
 
 
 def _fields(text: str, known: str) -> list[tuple[str, str]]:
-    """The fields of `a=1,b=2`; one with a comma is quoted, as in CSV."""
+    """Parse `a=1,b=2` into key-value pairs. A field that contains a comma must be quoted, as in CSV."""
     words = known.split()
     try:
         parts = next(csv.reader([text], strict=True), [])
     except csv.Error as error:
-        raise _bad(f'"{text}" can\'t be read: {error}') from error
+        raise _bad(f'cannot parse "{text}": {error}') from error
     found = [(key.strip().lower(), value) for key, _, value in (part.partition("=") for part in parts)]
     for key, _ in found:
         if key not in words:
-            raise _bad(f'"{text}": there is no "{key}"', f"one of {', '.join(words)}")
+            raise _bad(f'"{text}": unknown field "{key}"', f"use one of {', '.join(words)}")
     return found
 
 
 def _one(fields: Iterable[tuple[str, str]], *names: str) -> str:
-    """The last value under one of the names."""
+    """Return the last value of a field with any of the given names, or ""."""
     return next((value for key, value in reversed(list(fields)) if key in names), "")
 
 
@@ -60,7 +60,7 @@ def _all(fields: Iterable[tuple[str, str]], name: str) -> dict[str, str]:
 
 
 def _filled(**values: Any) -> Body:
-    """Those that say something, in the case of the API."""
+    """Return the keyword arguments as a Docker API object, omitting empty values."""
     return {name: value for name, value in values.items() if value not in ("", None, 0, False, {}, [])}
 
 
@@ -71,19 +71,19 @@ _MOUNT = (
 
 
 def mount(text: str) -> list[Body]:
-    """`type=volume,source=data,target=/data`."""
+    """Parse a `--mount` value such as `type=volume,source=data,target=/data`."""
     fields = _fields(text, _MOUNT)
     kind, source = _one(fields, "type") or "volume", _one(fields, "source", "src")
     target = _one(fields, "target", "dst", "destination")
     if kind not in ("volume", "bind", "tmpfs"):
-        raise _bad(f'"{text}": there is no mount of the type {kind}', "volume, bind or tmpfs")
+        raise _bad(f'"{text}": unknown mount type {kind}', "use volume, bind or tmpfs")
     if not posixpath.isabs(target):
-        raise _bad(f'"{text}": target= is missing, or no absolute path', "such as target=/data")
+        raise _bad(f'"{text}": target= must be an absolute path', "for example, target=/data")
     if kind == "bind" and not posixpath.isabs(source):
-        raise _bad(f'"{text}": source= is missing, or no absolute path', "a folder of the nodes, such as source=/srv/data")
+        raise _bad(f'"{text}": source= must be an absolute path', "use a host directory, such as source=/srv/data")
     mode = _one(fields, "tmpfs-mode")
     if mode and not all(digit in "01234567" for digit in mode):
-        raise _bad(f'"{text}": tmpfs-mode is an octal number', "such as tmpfs-mode=1777")
+        raise _bad(f'"{text}": tmpfs-mode must be an octal number', "for example, tmpfs-mode=1777")
     size = _one(fields, "tmpfs-size")
     driver = _filled(Name=_one(fields, "volume-driver"), Options=_all(fields, "volume-opt"))
     volume = _filled(
@@ -107,11 +107,11 @@ def mount(text: str) -> list[Body]:
 
 
 def publish(text: str) -> list[Body]:
-    """`8080:80/udp`, `8000-8002:80-82` or `published=8080,target=80,mode=host`."""
+    """Parse a `--publish` value such as `8080:80/udp`, `8000-8002:80-82` or `published=8080,target=80,mode=host`."""
     if "=" not in text:
         found = ports(text)
         if any(port.host_ip for port in found):
-            raise _bad(f'"{text}" names an address of the host', _HOST_FILES)
+            raise _bad(f'"{text}": a host IP address is not supported in this option', _HOST_FILES)
         return [
             _filled(Protocol=port.protocol, TargetPort=port.target, PublishedPort=port.published, PublishMode="ingress")
             for port in found
@@ -120,32 +120,34 @@ def publish(text: str) -> list[Body]:
     numbers = [_one(fields, "published") or "0", _one(fields, "target")]
     protocol, mode = _one(fields, "protocol") or "tcp", _one(fields, "mode") or "ingress"
     if not all(number.isdecimal() and int(number) <= LARGEST_PORT for number in numbers) or not int(numbers[1]):
-        raise _bad(f'"{text}": ports are numbers up to {LARGEST_PORT}, and target= has to be there', "published=8080,target=80")
+        raise _bad(f'"{text}": target= is required, and ports must be numbers up to {LARGEST_PORT}', "published=8080,target=80")
     if protocol not in PROTOCOLS or mode not in ("ingress", "host"):
-        raise _bad(f'"{text}": the protocol is tcp, udp or sctp, the mode ingress or host')
+        raise _bad(f'"{text}": protocol must be tcp, udp or sctp, and mode must be ingress or host')
     outside, target = map(int, numbers)
     return [_filled(Protocol=protocol, TargetPort=target, PublishedPort=outside, PublishMode=mode)]
 
 
 def network(text: str) -> list[Body]:
-    """`front` or `name=front,alias=web`."""
+    """Parse a `--network` value such as `front` or `name=front,alias=web`."""
     if "=" not in text:
         return [{"Target": text}]
     fields = _fields(text, "name alias driver-opt")
     if not (name := _one(fields, "name")):
-        raise _bad(f'"{text}" names no network', "name=front,alias=web")
+        raise _bad(f'"{text}": name= is required', "name=front,alias=web")
     aliases = [value for key, value in fields if key == "alias"]
     return [_filled(Target=name, Aliases=aliases, DriverOpts=_all(fields, "driver-opt"))]
 
 
 def file_of(kind: str) -> Callable[[str], list[Body]]:
-    """Reads `page` or `source=page,target=/page,uid=0,gid=0,mode=0440`, of a Config or Secret."""
+    """Return a parser for `--config` or `--secret` values such as `page` or
+    `source=page,target=/page,uid=0,gid=0,mode=0440`.
+    """
 
     def read(text: str) -> list[Body]:
         fields = _fields(text, "source src target uid gid mode") if "=" in text else [("source", text)]
         name, mode = _one(fields, "source", "src"), _one(fields, "mode") or "0444"
         if not name or not all(digit in "01234567" for digit in mode):
-            raise _bad(f'"{text}": source= is missing, or the mode no octal number', f"source={name or 'page'},mode=0440")
+            raise _bad(f'"{text}": source= is required, and mode must be an octal number', f"source={name or 'page'},mode=0440")
         file = {
             "Name": _one(fields, "target") or name,
             "UID": _one(fields, "uid") or "0",
@@ -158,35 +160,35 @@ def file_of(kind: str) -> Callable[[str], list[Body]]:
 
 
 def preference(text: str) -> list[Body]:
-    """`spread=node.labels.zone`."""
+    """Parse a `--placement-pref` value such as `spread=node.labels.zone`."""
     how, _, label = text.partition("=")
     if how != "spread" or not label:
-        raise _bad(f'"{text}" is no preference', "spread=node.labels.zone")
+        raise _bad(f'"{text}" is not a valid placement preference', "spread=node.labels.zone")
     return [{"Spread": {"SpreadDescriptor": label}}]
 
 
 def ulimit(text: str) -> list[Body]:
-    """`nofile=1024:2048`."""
+    """Parse a `--ulimit` value such as `nofile=1024:2048`."""
     name, _, limits = text.partition("=")
     soft, _, hard = limits.partition(":")
     if name not in shorthand.ULIMITS or not all(one.lstrip("-").isdecimal() for one in (soft, hard or soft)):
-        raise _bad(f'"{text}" is no ulimit', "nofile=1024:2048")
+        raise _bad(f'"{text}" is not a valid ulimit', "nofile=1024:2048")
     return [{"Name": name, "Soft": int(soft), "Hard": int(hard or soft)}]
 
 
 def resource(text: str) -> list[Body]:
-    """`gpu=2`."""
+    """Parse a `--generic-resource` value such as `gpu=2`."""
     kind, _, amount = text.partition("=")
     if not kind or not amount.isdecimal():
-        raise _bad(f'"{text}" is no amount of a resource', "gpu=2")
+        raise _bad(f'"{text}" is not a valid generic resource', "gpu=2")
     return [{"DiscreteResourceSpec": {"Kind": kind, "Value": int(amount)}}]
 
 
 def host(text: str) -> list[str]:
-    """`db:10.0.0.7`, as a line of the hosts file."""
+    """Convert a value such as `db:10.0.0.7` to a line of /etc/hosts."""
     name, _, address = text.partition(":")
     if not name or not address:
-        raise _bad(f'"{text}" is no host with its address', "db:10.0.0.7")
+        raise _bad(f'"{text}" is not of the form HOST:ADDRESS', "db:10.0.0.7")
     return [f"{address} {name}"]
 
 
@@ -195,10 +197,10 @@ def capability(text: str) -> list[str]:
 
 
 def credentials(text: str) -> Body:
-    """`file://X` or `registry://X`."""
+    """Parse a `--credential-spec` value: `file://X` or `registry://X`."""
     kind, _, place = text.partition("://")
     if kind not in ("file", "registry") or not place:
-        raise _bad(f'"{text}" is no credential spec', "file://spec.json or registry://key")
+        raise _bad(f'"{text}" is not a valid credential spec', "file://spec.json or registry://key")
     return {kind.capitalize(): place}
 
 
@@ -208,28 +210,28 @@ def ratio(text: str) -> float:
     except ValueError:
         number = -1.0
     if not 0 <= number <= 1:
-        raise _bad(f'"{text}" is no share', "a number between 0 and 1, such as 0.25")
+        raise _bad(f'"{text}" is not a valid ratio', "use a number between 0 and 1, such as 0.25")
     return number
 
 
 def whole(text: str) -> int:
     if not text.isdecimal():
-        raise _bad(f'"{text}" is no whole number')
+        raise _bad(f'"{text}" is not a non-negative integer')
     return int(text)
 
 
 def score(text: str) -> int:
     if not text.lstrip("-").isdecimal() or not -1000 <= int(text) <= 1000:
-        raise _bad(f'"{text}" is no number between -1000 and 1000')
+        raise _bad(f'"{text}" is not an integer between -1000 and 1000')
     return int(text)
 
 
 def word(*known: str) -> Callable[[str], str]:
-    """One of these."""
+    """Return a parser that accepts only the given values."""
 
     def read(text: str) -> str:
         if text not in known:
-            raise _bad(f'"{text}" isn\'t known here', f"one of {', '.join(known)}")
+            raise _bad(f'unknown value "{text}"', f"use one of {', '.join(known)}")
         return text
 
     return read

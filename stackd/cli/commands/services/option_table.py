@@ -1,5 +1,6 @@
-"""The options of `docker service create` and `update`, as one table: what each says of a service, where that stands in the
-JSON of Docker's API, and how it is read. The commands are made of it, and so is what they send.
+"""Table of the `docker service create` and `update` options, with each option's help, parser and path in Docker's API JSON.
+
+Both the click options and the request bodies are generated from this table.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _HEALTH = f"{_IN}.Healthcheck"
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """An option with one value. `path` leads to it in a service's spec."""
+    """A single-valued service option. `path` is the dotted path of its field in the service spec."""
 
     name: str
     path: str
@@ -37,8 +38,9 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class Several(Setting):
-    """One that can be given again. `read` gives entries; `called` is what `--NAME-rm` calls one. Another of the same name takes
-    its place, unless both can be there."""
+    """A repeatable service option. `read` parses a value into list entries, and `key` returns the name that `--NAME-rm` uses
+    for an entry. If `unique` is set, a new entry replaces an existing one with the same key.
+    """
 
     called: Callable[[Any], str] = str
     is_alone: bool = True
@@ -46,12 +48,12 @@ class Several(Setting):
 
 @dataclass(frozen=True, slots=True)
 class Labels(Setting):
-    """One for entries of a mapping."""
+    """A repeatable service option that sets entries of a mapping."""
 
 
 @dataclass(frozen=True, slots=True)
 class Switch(Setting):
-    """A flag. What it says is that of `read("")`."""
+    """A boolean service option. When it is set, its field gets the value of `read("")`."""
 
 
 def _port_called(port: Body) -> str:
@@ -61,22 +63,32 @@ def _port_called(port: Body) -> str:
 def _updates(name: str, path: str, what: str) -> tuple[Setting, ...]:
     actions = ("pause", "continue", "rollback") if name == "update" else ("pause", "continue")
     return (
-        Setting(f"{name}-delay", f"{path}.Delay", shorthand.duration, f"Time between two steps of {what}.", "DURATION"),
-        Setting(f"{name}-parallelism", f"{path}.Parallelism", words.whole, f"Tasks replaced at once by {what}; 0: all.", "N"),
+        Setting(f"{name}-delay", f"{path}.Delay", shorthand.duration, f"Delay between batches of {what}.", "DURATION"),
+        Setting(
+            f"{name}-parallelism",
+            f"{path}.Parallelism",
+            words.whole,
+            f"Maximum number of tasks to replace at once during {what}; 0 for all.",
+            "N",
+        ),
         Setting(
             f"{name}-failure-action",
             f"{path}.FailureAction",
             words.word(*actions),
-            f"What {what} does if tasks fail.",
+            f"Action to take if tasks fail during {what}.",
             "|".join(actions),
         ),
-        Setting(f"{name}-monitor", f"{path}.Monitor", shorthand.duration, "How long a new task is watched.", "DURATION"),
-        Setting(f"{name}-max-failure-ratio", f"{path}.MaxFailureRatio", words.ratio, "Share that may fail.", "RATIO"),
+        Setting(
+            f"{name}-monitor", f"{path}.Monitor", shorthand.duration, "Time to monitor each new task for failure.", "DURATION"
+        ),
+        Setting(
+            f"{name}-max-failure-ratio", f"{path}.MaxFailureRatio", words.ratio, "Fraction of tasks that may fail.", "RATIO"
+        ),
         Setting(
             f"{name}-order",
             f"{path}.Order",
             words.word("stop-first", "start-first"),
-            "Whether the old task stops before the new one starts.",
+            "Stop the old task first, or start the new task first.",
             "stop-first|start-first",
         ),
     )
@@ -87,107 +99,178 @@ SETTINGS: tuple[Setting, ...] = (
         "env", f"{_IN}.Env", lambda text: [text], "Environment variable.", "KEY[=VALUE]", "-e", lambda e: e.partition("=")[0]
     ),
     Several("publish", "EndpointSpec.Ports", words.publish, "Publish a port.", "PORT", "-p", _port_called, is_alone=False),
-    Several("network", f"{_TASK}.Networks", words.network, "Join a network.", "NETWORK", called=lambda one: one["Target"]),
-    Several("mount", f"{_IN}.Mounts", words.mount, "Mount a volume or folder.", "MOUNT", called=lambda one: one["Target"]),
+    Several("network", f"{_TASK}.Networks", words.network, "Network attachment.", "NETWORK", called=lambda one: one["Target"]),
+    Several("mount", f"{_IN}.Mounts", words.mount, "Volume, bind or tmpfs mount.", "MOUNT", called=lambda one: one["Target"]),
     Several(
-        "config", f"{_IN}.Configs", words.file_of("Config"), "Have a config.", "CONFIG", called=lambda one: one["ConfigName"]
+        "config",
+        f"{_IN}.Configs",
+        words.file_of("Config"),
+        "Config to expose to the service.",
+        "CONFIG",
+        called=lambda one: one["ConfigName"],
     ),
     Several(
-        "secret", f"{_IN}.Secrets", words.file_of("Secret"), "Have a secret.", "SECRET", called=lambda one: one["SecretName"]
+        "secret",
+        f"{_IN}.Secrets",
+        words.file_of("Secret"),
+        "Secret to expose to the service.",
+        "SECRET",
+        called=lambda one: one["SecretName"],
     ),
-    Labels("label", "Labels", words.assignment, "Label of the service.", "KEY=VALUE", "-l"),
-    Labels("container-label", f"{_IN}.Labels", words.assignment, "Label of its containers.", "KEY=VALUE"),
-    Several("constraint", f"{_TASK}.Placement.Constraints", lambda text: [text], "Where it may run.", "node.labels.disk==ssd"),
+    Labels("label", "Labels", words.assignment, "Service label.", "KEY=VALUE", "-l"),
+    Labels("container-label", f"{_IN}.Labels", words.assignment, "Container label.", "KEY=VALUE"),
+    Several(
+        "constraint", f"{_TASK}.Placement.Constraints", lambda text: [text], "Placement constraint.", "node.labels.disk==ssd"
+    ),
     Several(
         "placement-pref",
         f"{_TASK}.Placement.Preferences",
         words.preference,
-        "What its tasks are spread over.",
+        "Placement preference.",
         "spread=LABEL",
         called=lambda one: f"spread={one['Spread']['SpreadDescriptor']}",
     ),
-    Setting("replicas-max-per-node", f"{_TASK}.Placement.MaxReplicas", words.whole, "Tasks on one node; 0: any number.", "N"),
-    Setting("limit-cpu", f"{_TASK}.Resources.Limits.NanoCPUs", shorthand.nano_cpus, "CPUs that a task may use.", "CPUS"),
-    Setting("limit-memory", f"{_TASK}.Resources.Limits.MemoryBytes", shorthand.byte_size, "Memory it may use.", "BYTES"),
-    Setting("limit-pids", f"{_TASK}.Resources.Limits.Pids", words.whole, "Processes it may have; 0: any number.", "N"),
-    Setting("reserve-cpu", f"{_TASK}.Resources.Reservations.NanoCPUs", shorthand.nano_cpus, "CPUs its node must have.", "CPUS"),
     Setting(
-        "reserve-memory", f"{_TASK}.Resources.Reservations.MemoryBytes", shorthand.byte_size, "The same for memory.", "BYTES"
+        "replicas-max-per-node",
+        f"{_TASK}.Placement.MaxReplicas",
+        words.whole,
+        "Maximum number of tasks per node (0 for no limit).",
+        "N",
+    ),
+    Setting("limit-cpu", f"{_TASK}.Resources.Limits.NanoCPUs", shorthand.nano_cpus, "CPU limit per task.", "CPUS"),
+    Setting("limit-memory", f"{_TASK}.Resources.Limits.MemoryBytes", shorthand.byte_size, "Memory limit per task.", "BYTES"),
+    Setting("limit-pids", f"{_TASK}.Resources.Limits.Pids", words.whole, "Process limit per task (0 for no limit).", "N"),
+    Setting(
+        "reserve-cpu", f"{_TASK}.Resources.Reservations.NanoCPUs", shorthand.nano_cpus, "CPUs to reserve per task.", "CPUS"
+    ),
+    Setting(
+        "reserve-memory",
+        f"{_TASK}.Resources.Reservations.MemoryBytes",
+        shorthand.byte_size,
+        "Memory to reserve per task.",
+        "BYTES",
     ),
     Several(
         "generic-resource",
         f"{_TASK}.Resources.Reservations.GenericResources",
         words.resource,
-        "The same for what operators have named.",
+        "User-defined resource to reserve per task.",
         "gpu=2",
         called=lambda one: one["DiscreteResourceSpec"]["Kind"],
     ),
-    Setting("user", f"{_IN}.User", str, "User, and group.", "NAME[:GROUP]", "-u"),
-    Several("group", f"{_IN}.Groups", lambda text: [text], "Further group of the user.", "GROUP"),
-    Setting("workdir", f"{_IN}.Dir", str, "Folder in which it starts.", "PATH", "-w"),
-    Setting("entrypoint", f"{_IN}.Command", lambda text: list(shorthand.command(text)), "In place of the image's.", "COMMAND"),
-    Setting("hostname", f"{_IN}.Hostname", str, "Hostname of its containers.", "NAME"),
+    Setting("user", f"{_IN}.User", str, "User and optional group to run as.", "NAME[:GROUP]", "-u"),
+    Several("group", f"{_IN}.Groups", lambda text: [text], "Supplementary group.", "GROUP"),
+    Setting("workdir", f"{_IN}.Dir", str, "Working directory inside the container.", "PATH", "-w"),
+    Setting(
+        "entrypoint",
+        f"{_IN}.Command",
+        lambda text: list(shorthand.command(text)),
+        "Override the image's entrypoint.",
+        "COMMAND",
+    ),
+    Setting("hostname", f"{_IN}.Hostname", str, "Container hostname.", "NAME"),
     Several(
-        "host", f"{_IN}.Hosts", words.host, "Address of a host.", "NAME:ADDRESS", called=lambda e: ":".join(e.split()[::-1])
+        "host",
+        f"{_IN}.Hosts",
+        words.host,
+        "Custom host-to-IP mapping.",
+        "NAME:ADDRESS",
+        called=lambda e: ":".join(e.split()[::-1]),
     ),
     Several("dns", f"{_IN}.DNSConfig.Nameservers", lambda text: [text], "DNS server.", "ADDRESS"),
-    Several("dns-option", f"{_IN}.DNSConfig.Options", lambda text: [text], "Option of the resolver."),
-    Several("dns-search", f"{_IN}.DNSConfig.Search", lambda text: [text], "Domain to look in.", "DOMAIN"),
-    Several("cap-add", f"{_IN}.CapabilityAdd", words.capability, "Capability to have.", "NAME"),
-    Several("cap-drop", f"{_IN}.CapabilityDrop", words.capability, "Capability to go without.", "NAME"),
+    Several("dns-option", f"{_IN}.DNSConfig.Options", lambda text: [text], "DNS resolver option."),
+    Several("dns-search", f"{_IN}.DNSConfig.Search", lambda text: [text], "DNS search domain.", "DOMAIN"),
+    Several("cap-add", f"{_IN}.CapabilityAdd", words.capability, "Linux capability to add.", "NAME"),
+    Several("cap-drop", f"{_IN}.CapabilityDrop", words.capability, "Linux capability to drop.", "NAME"),
     Several(
-        "ulimit", f"{_IN}.Ulimits", words.ulimit, "Limit of its processes.", "nofile=SOFT:HARD", called=lambda e: e["Name"]
+        "ulimit", f"{_IN}.Ulimits", words.ulimit, "Process resource limit.", "nofile=SOFT:HARD", called=lambda e: e["Name"]
     ),
-    Labels("sysctl", f"{_IN}.Sysctls", words.assignment, "Setting of its kernel namespaces.", "KEY=VALUE"),
-    Setting("oom-score-adj", f"{_IN}.OomScoreAdj", words.score, "How soon it is killed when memory runs out.", "SCORE"),
-    Setting("stop-signal", f"{_IN}.StopSignal", shorthand.signal, "Signal with which it is told to stop.", "SIGNAL"),
-    Setting("stop-grace-period", f"{_IN}.StopGracePeriod", shorthand.duration, "Time it has to stop.", "DURATION"),
-    Switch("read-only", f"{_IN}.ReadOnly", lambda _: True, "Let it write to volumes only."),
-    Switch("tty", f"{_IN}.TTY", lambda _: True, "Give it a terminal.", short="-t"),
-    Switch("init", f"{_IN}.Init", lambda _: True, "Run an init before it, which passes signals on."),
-    Setting("isolation", f"{_IN}.Isolation", str, "How Windows isolates it.", "MODE"),
-    Setting("credential-spec", f"{_IN}.Privileges.CredentialSpec", words.credentials, "Its account on Windows.", "file://PATH"),
+    Labels("sysctl", f"{_IN}.Sysctls", words.assignment, "Namespaced kernel parameter.", "KEY=VALUE"),
+    Setting("oom-score-adj", f"{_IN}.OomScoreAdj", words.score, "OOM killer score adjustment (-1000 to 1000).", "SCORE"),
+    Setting("stop-signal", f"{_IN}.StopSignal", shorthand.signal, "Signal that stops the container.", "SIGNAL"),
     Setting(
-        "health-cmd", f"{_HEALTH}.Test", lambda text: ["CMD-SHELL", text], "Command that says whether it is well.", "COMMAND"
+        "stop-grace-period",
+        f"{_IN}.StopGracePeriod",
+        shorthand.duration,
+        "Time to wait before killing a stopping container.",
+        "DURATION",
     ),
-    Setting("health-interval", f"{_HEALTH}.Interval", shorthand.duration, "Time between two checks.", "DURATION"),
-    Setting("health-timeout", f"{_HEALTH}.Timeout", shorthand.duration, "Time that a check may take.", "DURATION"),
-    Setting("health-retries", f"{_HEALTH}.Retries", words.whole, "Checks that may fail in a row.", "N"),
+    Switch("read-only", f"{_IN}.ReadOnly", lambda _: True, "Mount the container's root file system read-only."),
+    Switch("tty", f"{_IN}.TTY", lambda _: True, "Allocate a pseudo-TTY.", short="-t"),
+    Switch("init", f"{_IN}.Init", lambda _: True, "Run an init process that forwards signals."),
+    Setting("isolation", f"{_IN}.Isolation", str, "Container isolation mode (Windows only).", "MODE"),
     Setting(
-        "health-start-period", f"{_HEALTH}.StartPeriod", shorthand.duration, "Time in which failures don't count.", "DURATION"
+        "credential-spec",
+        f"{_IN}.Privileges.CredentialSpec",
+        words.credentials,
+        "Credential spec for a service account (Windows only).",
+        "file://PATH",
     ),
-    Setting("health-start-interval", f"{_HEALTH}.StartInterval", shorthand.duration, "Time between checks then.", "DURATION"),
-    Switch("no-healthcheck", _HEALTH, lambda _: {"Test": ["NONE"]}, "Don't check it, whatever its image says."),
+    Setting("health-cmd", f"{_HEALTH}.Test", lambda text: ["CMD-SHELL", text], "Health check command.", "COMMAND"),
+    Setting("health-interval", f"{_HEALTH}.Interval", shorthand.duration, "Time between health checks.", "DURATION"),
+    Setting("health-timeout", f"{_HEALTH}.Timeout", shorthand.duration, "Timeout of a health check.", "DURATION"),
+    Setting("health-retries", f"{_HEALTH}.Retries", words.whole, "Consecutive failures before a task is unhealthy.", "N"),
+    Setting(
+        "health-start-period",
+        f"{_HEALTH}.StartPeriod",
+        shorthand.duration,
+        "Startup period in which failed health checks don't count.",
+        "DURATION",
+    ),
+    Setting(
+        "health-start-interval",
+        f"{_HEALTH}.StartInterval",
+        shorthand.duration,
+        "Time between health checks during the start period.",
+        "DURATION",
+    ),
+    Switch("no-healthcheck", _HEALTH, lambda _: {"Test": ["NONE"]}, "Disable the health check, including the image's."),
     Setting(
         "restart-condition",
         f"{_TASK}.RestartPolicy.Condition",
         words.word("none", "on-failure", "any"),
-        "When it is started again.",
+        "Condition for restarting a task.",
         "none|on-failure|any",
     ),
-    Setting("restart-delay", f"{_TASK}.RestartPolicy.Delay", shorthand.duration, "Time before that.", "DURATION"),
-    Setting("restart-max-attempts", f"{_TASK}.RestartPolicy.MaxAttempts", words.whole, "How often; 0: for ever.", "N"),
+    Setting("restart-delay", f"{_TASK}.RestartPolicy.Delay", shorthand.duration, "Delay before a restart.", "DURATION"),
     Setting(
-        "restart-window", f"{_TASK}.RestartPolicy.Window", shorthand.duration, "Within which time that counts.", "DURATION"
+        "restart-max-attempts",
+        f"{_TASK}.RestartPolicy.MaxAttempts",
+        words.whole,
+        "Maximum number of restarts (0 for no limit).",
+        "N",
+    ),
+    Setting(
+        "restart-window",
+        f"{_TASK}.RestartPolicy.Window",
+        shorthand.duration,
+        "Time window in which restarts are counted.",
+        "DURATION",
     ),
     *_updates("update", "UpdateConfig", "an update"),
     *_updates("rollback", "RollbackConfig", "a rollback"),
     Setting(
-        "endpoint-mode", "EndpointSpec.Mode", words.word("vip", "dnsrr"), "One address for all tasks, or theirs.", "vip|dnsrr"
+        "endpoint-mode",
+        "EndpointSpec.Mode",
+        words.word("vip", "dnsrr"),
+        "Service discovery mode: one virtual IP, or DNS round robin.",
+        "vip|dnsrr",
     ),
-    Setting("log-driver", f"{_TASK}.LogDriver.Name", str, "Where the engine sends its output.", "NAME"),
-    Labels("log-opt", f"{_TASK}.LogDriver.Options", words.assignment, "Option of that.", "KEY=VALUE"),
+    Setting("log-driver", f"{_TASK}.LogDriver.Name", str, "Docker logging driver.", "NAME"),
+    Labels("log-opt", f"{_TASK}.LogDriver.Options", words.assignment, "Logging driver option.", "KEY=VALUE"),
 )
 
 _SAME_NAME = ("cap-add", "cap-drop", "log-opt")
-"""What Docker only ever adds to."""
+"""Repeatable options that have no `-add` and `-rm` variants in `docker service update`."""
 
 _CREATED = {"host": "add-host"}
-"""Options of `create` that can't be called as Docker's: `--host` names the daemon. `docker run` calls it so."""
+"""Options that `service create` renames. `--host` selects the daemon, so Docker's `--host` is `--add-host`, as in `docker
+run`.
+"""
 
 
 class _Text(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
-    """The text itself, once it is known to mean something."""
+    """A click parameter type that validates a value with a parser, but keeps it as a string."""
 
     name = "text"
 
@@ -203,7 +286,7 @@ class _Text(click.ParamType):  # type: ignore[type-arg]  # generic only since cl
 
 
 class DockerStyle(click.Command):
-    """Takes flags also as Docker does: `--tty=true`, `--detach=false`."""
+    """A command that also accepts Docker's syntax for boolean flags: `--tty=true`, `--detach=false`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         flags = {
@@ -223,14 +306,16 @@ def _plain(arg: str, flags: Mapping[str, click.Option]) -> Iterator[str]:
 
 
 def create_options(command: Decorated) -> Decorated:
-    """All of them. The command gets them as keywords, for `applied`."""
+    """Add every option in SETTINGS to a command. The command receives them as keyword arguments for `apply_options`."""
     for one in reversed(SETTINGS):
         command = _option(one, _CREATED.get(one.name, one.name), several=isinstance(one, Several | Labels))(command)
     return command
 
 
 def update_options(*but: str) -> Callable[[Decorated], Decorated]:
-    """The same for `update`, where what there can be several of is added and removed; without those that the command has."""
+    """Return a decorator that adds the `service update` options, except those named. Repeatable options get `-add` and `-rm`
+    variants.
+    """
 
     def decorate(command: Decorated) -> Decorated:
         for one in reversed(SETTINGS):
@@ -263,7 +348,7 @@ def _option(one: Setting, name: str, *, several: bool) -> Callable[[Decorated], 
 
 
 def applied(spec: Body, said: Mapping[str, Any]) -> Body:
-    """`spec`, a service's as Docker's JSON, with what was `said`: texts by the names of options. Raises StackdError."""
+    """Return a copy of the Docker service `spec` with the given option values applied. Raises StackdError."""
     changed = copy.deepcopy(spec)
     for one in SETTINGS:
         for name in (one.name, f"{one.name}-add", f"add-{one.name}"):
@@ -280,7 +365,7 @@ def is_said(said: Mapping[str, Any]) -> bool:
 
 
 def _place(spec: Body, path: str) -> tuple[Body, str]:
-    """Where the last name of the path belongs."""
+    """Return the parent object and the last key of a dotted path in `spec`, creating missing parents."""
     *above, last = path.split(".")
     for name in above:
         if not isinstance(spec.get(name), dict):

@@ -1,4 +1,4 @@
-"""`stackd service`: one service at a time, looked at or changed by hand."""
+"""`stackd service` and `stackd ps`: list, inspect and manually change services."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from stackd.cli.wait.service_change import change_services
 
 @click.group(cls=Group, epilog=example("stackd service ls", "stackd service ps hello_web"))
 def service() -> None:
-    """Show and change services."""
+    """Manage services."""
 
 
 service.add_command(create)
@@ -42,7 +42,7 @@ service.add_command(logs)
 
 
 @service.command(epilog=example("stackd service ls", "stackd service ls -o json"))
-@click.option("--stack", default="", metavar="NAME", help="Only services of this stack.")
+@click.option("--stack", default="", metavar="NAME", help="Only list services of this stack.")
 @output_option("table", "wide", "json", "name")
 @host_option
 @pass_invocation
@@ -55,15 +55,16 @@ def ls(invocation: Invocation, stack: str) -> None:
 
 @service.command(epilog=example("stackd service ps hello_web", "stackd service ps hello_web --no-trunc"))
 @click.argument("names", nargs=-1, required=True)
-@click.option("--no-history", is_flag=True, help="Leave out tasks that are over.")
-@click.option("--no-trunc", is_flag=True, help="Show whole ids and errors.")
+@click.option("--no-history", is_flag=True, help="Hide finished tasks.")
+@click.option("--no-trunc", is_flag=True, help="Don't truncate IDs and errors.")
 @output_option("table", "wide", "json", "name")
 @host_option
 @pass_invocation
 def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trunc: bool) -> None:
     r"""List the tasks of services.
 
-    NAMES are STACK_SERVICE, as in `stackd service ls`. By slot, the newest task first; those before it are marked with \_.
+    NAMES are STACK_SERVICE, as in `stackd service ls`. Tasks are sorted by slot, newest first. Previous tasks are
+    marked with \_.
     """
     with invocation.daemon() as daemon:
         tasks = [task for name in names for task in daemon.call(TASKS, ListRequest(service=name, history=not no_history)).items]
@@ -73,15 +74,15 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
 
 @click.command("ps", epilog=example("stackd ps", "stackd ps --all shop_web"))
 @click.argument("names", nargs=-1)
-@click.option("-a", "--all", "history", is_flag=True, help="Also show tasks that are over.")
-@click.option("--no-trunc", is_flag=True, help="Show whole ids and errors.")
+@click.option("-a", "--all", "history", is_flag=True, help="Also show finished tasks.")
+@click.option("--no-trunc", is_flag=True, help="Don't truncate IDs and errors.")
 @output_option("table", "wide", "json", "name")
 @host_option
 @pass_invocation
 def running(invocation: Invocation, names: tuple[str, ...], history: bool, no_trunc: bool) -> None:
-    """List the tasks that run, in the whole cluster.
+    """List running tasks in the cluster.
 
-    With NAMES only those of these services. `stackd service ps` also shows the tasks before them.
+    With NAMES, only lists the tasks of those services. `stackd service ps` also shows previous tasks.
     """
     with invocation.daemon() as daemon:
         tasks = [
@@ -97,7 +98,7 @@ def running(invocation: Invocation, names: tuple[str, ...], history: bool, no_tr
 @host_option
 @pass_invocation
 def inspect(invocation: Invocation, name: str) -> None:
-    """Show one service in full."""
+    """Show detailed information about a service."""
     with invocation.daemon() as daemon:
         detail: ServiceDetail = daemon.call(INSPECT, NameRequest(name=name))
     click.echo(document("Service", detail) if invocation.as_json else service_page(detail, invocation.now()))
@@ -110,7 +111,7 @@ def inspect(invocation: Invocation, name: str) -> None:
 @host_option
 @pass_invocation
 def scale(invocation: Invocation, targets: tuple[str, ...], override: bool, detach: bool, timeout: Duration) -> None:
-    """Change the number of replicas."""
+    """Scale one or more replicated services."""
     wanted = dict(map(_scale_target, targets))
 
     def change(daemon: Daemon) -> list[ServiceView]:
@@ -136,7 +137,7 @@ def _scale_target(text: str) -> tuple[str, int]:
 @host_option
 @pass_invocation
 def rollback(invocation: Invocation, name: str, override: bool, detach: bool, timeout: Duration) -> None:
-    """Go back to what a service was before its last change."""
+    """Revert a service to its previous spec."""
     request = NameRequest(name=name, override=override)
     change_services(
         invocation, (name,), lambda daemon: [daemon.call(ROLLBACK, request)], detach=detach, timeout=timeout, is_rollback=True
@@ -148,10 +149,10 @@ def rollback(invocation: Invocation, name: str, override: bool, detach: bool, ti
 @host_option
 @pass_invocation
 def pause(invocation: Invocation, name: str) -> None:
-    """Stop the rollout of one service where it is.
+    """Pause the rollout of a service.
 
-    Its tasks run on, old and new ones, and those that fail are replaced. `stackd service resume` goes on, and so does the next
-    deployment. New commits are still deployed: `stackd source suspend` stops that, for all stacks of a source.
+    Old and new tasks keep running, and failed tasks are replaced. `stackd service resume` or the next deployment resumes the
+    rollout. New commits are still deployed; use `stackd source suspend` to stop that for all stacks of a source.
     """
     _pause(invocation, name, resume=False)
 
@@ -161,7 +162,10 @@ def pause(invocation: Invocation, name: str) -> None:
 @host_option
 @pass_invocation
 def resume(invocation: Invocation, name: str) -> None:
-    """Go on with a rollout that is paused, by hand or because tasks failed."""
+    """Resume a paused rollout.
+
+    The rollout may have been paused manually or because tasks failed.
+    """
     _pause(invocation, name, resume=True)
 
 
@@ -177,9 +181,9 @@ def _pause(invocation: Invocation, name: str, *, resume: bool) -> None:
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...], override: bool) -> None:
-    """Remove services; volumes stay.
+    """Remove one or more services. Volumes are kept.
 
-    With --override, what a source owns comes back at its next sync.
+    With --override, a service that a source manages is recreated at the next sync.
     """
     with invocation.daemon() as daemon:
         for name in names:

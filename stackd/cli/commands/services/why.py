@@ -1,4 +1,4 @@
-"""`stackd why`: what keeps a task from running, and what has become of it."""
+"""`stackd why`: explain why a task isn't running, and show its history."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from stackd.cli.render.humanize import SHORT_ID, ago, count
 from stackd.cli.render.problems import problem_lines
 
 NODES_SHOWN = 20
-"""Those that are nearest to taking the task; `-o json` has all."""
+"""Maximum number of nodes in the table, closest fit first. `-o json` includes all nodes."""
 
 
 @click.command(epilog=example("stackd why shop_web", "stackd why shop_web.3", "stackd why shop_web -o json"))
@@ -24,10 +24,10 @@ NODES_SHOWN = 20
 @host_option
 @pass_invocation
 def why(invocation: Invocation, name: str) -> None:
-    """Say why a service or a task is as it is.
+    """Explain the state of a service or task.
 
-    Of a task that runs nowhere: what each node has against it, and the change that would help with the least effort. Of
-    all others: why they were started, restarted, moved or replaced.
+    For a pending task, shows why each node was rejected and the smallest change that would let it run. For other tasks, shows
+    why they were started, restarted, moved or replaced.
     """
     with invocation.daemon() as daemon:
         found = daemon.call(WHY, WhyRequest(name=name))
@@ -35,7 +35,7 @@ def why(invocation: Invocation, name: str) -> None:
 
 
 def why_page(found: WhyView, now: Instant) -> str:
-    """What is wrong, then the nodes, then what has happened."""
+    """Format the output of `stackd why`: the problem, the rejected nodes, then the task history."""
     blocks = [problem_lines(found.problem, now) if found.problem is not None else found.sentence]
     told = found.problem.why if found.problem is not None else ""
     blocks += ["\n".join(_waiting(one, now, is_told=one.why == told)) for one in found.waiting]
@@ -46,16 +46,18 @@ def why_page(found: WhyView, now: Instant) -> str:
 
 
 def _waiting(one: WaitingView, now: Instant, *, is_told: bool) -> Iterator[str]:
-    """The nodes, the one that is nearest to taking the task first. `is_told`: why it waits has been said."""
+    """Yield the lines for a pending task and its rejected nodes, closest fit first. Omit the reason if it was already
+    printed.
+    """
     more = f" and {one.more} more" if one.more else ""
     since = f" ({ago(one.since, now)})" if one.since else ""
     if more or not is_told:
         yield f"{one.task}{more}" if is_told else f"{one.task}{more}: {one.why}{since}"
     if one.nodes:
-        rows = [(node.node, "; ".join(node.reasons) or "would take it now", node.change) for node in one.nodes[:NODES_SHOWN]]
+        rows = [(node.node, "; ".join(node.reasons) or "can run the task now", node.change) for node in one.nodes[:NODES_SHOWN]]
         yield table(("NODE", "WHY NOT", "WHAT WOULD HELP"), rows)
     if len(one.nodes) > NODES_SHOWN:
-        yield f"and {count(len(one.nodes) - NODES_SHOWN, 'node')} more; `-o json` has all"
+        yield f"and {count(len(one.nodes) - NODES_SHOWN, 'node')} more; use `-o json` to list all"
 
 
 def _place(one: StepView) -> str:

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""GitOps commands: `stackd source`, `status`, `sync`, `approve`, `history`, `diff` and `rollback`."""

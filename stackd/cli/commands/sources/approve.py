@@ -1,4 +1,4 @@
-"""`stackd approve`: let a commit go ahead that waits for somebody."""
+"""`stackd approve`: approve a commit for deployment."""
 
 from __future__ import annotations
 
@@ -21,23 +21,23 @@ _REVISION = 12
 @click.command(epilog=example("stackd approve", "stackd approve ops 3f2a91c0", "stackd approve ops --now"))
 @click.argument("source", default="")
 @click.argument("commit", default="")
-@click.option("--now", is_flag=True, help="Deploy it at once, also outside of the windows that its settings name.")
+@click.option("--now", is_flag=True, help="Deploy immediately, even outside the source's deployment windows.")
 @wait_options
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def approve(invocation: Invocation, source: str, commit: str, now: bool, detach: bool, timeout: Duration) -> None:
-    """Deploy the commit that waits for an approval.
+    """Approve and deploy a pending commit.
 
-    SOURCE is needed if commits of several sources wait. With COMMIT, or its beginning, no other one is approved. `stackd source
-    update NAME --approval manual` has a source wait for this, and so can the settings in its repository.
+    SOURCE is required if several sources have pending commits. If COMMIT (or a prefix) is given, only that commit is approved.
+    To require approvals, use `stackd source update NAME --approval manual` or the settings file in the repository.
     """
     with invocation.daemon() as daemon:
         one = _waiting(daemon, source, now)
         waiting = one.awaits or one.seen
         if not waiting.startswith(commit):
-            hint = f"`stackd approve {one.name}` approves that one"
-            raise Refused("source.stale", f"{waiting[:_REVISION]} of {one.name} waits, and not {commit}", hint=hint)
+            hint = f"run `stackd approve {one.name}` to approve the pending commit"
+            raise Refused("source.stale", f"the pending commit of {one.name} is {waiting[:_REVISION]}, not {commit}", hint=hint)
         earlier = daemon.call(SERVICES, ListRequest()).items
         daemon.call(APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now))
         click.echo(f"Approved: {waiting[:_REVISION]} of {one.name}.", err=True)
@@ -49,14 +49,22 @@ def approve(invocation: Invocation, source: str, commit: str, now: bool, detach:
 
 
 def _waiting(daemon: Daemon, name: str, now: bool) -> SourceView:
-    """The source of which a commit waits for an approval, or with `now` for a window. Raises NotFound, or Refused if there are
-    several."""
+    """Return the source whose commit is waiting for approval or, with `now`, for a deployment window.
+
+    Raises NotFound if there is none, or Refused if there are several.
+    """
     named = [one for one in daemon.call(SOURCES, Empty()).items if name in ("", one.name)]
     waiting = [one for one in named if one.awaits or (now and one.waits)]
     if not waiting:
-        hint = "--now deploys at once what waits for its window" if any(one.waits for one in named) else None
-        raise NotFound("source.nothing_waits", f"no commit{f' of {name}' if name else ''} waits for an approval", hint=hint)
+        hint = (
+            "use --now to deploy a commit that is waiting for its deployment window"
+            if any(one.waits for one in named)
+            else None
+        )
+        raise NotFound("source.nothing_waits", f"no commit{f' of {name}' if name else ''} is waiting for approval", hint=hint)
     if len(waiting) > 1:
         names = ", ".join(one.name for one in waiting)
-        raise Refused("source.several_wait", f"commits of several sources wait: {names}", hint="name one")
+        raise Refused(
+            "source.several_wait", f"several sources have pending commits: {names}", hint="specify the source to approve"
+        )
     return waiting[0]

@@ -1,4 +1,4 @@
-"""What people say of a repository to follow: the same options wherever one is named."""
+"""Options that configure a git source, shared by `source add`, `source update` and `cluster init`."""
 
 from __future__ import annotations
 
@@ -16,32 +16,34 @@ from stackd.cli.core.options import DURATION, entries
 _OPTIONS = (
     click.option("--ref", metavar="REF", help="Branch, tag or commit (default: the repository's HEAD)."),
     click.option("--path", metavar="PATH", help="Directory inside the repository."),
-    click.option("--interval", type=DURATION, help="Time between looks at it (default: 30s)."),
-    click.option("--ssh-key", metavar="FILE", help="Private key that opens it, without a passphrase. Needs --known-hosts."),
-    click.option("--known-hosts", metavar="FILE", help="The server's host key, as `ssh-keyscan HOST` prints it."),
-    click.option("--token-file", metavar="FILE", help="File with the password or token for https; - reads it from stdin."),
-    click.option("--username", metavar="NAME", help="Whose token that is (default: the name in the URL, else any)."),
+    click.option("--interval", type=DURATION, help="Interval between polls of the repository (default: 30s)."),
+    click.option("--ssh-key", metavar="FILE", help="SSH private key without a passphrase. Requires --known-hosts."),
+    click.option("--known-hosts", metavar="FILE", help="SSH host key of the server, as printed by `ssh-keyscan HOST`."),
+    click.option("--token-file", metavar="FILE", help="File with the HTTPS password or token (- for stdin)."),
+    click.option(
+        "--username", metavar="NAME", help="Username for the token (default: the one in the URL, else a placeholder)."
+    ),
     click.option(
         "--allow",
         "allowed",
         multiple=True,
         metavar="PATH",
         callback=entries,
-        help="A path of hosts that its stacks may use, `host` for everything (repeatable; default: what the cluster allows).",
+        help="Host path that the source's stacks may use; `host` allows all (repeatable; default: the cluster setting).",
     ),
     click.option(
         "--approval",
         type=click.Choice(("automatic", "manual")),
-        help="Whether commits are deployed at once (default) or after `stackd approve`.",
+        help="Deploy commits automatically (default), or only after `stackd approve`.",
     ),
-    click.option("--signers", metavar="FILE", help="Deploy only commits that one of these has signed (ssh or PGP keys)."),
+    click.option("--signers", metavar="FILE", help="Only deploy commits signed with one of the SSH or PGP keys in FILE."),
     click.option(
         "--on-failure",
         type=click.Choice(("keep", "revert")),
-        help="What becomes of a commit that fails: it stays (default), or the last one that had converged takes its place.",
+        help="Keep a commit that fails to deploy (default), or revert to the last converged commit.",
     ),
-    click.option("--hook-secret-file", metavar="FILE", help="File with the secret that the forge's webhook has."),
-    click.option("--ca", "authority", metavar="FILE", help="Root certificate (PEM) of the server, if it is a private one."),
+    click.option("--hook-secret-file", metavar="FILE", help="File with the webhook secret."),
+    click.option("--ca", "authority", metavar="FILE", help="CA certificate (PEM) of a git server that uses a private CA."),
 )
 
 _NAMES = (
@@ -62,7 +64,9 @@ _NAMES = (
 
 
 def repository_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The options that go with `--git`; the command gets them as `said`, the fields of a PutSourceRequest that were named."""
+    """Add the git source options to a command. It receives those that were set as `source_options`, a dict of PutSourceRequest
+    fields.
+    """
 
     @functools.wraps(command)
     def saying(*args: Any, **given: Any) -> Any:
@@ -99,7 +103,9 @@ def _said(
     if signers:
         said["signers"] = _text_of(signers)
         if not said["signers"].strip():
-            raise click.BadParameter(f"{signers}: it names nobody; --no-signers lets everybody in", param_hint="--signers")
+            raise click.BadParameter(
+                f"{signers} contains no keys; use --no-signers to accept unsigned commits", param_hint="--signers"
+            )
     if on_failure:
         said["reverts"] = on_failure == "revert"
     if ssh_key or known_hosts or token_file or username or authority or hook_secret_file:
@@ -120,11 +126,13 @@ def _text_of(path: str | None) -> str:
     try:
         return content_of(path).decode()
     except UnicodeDecodeError:
-        raise click.BadParameter(f"{path}: this is no text", param_hint="FILE") from None
+        raise click.BadParameter(f"{path} is not a UTF-8 text file", param_hint="FILE") from None
 
 
 def check_repository(url: str, said: dict[str, Any]) -> None:
-    """Raise StackdError `source.*` for what can't be followed, before anything is asked for."""
+    """Validate the repository URL and options locally, before any request is sent. Raises StackdError with a `source.*`
+    code.
+    """
     from stackd.gitops.credentials import NO_CREDENTIALS, check_credentials
     from stackd.gitops.remote import checked_path, checked_ref, checked_remote
     from stackd.gitops.signatures import checked_signers
@@ -136,5 +144,7 @@ def check_repository(url: str, said: dict[str, Any]) -> None:
 
 
 def typed_url(url: str) -> str:
-    """The repository as the daemon finds it: a path on this host starts from the folder in which it was typed."""
+    """Make a local repository path absolute, because the daemon has a different working directory. URLs are returned
+    unchanged.
+    """
     return str(Path(url).absolute()) if Path(url).exists() else url

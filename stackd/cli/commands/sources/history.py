@@ -1,4 +1,4 @@
-"""`stackd history`: what was deployed when, by whom, and what came of it."""
+"""`stackd history`: list deployed revisions with their authors and results."""
 
 from __future__ import annotations
 
@@ -25,15 +25,17 @@ _SUBJECT = 60
 
 @click.command(epilog=example("stackd history", "stackd history 8c0d2e1f", "stackd history --source main -o json"))
 @click.argument("revision", default="")
-@click.option("--source", default="", metavar="NAME", help="Only revisions of this source.")
-@click.option("--limit", type=click.IntRange(min=1), default=DEFAULT_LIMIT, show_default=True, help="At most this many.")
+@click.option("--source", default="", metavar="NAME", help="Only list revisions of this source.")
+@click.option(
+    "--limit", type=click.IntRange(min=1), default=DEFAULT_LIMIT, show_default=True, help="Maximum number of revisions."
+)
 @output_option("table", "wide", "json")
 @host_option
 @pass_invocation
 def history(invocation: Invocation, revision: str, source: str, limit: int) -> None:
-    """Show the latest revisions and their results, or what one of them changed.
+    """List recent revisions, or show the changes of one.
 
-    REVISION is a commit, or the beginning of one. Commits that were refused, or that a newer one has overtaken, are there, too.
+    REVISION is a commit hash or prefix. Rejected and superseded commits are listed too.
     """
     with invocation.daemon() as daemon:
         found = daemon.call(HISTORY, HistoryRequest(source=source, limit=0 if revision else limit, passed=True)).items
@@ -49,11 +51,11 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
 
 
 def _named(revisions: Sequence[RevisionView], name: str) -> RevisionView:
-    """The latest that is called so: a commit may have been deployed more than once."""
+    """Return the latest revision whose commit or ID starts with `name`. A commit may have been deployed more than once."""
     found = next((one for one in revisions if one.commit.startswith(name)), None)
     found = found or next((one for one in revisions if one.id.startswith(name)), None)
     if found is None:
-        raise NotFound("revision.unknown", f'no revision "{name}" is on record', hint="`stackd history` lists the latest")
+        raise NotFound("revision.unknown", f'revision "{name}" not found', hint="run `stackd history` to list recent revisions")
     return found
 
 
@@ -78,11 +80,11 @@ def _revision_table(revisions: Sequence[RevisionView], now: Instant, *, wide: bo
 
 
 def _subject(revision: RevisionView) -> str:
-    return f"(back from {revision.back_from[:_REVISION]}) {revision.subject}" if revision.back_from else revision.subject
+    return f"(rollback of {revision.back_from[:_REVISION]}) {revision.subject}" if revision.back_from else revision.subject
 
 
 def _together(others: int) -> str:
-    """How many commits came with the one that was looked at."""
+    """Format the number of earlier commits that were fetched in the same poll as a revision."""
     return f" (with {count(others, 'earlier commit')})" if others else ""
 
 
@@ -91,7 +93,7 @@ def _duration(revision: RevisionView) -> str:
 
 
 def revision_page(revision: RevisionView, now: Instant, earlier: Sequence[RevisionView] = ()) -> str:
-    """One revision with its changes, each with the line that says it. `earlier` are those of the same commit."""
+    """Format a revision with its changes and their source lines. `earlier` holds previous deployments of the same commit."""
     is_deployed = bool(revision.id)
     lines = {
         "Revision": revision.commit,
@@ -99,13 +101,13 @@ def revision_page(revision: RevisionView, now: Instant, earlier: Sequence[Revisi
         "Author": revision.author,
         "Subject": revision.subject,
         "Deployed" if is_deployed else "Seen": " by ".join(filter(None, (ago(revision.deployed_at, now), revision.principal))),
-        "Back from": revision.back_from,
+        "Rollback of": revision.back_from,
         "Approved by": revision.approved_by,
-        "Left to wait": ", ".join(revision.left),
+        "Not deployed": ", ".join(revision.left),
         "Result": revision.result.replace("_", " "),
         "Took": _duration(revision),
         "Message": revision.message,
-        "Before that": "; ".join(f"{one.result.replace('_', ' ')} {ago(one.deployed_at, now)}" for one in earlier),
+        "Previously": "; ".join(f"{one.result.replace('_', ' ')} {ago(one.deployed_at, now)}" for one in earlier),
         "Stacks": ", ".join(revision.stacks),
     }
     changes = [f" {change_line(change)}" for change in revision.changes]
@@ -115,7 +117,7 @@ def revision_page(revision: RevisionView, now: Instant, earlier: Sequence[Revisi
     return "\n".join(
         (
             page(lines),
-            *(("Changes:" if changes else "Changes:       none that are on record",) if is_deployed else ()),
+            *(("Changes:" if changes else "Changes:       none recorded",) if is_deployed else ()),
             *changes,
             *(("Evidence:", *evidence) if evidence else ()),
         )
@@ -123,14 +125,14 @@ def revision_page(revision: RevisionView, now: Instant, earlier: Sequence[Revisi
 
 
 def _evidence(one: EvidenceView) -> Iterator[str]:
-    """How a task failed, and what it said last."""
+    """Yield the error message and last log lines of a failed task."""
     yield f" {one.task}{f' on {one.node}' if one.node else ''}: {one.message}"
     for line in one.last_lines:
         yield f"   | {line}"
 
 
 def change_line(change: RevisionChangeView) -> str:
-    """`~ shop_web  image: v1 -> v2  (shop/stack.yaml:6)`."""
+    """Format a change as a line such as `~ shop_web image: v1 -> v2 (shop/stack.yaml:6)`."""
     sign = {"create": "+", "remove": "-"}.get(change.action, "~")
     values = f": {change.before} -> {change.after}" if change.before or change.after else ""
     place = f"  ({change.file}:{change.line})" if change.file else ""

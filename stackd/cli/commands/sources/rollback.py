@@ -1,4 +1,4 @@
-"""`stackd diff` and `stackd rollback`: what lies between two revisions, and the way back to one."""
+"""`stackd diff` and `stackd rollback`: compare two revisions, or roll back to an earlier one."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ _REVISION = 12
 @host_option
 @pass_invocation
 def diff(invocation: Invocation, before: str, after: str) -> None:
-    """Show what changed from revision A to B, over all stacks.
+    """Show the changes between two revisions.
 
-    Both are commits of `stackd history`, or the beginning of one. Without B it is what was deployed last, without A the last
-    one before the present that had converged.
+    A and B are commit hashes or prefixes from `stackd history`. B defaults to the latest deployed revision, and A to the last
+    converged revision before the current one. All stacks are compared.
     """
     with invocation.daemon() as daemon:
         found = daemon.call(DIFF, DiffRequest(before=before, after=after))
@@ -46,17 +46,18 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
 
 @click.command(epilog=example("stackd rollback", "stackd rollback 8c0d2e1f", "stackd rollback --source shop --detach"))
 @click.argument("revision", default="")
-@click.option("--source", default="", metavar="NAME", help="Whose revision, if the cluster follows several sources.")
-@click.option("--approve-prune", is_flag=True, help="Go ahead although most stacks of today aren't in it.")
+@click.option("--source", default="", metavar="NAME", help="Source to roll back; required if there are several.")
+@click.option("--approve-prune", is_flag=True, help="Proceed even if the rollback removes most of the current stacks.")
 @wait_options
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def rollback(invocation: Invocation, revision: str, source: str, approve_prune: bool, detach: bool, timeout: Duration) -> None:
-    """Go back to an earlier revision with all its stacks.
+    """Roll back all stacks to an earlier revision.
 
-    REVISION is a commit of `stackd history`, or the beginning of one; without it, the last one that had converged before the
-    present. The source stays there until it has a newer commit, or until `stackd source resume`. Volumes stay as they are.
+    REVISION is a commit hash or prefix from `stackd history`; the default is the last converged revision before the current
+    one. The source is held at that revision until it has a newer commit, or until `stackd source resume`. Volumes are not
+    changed.
     """
     started = time.monotonic()
     request = GoBackRequest(revision=revision, source=source, approve_prune=approve_prune)
@@ -80,8 +81,8 @@ def rollback(invocation: Invocation, revision: str, source: str, approve_prune: 
 
 
 def _stored(done: GoneBack) -> str:
-    """What was done, and how long it holds."""
+    """Return a message that names the rollback's target revision and says how long the source is held there."""
     to, source = done.revision.commit[:_REVISION], done.revision.source
     if not source or done.left == done.revision.commit:
-        return f"Back at {to}."
-    return f"Back at {to}. Source {source} stays there until it has a newer commit than {done.left[:_REVISION]}."
+        return f"Rolled back to {to}."
+    return f"Rolled back to {to}. Source {source} is held there until it has a newer commit than {done.left[:_REVISION]}."

@@ -1,4 +1,4 @@
-"""`stackd source`: the repositories and directories that the cluster follows."""
+"""`stackd source`: manage the git repositories and directories that the cluster deploys from."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from stackd.cli.render.sources import source_page, source_table
 from stackd.gitops.advice import advice_on_git
 from stackd.gitops.credentials import NO_CREDENTIALS
 
-_DETACH = click.option("--detach", is_flag=True, help="Return once it is stored, without waiting for the first look.")
+_DETACH = click.option("--detach", is_flag=True, help="Don't wait for the first sync.")
 
 
 @click.group(
@@ -46,9 +46,9 @@ _DETACH = click.option("--detach", is_flag=True, help="Return once it is stored,
     ),
 )
 def source() -> None:
-    """Show and change what the cluster follows.
+    """Manage deployment sources.
 
-    A source is a git repository that every manager can read, or the directory of one node (`stackd up DIR` names it).
+    A source is a git repository that every manager can read, or a directory on one node (set with `stackd up DIR`).
     """
 
 
@@ -69,7 +69,7 @@ def ls(invocation: Invocation) -> None:
 @host_option
 @pass_invocation
 def inspect(invocation: Invocation, name: str) -> None:
-    """Show one source: where it leads, what has come of it, which stacks it owns."""
+    """Show a source's location, sync status and stacks."""
     with invocation.daemon() as daemon:
         one = _named(daemon, name)
     _show(invocation, one)
@@ -83,16 +83,16 @@ def inspect(invocation: Invocation, name: str) -> None:
     )
 )
 @click.argument("name")
-@click.option("--git", required=True, metavar="URL", help="The repository: https, ssh, or a path on this host.")
+@click.option("--git", required=True, metavar="URL", help="Repository URL (https or ssh), or a path on this host.")
 @repository_options
 @_DETACH
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def add(invocation: Invocation, name: str, git: str, said: dict[str, Any], detach: bool) -> None:
-    """Follow a git repository.
+    """Add a git repository as a source.
 
-    The cluster keeps what opens it, encrypted, and shows it to nobody. A stack that belongs to another source stays there until
+    Credentials are stored encrypted and are never shown. A stack that belongs to another source is not taken over until you run
     `stackd sync NAME --adopt`.
     """
     _put(invocation, PutSourceRequest(name=name, new=True, git=typed_url(git), **said), detach=detach)
@@ -100,11 +100,11 @@ def add(invocation: Invocation, name: str, git: str, said: dict[str, Any], detac
 
 @source.command(epilog=example("stackd source update infra --ref release", "stackd source update infra --token-file new_token"))
 @click.argument("name")
-@click.option("--git", metavar="URL", help="Another repository; stacks that it lacks are kept until that is approved.")
+@click.option("--git", metavar="URL", help="New repository URL. Removing stacks that it doesn't contain requires approval.")
 @repository_options
-@click.option("--no-credentials", is_flag=True, help="Forget the key, token or certificate.")
-@click.option("--no-signers", is_flag=True, help="Commits need no signature any more.")
-@click.option("--no-allow", is_flag=True, help="Its stacks may use of hosts what the cluster allows, and nothing else.")
+@click.option("--no-credentials", is_flag=True, help="Remove the stored key, token and CA certificate.")
+@click.option("--no-signers", is_flag=True, help="Stop requiring signed commits.")
+@click.option("--no-allow", is_flag=True, help="Reset the allowed host paths to the cluster setting.")
 @_DETACH
 @output_option("table", "json")
 @host_option
@@ -119,33 +119,36 @@ def update(
     no_allow: bool,
     detach: bool,
 ) -> None:
-    """Change where a source leads or what opens it; the rest stays."""
+    """Update a source's location, credentials or settings."""
     if no_credentials and "credentials" in said:
-        raise click.UsageError("--no-credentials goes without a key, token or certificate")
+        raise click.UsageError("--no-credentials cannot be combined with a key, token or certificate")
     if no_credentials:
         said["credentials"] = NO_CREDENTIALS
     if no_signers and "signers" in said:
-        raise click.UsageError("--no-signers goes without --signers")
+        raise click.UsageError("--no-signers cannot be combined with --signers")
     if no_signers:
         said["signers"] = ""
     if no_allow and "allowed" in said:
-        raise click.UsageError("--no-allow goes without --allow")
+        raise click.UsageError("--no-allow cannot be combined with --allow")
     if no_allow:
         said["default_allowed"] = True
     if git is not None:
         said["git"] = typed_url(git)
     if not said:
-        raise click.UsageError("say what to change: --git, --ref, --path, --interval or what opens it")
+        raise click.UsageError("nothing to update: specify --git, --ref, --path, --interval or credentials")
     _put(invocation, PutSourceRequest(name=name, **said), detach=detach)
 
 
 @source.command(epilog=example("stackd source rm infra", "stackd source rm infra --with-stacks"))
 @click.argument("names", nargs=-1, required=True)
-@click.option("--with-stacks", is_flag=True, help="Also remove the stacks that came from it (volumes stay).")
+@click.option("--with-stacks", is_flag=True, help="Also remove the source's stacks (volumes are kept).")
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...], with_stacks: bool) -> None:
-    """Follow sources no longer. Their stacks run on, and belong to nobody."""
+    """Remove one or more sources.
+
+    Their stacks keep running, but are no longer managed by any source.
+    """
     with invocation.daemon() as daemon:
         for name in names:
             daemon.call(REMOVE_SOURCE, RemoveSourceRequest(name=name, with_stacks=with_stacks))
@@ -153,7 +156,7 @@ def rm(invocation: Invocation, names: tuple[str, ...], with_stacks: bool) -> Non
 
 
 class _Until(DurationType):
-    """A duration from now on, or a point in time."""
+    """A click parameter type that accepts a duration or a future timestamp, and returns the time remaining."""
 
     name = "time"
 
@@ -164,7 +167,7 @@ class _Until(DurationType):
             return super().convert(value, param, ctx)
         left = Duration(round((at.timestamp() - datetime.now().timestamp()) * SECOND))
         if left <= 0:
-            self.fail(f"{value} is over", param, ctx)
+            self.fail(f"{value} is in the past", param, ctx)
         return left
 
 
@@ -172,16 +175,16 @@ class _Until(DurationType):
     epilog=example("stackd source suspend infra", "stackd source suspend infra --reason 'moving the database' --until 2h")
 )
 @click.argument("name")
-@click.option("--reason", default="", metavar="TEXT", help="Why; `stackd status` shows it.")
-@click.option("--until", type=_Until(), metavar="TIME", help="Go on after this time (2h), or at it (2027-01-31T08:00).")
+@click.option("--reason", default="", metavar="TEXT", help="Reason to show in `stackd status`.")
+@click.option("--until", type=_Until(), metavar="TIME", help="Resume after a duration (2h) or at a time (2027-01-31T08:00).")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def suspend(invocation: Invocation, name: str, reason: str, until: Duration | None) -> None:
-    """Follow a source no longer for a while.
+    """Suspend syncing of a source.
 
-    New commits wait. Rollouts that have begun go on (`stackd service pause` stops one), and tasks that fail are replaced as
-    always.
+    New commits are not deployed. Rollouts in progress continue (use `stackd service pause` to pause one), and failed tasks are
+    still replaced.
     """
     with invocation.daemon() as daemon:
         _show(invocation, daemon.call(SUSPEND_SOURCE, SuspendSourceRequest(name=name, reason=reason, span_ns=until or 0)))
@@ -193,7 +196,7 @@ def suspend(invocation: Invocation, name: str, reason: str, until: Duration | No
 @host_option
 @pass_invocation
 def resume(invocation: Invocation, name: str) -> None:
-    """Follow a suspended source again, from its newest commit on."""
+    """Resume syncing a source from its latest commit."""
     with invocation.daemon() as daemon:
         _show(invocation, daemon.call(RESUME_SOURCE, ResumeSourceRequest(name=name)))
 
@@ -205,9 +208,9 @@ def resume(invocation: Invocation, name: str) -> None:
 @pass_invocation
 @click.pass_context
 def notify(ctx: click.Context, invocation: Invocation, name: str) -> None:
-    """Send a test message to everybody whom the settings of a source name.
+    """Send a test notification to a source's targets.
 
-    These are the secrets under `notify` in its .stackd.yaml. Exit code 1 if somebody can't be told.
+    The targets are the secrets listed under `notify` in the source's .stackd.yaml. Exits with 1 if any notification fails.
     """
     with invocation.daemon() as daemon:
         found = daemon.call(TRY_NEWS, TryNewsRequest(name=name)).items
@@ -221,7 +224,7 @@ def notify(ctx: click.Context, invocation: Invocation, name: str) -> None:
 
 
 def _put(invocation: Invocation, request: PutSourceRequest, *, detach: bool) -> None:
-    """Store it, and show what the first look has come to: a wrong key should be known now, not later."""
+    """Save a source and print the result of its first sync, so that errors such as bad credentials are reported immediately."""
     trouble: StackdError | None = None
     with invocation.daemon() as daemon:
         one = daemon.call(PUT_SOURCE, request)
@@ -236,15 +239,15 @@ def _put(invocation: Invocation, request: PutSourceRequest, *, detach: bool) -> 
         hint = trouble.hint or advice_on_git(request.name, trouble.code, trouble.message)
         raise StackdError(
             trouble.code,
-            f"source {request.name} is stored, but can't be deployed yet: {trouble.message}",
-            hint=hint or f"`stackd source update {request.name}` changes it",
+            f"source {request.name} was saved, but cannot be deployed yet: {trouble.message}",
+            hint=hint or f"run `stackd source update {request.name}` to change its settings",
         )
 
 
 def _named(daemon: Daemon, name: str) -> SourceView:
     found = next((one for one in daemon.call(SOURCES, Empty()).items if one.name == name), None)
     if found is None:
-        raise NotFound("source.not_found", f'there is no source "{name}"', hint="`stackd source ls` lists them")
+        raise NotFound("source.not_found", f'source "{name}" not found', hint="run `stackd source ls` to list sources")
     return found
 
 

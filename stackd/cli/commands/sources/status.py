@@ -1,4 +1,4 @@
-"""`stackd status` and `stackd sync`: is the cluster what its sources say?"""
+"""`stackd status` and `stackd sync`: show the sync status of the cluster, and trigger a sync."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _MESSAGE = 80
 @host_option
 @pass_invocation
 def status(invocation: Invocation) -> None:
-    """Show sources, revisions, stacks and whether all of it is true."""
+    """Show the sync status and health of sources and stacks."""
     with invocation.daemon() as daemon:
         found = daemon.call(STATUS, Empty())
     click.echo(document("Status", found) if invocation.as_json else status_page(found, invocation.now()))
@@ -41,20 +41,20 @@ def status(invocation: Invocation) -> None:
 
 @click.command(epilog=example("stackd sync", "stackd sync main --wait", "stackd sync --approve-prune"))
 @click.argument("source", default="")
-@click.option("--approve-prune", is_flag=True, help="Let removals that were held back go ahead.")
-@click.option("--adopt", is_flag=True, help="Let the source take over stacks that belong to another one, or to nobody.")
-@click.option("--wait", is_flag=True, help="Return when everything runs as the sources say, or fail with the reason.")
+@click.option("--approve-prune", is_flag=True, help="Approve stack removals that were held back.")
+@click.option("--adopt", is_flag=True, help="Take over stacks that belong to another source or to no source.")
+@click.option("--wait", is_flag=True, help="Wait until the services converge, or fail with the reason.")
 @timeout_option
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def sync(invocation: Invocation, source: str, approve_prune: bool, adopt: bool, wait: bool, timeout: Duration) -> None:
-    """Look at the sources now instead of at the next interval.
+    """Sync sources now instead of at the next poll.
 
-    SOURCE is a name from `stackd status`; without it all sources are looked at.
+    SOURCE is a name from `stackd status`. Without it, all sources are synced.
     """
     if adopt and not source:
-        raise click.UsageError("--adopt needs the name of the source that takes them over")
+        raise click.UsageError("--adopt requires a source name")
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest()).items if wait else ()
         found = daemon.call(SYNC, SyncRequest(source=source, approve_prune=approve_prune, adopt=adopt))
@@ -67,15 +67,18 @@ def sync(invocation: Invocation, source: str, approve_prune: bool, adopt: bool, 
             raise StackdError(one.error_code or "source.error", f"source {one.name}: {one.error}")
         if wait and (one.awaits or one.waits) and source in ("", one.name):
             what = ", ".join(waiting.stack for waiting in one.waits if waiting.stack) or one.awaits[:_REVISION]
-            hint = f"`stackd source inspect {one.name}` says for what; `stackd approve {one.name}` lets it go ahead"
-            raise Refused("source.waits", f"source {one.name}: {what} waits", hint=hint)
+            hint = f"run `stackd source inspect {one.name}` for the reason, or `stackd approve {one.name}` to deploy it"
+            raise Refused("source.waits", f"source {one.name}: {what} is waiting to be deployed", hint=hint)
 
 
 def wait_for_sources(
     daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
 ) -> None:
-    """Return once the services of the source ("": of all) run as it says. Raises as `wait_for` does, and RolledBack where the
-    present commit gives way to an earlier one, or was rolled back before: that isn't tried again."""
+    """Wait until the services of `source` (of all sources if "") converge.
+
+    Raises the same errors as `wait_for`. Also raises RolledBack if the current commit is reverted, or was rolled back earlier
+    and so isn't retried.
+    """
     owned = {stack.name for stack in daemon.call(STATUS, Empty()).stacks if stack.source and source in ("", stack.source)}
     services = [service for service in daemon.call(SERVICES, ListRequest()).items if service.stack in owned]
     expectation = Expectation(
@@ -95,9 +98,9 @@ def wait_for_sources(
         has_given_way = one.hold is not None and one.hold.commit == one.seen and one.hold.principal.startswith("system:")
         if source in ("", one.name) and (one.state == "rolled_back" or has_given_way):
             commit = (one.seen if has_given_way else one.label)[:_REVISION]
-            back = f", and the source went back to {one.label[:_REVISION]}" if has_given_way else ""
+            back = f", and the source was reverted to {one.label[:_REVISION]}" if has_given_way else ""
             why = f"source {one.name}: {commit} was rolled back{back}"
-            raise RolledBack("rollout.rolled_back", why, hint=f"`stackd history {commit}` says why")
+            raise RolledBack("rollout.rolled_back", why, hint=f"run `stackd history {commit}` for details")
 
 
 def _is_of(source: str, commit: str, revision: RevisionView) -> bool:
@@ -105,7 +108,7 @@ def _is_of(source: str, commit: str, revision: RevisionView) -> bool:
 
 
 def status_page(status: StatusView, now: Instant) -> str:
-    """The whole status as one page of text."""
+    """Format the complete output of `stackd status`."""
     blocks = [_head(status, now), *problem_blocks(status, now)]
     if status.sources:
         blocks.append(_source_table(status.sources, now))
@@ -118,15 +121,15 @@ def status_page(status: StatusView, now: Instant) -> str:
 
 
 def _newer(image: NewerImageView) -> str:
-    """The image, who runs the older one, and how the first of them gets the newer."""
+    """Format a notice about a newer image, with the services that use the old one and the command to update the first."""
     command = f"`stackd service update --image {image.image} {image.services[0]}`"
-    return f"Newer image: {image.image} ({', '.join(image.services)}); {command} takes it"
+    return f"Newer image: {image.image} ({', '.join(image.services)}); to update, run {command}"
 
 
 def _head(status: StatusView, now: Instant) -> str:
     nodes = f"{count(status.nodes, 'node')}, {status.nodes_ready} ready"
     leader = f", leader {status.leader}" if status.leader else ""
-    held = f" (held back: the removal of {', '.join(status.held_back)})" if status.held_back else ""
+    held = f" (removal held back: {', '.join(status.held_back)})" if status.held_back else ""
     return "\n".join(
         (
             f"Cluster    {status.cluster_id} ({nodes}{leader})",
@@ -139,12 +142,12 @@ def _head(status: StatusView, now: Instant) -> str:
 
 
 def _backups(backups: tuple[BackupView, ...], now: Instant) -> str:
-    """How old the last good ones are."""
+    """Summarize volume backups: the number of volumes, the age of the oldest latest backup, and how many have none."""
     never = sum(one.at is None for one in backups)
     made = [one.at for one in backups if one.at is not None]
     words = [count(len(backups), "volume")]
-    words += [f"the oldest made {ago(min(made), now)}"] if made else []
-    return ", ".join([*words, f"{never} never made"] if never else words)
+    words += [f"oldest backup {ago(min(made), now)}"] if made else []
+    return ", ".join([*words, f"{never} never backed up"] if never else words)
 
 
 def _source_table(sources: tuple[SourceView, ...], now: Instant) -> str:
@@ -152,7 +155,7 @@ def _source_table(sources: tuple[SourceView, ...], now: Instant) -> str:
 
 
 def _name_row(one: NameView, now: Instant) -> tuple[str, ...]:
-    """The day on which the certificate ends is that of its authority, in UTC."""
+    """Return the status table row for a host name. The certificate's expiry date is in UTC, as the CA issued it."""
     is_good = one.https_until is not None and instant(one.https_until) > now
     https = f"until {one.https_until[:10]}" if is_good and one.https_until else until(one.https_until, now) or yes_no(one.https)
     renews = f"renews about {one.https_renews_at[:10]}" if is_good and one.https_renews_at else ""

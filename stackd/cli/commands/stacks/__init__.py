@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Commands for stack files and stacks: `stackd new`, `schema`, `validate`, `config`, `plan`, `apply` and `stack`."""

@@ -1,4 +1,4 @@
-"""`stackd apply`: deploy stack files by hand and wait until they are true."""
+"""`stackd apply`: deploy stack files manually and wait for the services to converge."""
 
 from __future__ import annotations
 
@@ -57,10 +57,10 @@ from stackd.spec.places import places_of
     "--on-failure",
     type=click.Choice(("keep", "revert")),
     default="keep",
-    help="What becomes of it if it fails: it stays (default), or each stack goes back to what had last converged.",
+    help="Keep a failed deployment (default), or revert each stack to its last converged version.",
 )
 @resolve_option
-@click.option("--yes", is_flag=True, help="Don't ask before removals and take-overs, as a script has to.")
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation of removals and takeovers (required in scripts).")
 @wait_options
 @output_option("table", "json")
 @host_option
@@ -76,11 +76,10 @@ def apply(
     detach: bool,
     timeout: Duration,
 ) -> None:
-    """Deploy stack files by hand and wait until all tasks run.
+    """Deploy stack files and wait for them to converge.
 
-    Asks only before services are removed or stacks taken over. Exit code 4: not converged in time; 5: the rollout is
-    paused or has failed, or a task can't run as things are; 6: it was rolled back; 7: somebody else has changed the same again
-    before it had converged.
+    Asks for confirmation only before removing services or taking over stacks. Exit codes: 4 if the wait timed out; 5 if the
+    rollout is paused or failed, or a task can't run; 6 if it was rolled back; 7 if another change superseded it.
     """
     files = read_stacks(selection, invocation.environment)
     started = time.monotonic()
@@ -89,7 +88,9 @@ def apply(
         containers = containers_in_place(daemon, files, plan) if in_place else ()
         move = SwarmMove(daemon, files) if in_place else None
         if move and detach:
-            raise click.UsageError("--detach: what a swarm runs comes here while this command waits")
+            raise click.UsageError(
+                "--detach cannot be used when migrating from Swarm, because this command performs the handover"
+            )
         present = (*containers, *(move.containers if move else ()))
         for line in in_place_lines(present, invocation.now()):
             click.echo(line, err=True)
@@ -133,7 +134,9 @@ def apply(
 
 
 def _plan(daemon: Daemon, files: tuple[StackFile, ...], *, adopt: bool) -> PlanView:
-    """The plan, so that removals are known before anything happens. Raises Refused where the cluster would refuse."""
+    """Request a plan, so that removals are known before anything changes. Raises Refused if the cluster would reject the
+    files.
+    """
     stacks, paths = tuple(file.spec for file in files), tuple(file.path for file in files)
     request = PlanRequest(stacks=stacks, files=paths, adopt=adopt, brief=True)
     plan = daemon.call(PLAN, request)
@@ -156,29 +159,31 @@ def _confirm(
     adopt: bool,
     yes: bool,
 ) -> bool:
-    """Ask before what can't be undone, or interrupts the containers `stopped`: whether a person was asked. Raises Refused where
-    the answer is no, or where nobody can be asked."""
+    """Ask for confirmation before removing services, adopting stacks or stopping containers. Return True if the user was asked.
+
+    Raises Refused if the user declines, or if confirmation is needed and the CLI isn't interactive.
+    """
     removals = _removals(plan)
     taken = _taken_over(daemon, files) if adopt else ()
     doings = []
     if removals:
         doings.append(f"removes {count(len(removals), 'service')} ({', '.join(removals)})")
     if taken:
-        doings.append(f"takes {', '.join(taken)}")
+        doings.append(f"takes over {', '.join(taken)}")
     if stopped:
-        doings.append(f"stops {', '.join(stopped)}, to start what the files say")
+        doings.append(f"stops and replaces {', '.join(stopped)}")
     if not doings or yes:
         return False
     what = f"This {' and '.join(doings)}."
     if not invocation.interactive:
-        raise Refused("apply.confirm", what, hint="--yes goes ahead without asking")
-    if not click.confirm(f"{what} Go ahead?", err=True):
+        raise Refused("apply.confirm", what, hint="use --yes to skip the confirmation")
+    if not click.confirm(f"{what} Continue?", err=True):
         raise Refused("apply.declined", "nothing was changed")
     return True
 
 
 def _taken_over(daemon: Daemon, files: tuple[StackFile, ...]) -> tuple[str, ...]:
-    """The stacks that belong to a source at present, with its name."""
+    """Describe each stack in `files` that currently belongs to a source, as "stack NAME from source SOURCE"."""
     ours = {file.spec.name for file in files}
     return tuple(
         f"stack {stack.name} from source {stack.source}"
@@ -188,14 +193,14 @@ def _taken_over(daemon: Daemon, files: tuple[StackFile, ...]) -> tuple[str, ...]
 
 
 def _say_stored(response: ApplyResponse, plan: PlanView) -> None:
-    click.echo(summary(plan) if response.changed else "No changes: the cluster is asked for this already.", err=True)
+    click.echo(summary(plan) if response.changed else "No changes: the cluster already has this configuration.", err=True)
 
 
 def _say_held_back(daemon: Daemon) -> None:
-    """Where this has converged but the cluster hasn't. That it can't be asked just now changes nothing about the result."""
+    """Print a notice if stack removals are held back. Errors are ignored, because the apply itself has already converged."""
     with contextlib.suppress(StackdError):
         if held_back := daemon.call(STATUS, Empty()).held_back:
-            click.echo(f"Held back: the removal of {', '.join(held_back)}; `stackd status` says why.", err=True)
+            click.echo(f"Removal held back: {', '.join(held_back)}; run `stackd status` for details.", err=True)
 
 
 def _print_result(invocation: Invocation, response: ApplyResponse, *, waited: float | None) -> None:
@@ -210,6 +215,6 @@ def _print_result(invocation: Invocation, response: ApplyResponse, *, waited: fl
         return
     services = count(len(response.services), "service")
     if waited is None:
-        click.echo(f"Revision {response.revision[:12]}: {services} under way." if response.changed else "Unchanged.")
+        click.echo(f"Revision {response.revision[:12]}: deploying {services}." if response.changed else "Unchanged.")
     else:
         click.echo(f"Converged: {services} in {clock_time(waited)}.")

@@ -1,4 +1,4 @@
-"""`stackd config -f FILE`: what stack files say, in their long form. The subcommands are those of config objects."""
+"""`stackd config -f FILE`: print stack files in canonical form. The subcommands of this group manage config objects."""
 
 from __future__ import annotations
 
@@ -29,12 +29,11 @@ from stackd.spec.yamltext import yaml_text
 @pass_invocation
 @click.pass_context
 def config(ctx: click.Context, invocation: Invocation, selection: StackSelection) -> None:
-    """Print stack files as one, in their long form; or show, make and remove configs.
+    """Manage configs, or print stack files in canonical form.
 
-    Several files are put on top of one another. Variables, env files, anchors, `extends` and `include` are resolved, short
-    forms are long, paths are absolute. The output is a stack file that deploys the same; a dollar sign is $$ in it, but
-    itself with `-o json`. With `-o docker`: the requests that `docker stack deploy` would send. Whether the stack makes sense
-    is what `stackd validate` checks.
+    With -f, merges the files in order, resolves variables, env files, anchors, `extends` and `include`, expands short syntax
+    and makes paths absolute. The output is an equivalent stack file; dollar signs are escaped as $$, except with `-o json`. `-o
+    docker` prints the requests that `docker stack deploy` would send. Use `stackd validate` to check the stack for errors.
     """
     if ctx.invoked_subcommand is not None:
         return
@@ -54,9 +53,11 @@ for command in configs.config.commands.values():
 
 
 def _check_folder(path: str) -> None:
-    """Paths are printed in full, so the folder's name has to be text."""
+    """Raise StackdError unless the directory path is valid text, because absolute paths appear in the output."""
     if not is_text(path):
-        raise StackdError("source.path.bad", f"{path!a} has characters that can't be shown", hint="rename the folder")
+        raise StackdError(
+            "source.path.bad", f"{path!a} contains characters that cannot be printed", hint="rename the directory"
+        )
 
 
 def _document(loaded: LoadedDocument) -> dict[str, Any]:
@@ -64,7 +65,9 @@ def _document(loaded: LoadedDocument) -> dict[str, Any]:
 
 
 def _bodies(loaded: LoadedDocument) -> dict[str, Any]:
-    """Raises SpecErrors where the official client could send nothing."""
+    """Return the request bodies that `docker stack deploy` would send. Raises SpecErrors if the Docker CLI would reject the
+    file.
+    """
     problems = Problems()
     bodies = docker_bodies(loaded.document, loaded.around, loaded.sources, problems)
     problems.raise_errors()

@@ -1,4 +1,4 @@
-"""`stackd stack deploy`: `stackd apply` in the words of `docker stack deploy`."""
+"""`stackd stack deploy`: `stackd apply` with the syntax of `docker stack deploy`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import click
 from stackd.cli.commands.stacks.apply import apply
 from stackd.cli.core.options import example, host_option, not_here, output_option, resolve_option, wait_options
 
-_CREDENTIALS = "the cluster logs in for all nodes: `stackd registry login HOST`"
+_CREDENTIALS = "not needed; run `stackd registry login HOST` to log in all nodes"
 
 
 @click.command(epilog=example("stackd stack deploy -c compose.yaml shop"))
@@ -21,9 +21,9 @@ _CREDENTIALS = "the cluster logs in for all nodes: `stackd registry login HOST`"
     multiple=True,
     required=True,
     metavar="PATH",
-    help="Stack file (repeatable; each is put on top of those before it).",
+    help="Stack file (repeatable; later files override earlier ones).",
 )
-@click.option("--prune", "yes", is_flag=True, help="Don't ask before services are removed that the file no longer has.")
+@click.option("--prune", "yes", is_flag=True, help="Remove services that are no longer in the file, without confirmation.")
 @click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False, callback=not_here(_CREDENTIALS))
 @resolve_option
 @wait_options
@@ -31,8 +31,8 @@ _CREDENTIALS = "the cluster logs in for all nodes: `stackd registry login HOST`"
 @host_option
 @click.pass_context
 def deploy(ctx: click.Context, /, name: str, paths: tuple[str, ...], **options: Any) -> None:
-    """Deploy stack files by hand under a name, and wait until all tasks run.
+    """Deploy a stack and wait for it to converge.
 
-    The same as `stackd apply -p NAME -f PATH`.
+    Equivalent to `stackd apply -p NAME -f PATH`.
     """
     ctx.invoke(apply, paths=paths, project_name=name, **options)

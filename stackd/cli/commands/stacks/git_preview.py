@@ -1,5 +1,7 @@
-"""Stacks as a source will have them once they are committed: what they mount read-only of the repository is fetched by nodes,
-and is no folder of this machine."""
+"""Previews local stack files as a git source would deploy them, for `stackd plan`.
+
+For a git source, read-only bind mounts of repository files become content that nodes fetch, rather than host directories.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +23,11 @@ from stackd.spec.stack import Mount, MountType, ServiceSpec, StackSpec
 
 
 def as_committed(files: Sequence[StackFile], daemon: Daemon) -> tuple[StackSpec, ...]:
-    """The stacks of `files`; those that a repository owns mount what lies beside them as nodes will. Raises StackdError for
-    what can't be brought there."""
+    """Return the specs of `files`. In stacks that a git source owns, convert read-only mounts of repository files to fetched
+    content.
+
+    Raises StackdError if mounted files can't be distributed to nodes.
+    """
     mounting = {file.spec.name for file in files if _mounts_beside(file)}
     if not mounting:
         return tuple(file.spec for file in files)
@@ -40,7 +45,7 @@ def _folder(file: StackFile) -> Path:
 
 
 def _top_of(folder: Path) -> Path:
-    """The repository that a folder is in; the folder itself if it is in none."""
+    """Return the root of the git repository that contains `folder`, or `folder` itself if there is none."""
     return next((place for place in (folder, *folder.parents) if (place / ".git").exists()), folder)
 
 
@@ -49,7 +54,7 @@ def _is_beside(mount: Mount, top: Path) -> bool:
 
 
 def _committed(file: StackFile) -> StackSpec:
-    from stackd.gitops.worktree import worktree  # a tenth of a second, which few plans need
+    from stackd.gitops.worktree import worktree  # lazy import: takes 0.1 s, and few plans need it
 
     folder = _folder(file)
     top = _top_of(folder)
@@ -71,7 +76,7 @@ def _committed(file: StackFile) -> StackSpec:
 
 
 class _Named:
-    """Says what contents would be called, and keeps none. Implements `gitops.mounted.Shelf`."""
+    """A content store that computes digests but stores nothing. Implements `gitops.mounted.Shelf`."""
 
     def has(self, digest: str) -> bool:
         return True

@@ -1,4 +1,4 @@
-"""`stackd new` and `stackd schema`: the first file of a stack, and what editors need to help with it. Needs no daemon."""
+"""`stackd new` and `stackd schema`: create a starter stack file, and print the JSON schema for editors. No daemon is needed."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ name: {name}
 
 services:
   web:
-    image: python:3-alpine         # a node without Docker takes its own python3 instead
-    init: true                     # passes the signal to stop on to the command
+    image: python:3-alpine         # a node without Docker uses the host's python3
+    init: true                     # forwards the stop signal to the command
     command:
       - python3
       - -uc
@@ -41,13 +41,13 @@ services:
     deploy:
       replicas: 1
       update_config:
-        order: stop-first          # start-first needs room for a second task, and a port of its own
-        failure_action: rollback   # a failed update goes back by itself
+        order: stop-first          # start-first needs capacity and a free port for a second task
+        failure_action: rollback   # roll back automatically if an update fails
       # resources:                 # limits need Docker or root
       #   limits:
       #     memory: 128M
 """
-"""Runs in a container as well as on the bare host, also without root, and shows nothing of either."""
+"""Starter stack file. It runs in a container or as a host process, even without root, and serves no files from either."""
 
 
 @click.command(epilog=example("stackd new shop", "stackd new shop --directory stacks/shop"))
@@ -55,12 +55,12 @@ services:
 @click.option(
     "--directory",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Where to write it (default: a new directory called NAME).",
+    help="Output directory (default: a new directory called NAME).",
 )
 def new(name: str, directory: Path | None) -> None:
-    """Write a starter stack, with the schema that lets editors complete and check it.
+    """Create a starter stack file.
 
-    Refuses to replace a file that is there.
+    Also writes the JSON schema, for completion and validation in editors. Existing files are never overwritten.
     """
     name = stack_name(name)
     folder = directory or Path(name)
@@ -71,24 +71,27 @@ def new(name: str, directory: Path | None) -> None:
     click.echo(f"{folder / 'stack.yaml'}")
     click.echo(f"Run it with: stackd up {folder}", err=True)
     if which("python3") is None:
-        click.echo("It needs Docker, because this host has no python3.", err=True)
+        click.echo("This stack needs Docker, because python3 is not installed on this host.", err=True)
 
 
 @click.command(epilog=example("stackd schema > stack.schema.json", "stackd schema settings > settings.schema.json"))
 @click.argument("of", type=click.Choice(("stack", "settings")), default="stack")
 def schema(of: str) -> None:
-    """Print the JSON schema of the stack file (draft-07), for editors and other tools; or of a source's settings."""
+    """Print the JSON schema of stack files or source settings.
+
+    The schema uses draft-07, and is meant for editors and other tools.
+    """
     click.echo(schema_text(of), nl=False)
 
 
 def _write(path: Path, text: str) -> None:
-    """A new file with `text`. Raises Refused("cli.new.exists") if there is one, StackdError("cli.new.unwritable")."""
+    """Create a file. Raises Refused("cli.new.exists") if it exists, or StackdError("cli.new.unwritable") on other errors."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("x", encoding="utf-8") as file:
             file.write(text)
     except OSError as exc:
         if path.exists():
-            hint = "give another name, or another --directory"
-            raise Refused("cli.new.exists", f"{path} exists already and is kept", hint=hint) from exc
-        raise StackdError("cli.new.unwritable", f"can't write {path}: {exc.strerror}") from exc
+            hint = "choose another name or another --directory"
+            raise Refused("cli.new.exists", f"{path} already exists", hint=hint) from exc
+        raise StackdError("cli.new.unwritable", f"cannot write {path}: {exc.strerror}") from exc

@@ -1,4 +1,4 @@
-"""`stackd plan`: what an `apply` would do, from the real engine run forward."""
+"""`stackd plan`: preview an `apply` by simulating it with the cluster's decision engine."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from stackd.cli.stack_files import read_stacks
     )
 )
 @file_options
-@click.option("--adopt", is_flag=True, help="Plan as if stacks of another owner could be taken over.")
+@click.option("--adopt", is_flag=True, help="Plan as if stacks of another owner were taken over.")
 @in_place_option
 @click.option("--exit-code", "tell_changes", is_flag=True, help="Exit with 2 if there are changes.")
 @output_option("table", "wide", "json", "markdown")
@@ -43,11 +43,10 @@ def plan(
     in_place: bool,
     tell_changes: bool,
 ) -> None:
-    """Show what an apply would change, and how.
+    """Preview the changes that an apply would make.
 
-    Shows which fields change and on which line they stand, where tasks would run, in which order they are replaced, how
-    many keep running meanwhile, and how long it takes. Nothing is changed. Exit code 3 if the change would be refused or
-    would not fit.
+    Shows the changed fields and their line numbers, task placement, the replacement order, the minimum number of running tasks
+    and the estimated duration. Nothing is changed. Exits with 3 if the change would be rejected or its tasks would not fit.
     """
     files = read_stacks(selection, invocation.environment)
     with invocation.daemon() as daemon:
@@ -69,7 +68,7 @@ def plan(
 
 
 def _print(invocation: Invocation, found: PlanView, containers: Sequence[ContainerView] | None) -> None:
-    """`containers` are those that run in place, None if nobody asked for them."""
+    """Print a plan in the selected format. `containers` are the containers to take over, or None without `--in-place`."""
     lines = in_place_lines(containers or (), invocation.now())
     match invocation.output:
         case "json":

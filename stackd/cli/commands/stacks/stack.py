@@ -1,4 +1,4 @@
-"""`stackd stack`: the stacks that are deployed."""
+"""`stackd stack`: list, deploy and remove stacks."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _COLUMNS = ("NAME", "SERVICES", "SOURCE", "SYNC", "HEALTH", "CONVERGED")
 
 @click.group(cls=Group, aliases={"up": "deploy", "down": "rm"}, epilog=example("stackd stack ls", "stackd stack ps shop"))
 def stack() -> None:
-    """Deploy, show and remove stacks."""
+    """Manage stacks."""
 
 
 stack.add_command(deploy)
@@ -58,7 +58,7 @@ def _row(one: StackView) -> tuple[str, ...]:
 @host_option
 @pass_invocation
 def services(invocation: Invocation, name: str) -> None:
-    """List the services of one stack."""
+    """List the services in a stack."""
     with invocation.daemon() as daemon:
         found = daemon.call(SERVICES, ListRequest(stack=name)).items
     print_services(invocation, found)
@@ -66,13 +66,13 @@ def services(invocation: Invocation, name: str) -> None:
 
 @stack.command(epilog=example("stackd stack ps shop", "stackd stack ps shop --no-history -o wide"))
 @click.argument("name")
-@click.option("--no-history", is_flag=True, help="Leave out tasks that are over.")
-@click.option("--no-trunc", is_flag=True, help="Show whole ids and errors.")
+@click.option("--no-history", is_flag=True, help="Hide finished tasks.")
+@click.option("--no-trunc", is_flag=True, help="Don't truncate IDs and errors.")
 @output_option("table", "wide", "json", "name")
 @host_option
 @pass_invocation
 def ps(invocation: Invocation, name: str, no_history: bool, no_trunc: bool) -> None:
-    """List the tasks of one stack."""
+    """List the tasks in a stack."""
     with invocation.daemon() as daemon:
         tasks = daemon.call(TASKS, ListRequest(stack=name, history=not no_history)).items
         found = services_of(daemon, tasks)
@@ -85,7 +85,7 @@ def ps(invocation: Invocation, name: str, no_history: bool, no_trunc: bool) -> N
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...], override: bool) -> None:
-    """Remove stacks with all their services; volumes stay."""
+    """Remove one or more stacks. Volumes are kept."""
     with invocation.daemon() as daemon:
         for name in names:
             daemon.call(REMOVE_STACK, NameRequest(name=name, override=override))

@@ -1,4 +1,4 @@
-"""`stackd validate`: are the files right? Needs no daemon."""
+"""`stackd validate`: check stack files for errors. No daemon is needed."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ from stackd.spec.report import format_problems, problem_record
 @pass_invocation
 @click.pass_context
 def validate(ctx: click.Context, invocation: Invocation, selection: StackSelection) -> None:
-    """Check stack files and show every problem.
+    """Validate stack files.
 
-    Of a directory also the settings that it has as a source (.stackd.yaml). Needs no daemon. Exit code 1 if there is an error.
+    Reports all problems. For a directory, also checks its source settings (.stackd.yaml). No daemon is needed. Exits with 1 if
+    there are errors.
     """
     findings = check_stacks(selection, invocation.environment)
     findings = replace(findings, problems=(*findings.problems, *settings_problems(selection, findings)))
@@ -52,7 +53,7 @@ def _print_text(findings: Findings) -> None:
 
 
 def _summary(findings: Findings) -> str:
-    """ "2 files, 3 errors", with warnings where there are some."""
+    """Return a summary such as "2 files, 3 errors", including the number of warnings if there are any."""
     parts = [count(findings.files, "file"), count(len(findings.errors), "error")]
     if findings.warnings:
         parts.append(count(len(findings.warnings), "warning"))
@@ -69,7 +70,7 @@ def _report(findings: Findings) -> dict[str, object]:
 
 
 def _github_line(problem: Problem) -> str:
-    """A workflow command that marks the line in a merge request; its values are escaped as that format wants."""
+    """Format a problem as an escaped GitHub Actions workflow command, which annotates the line in a pull request."""
     position = problem.position or Position(file="")
     places = {"file": position.file, "line": position.line, "col": position.column, "title": problem.code}
     properties = ",".join(f"{key}={_escaped(str(value), property=True)}" for key, value in places.items() if value)

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Migration from Docker Compose and Swarm: `stackd import`, `stackd release` and the `--in-place` option."""

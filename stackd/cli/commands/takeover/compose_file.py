@@ -1,4 +1,4 @@
-"""Finds the file that Docker Compose ran a project with, and takes it over as it is, if it can lie in another folder."""
+"""Finds a Compose project's original file, and reuses it as the stack file if it still works from another directory."""
 
 from __future__ import annotations
 
@@ -17,38 +17,42 @@ from stackd.takeover.found import FoundStack, Note
 from stackd.takeover.ownfile import FixedError, moved
 
 _VARIABLES = "com.docker.compose.project.environment_file"
-"""Names the files given with --env-file."""
+"""Container label in which Compose records the files given with --env-file."""
 
 _DOTENV = ".env"
 
 
 def own_file(engine: Engine, stack: FoundStack, environment: Mapping[str, str]) -> FoundStack:
-    """The stack with the project's own file in place of a new one; the same stack, with a note that says why, if that file is
-    gone or can't be used elsewhere."""
+    """Return `stack` with the project's original Compose file instead of a generated one.
+
+    If that file is missing or can't be relocated, return `stack` with a note that gives the reason.
+    """
     labels = next(one.config.labels for one in engine.containers if one.project == stack.origin)
     try:
         return _taken(labels, stack, environment)
     except (FixedError, StackdError) as error:
         why = error.problems[0].message if isinstance(error, SpecErrors) else str(getattr(error, "message", error))
-        note = Note("Compose's own file", f"not copied, because {why}", "this file was written from the containers that run")
+        note = Note(
+            "original Compose file", f"not copied, because {why}", "this file was generated from the running containers"
+        )
         return replace(stack, notes=(note, *stack.notes))
 
 
 def _taken(labels: Mapping[str, str], stack: FoundStack, environment: Mapping[str, str]) -> FoundStack:
     files, folder = labels.get(FILES, "").split(","), Path(labels.get(FOLDER, ""))
     if len(files) != 1 or not files[0]:
-        raise FixedError(f"the project has {len(files)} files" if files[0] else "nothing says where it is")
+        raise FixedError(f"the project has {len(files)} files" if files[0] else "its location is unknown")
     if labels.get(_VARIABLES, str(folder / _DOTENV)) != str(folder / _DOTENV):
         raise FixedError("its variables come from --env-file")
     file = folder / files[0]
     if file.parent != folder:
-        raise FixedError(f"its paths start from {folder}")
+        raise FixedError(f"its paths are relative to {folder}")
     side_files = DirectoryFiles(folder, confined=False)
     text = side_files.text(file.name)
     around = Surroundings(str(file), stack.name, side_files, environment)
     loaded = load_stack(text, around)
     if missing := sorted(stack.document["services"].keys() - {service.name for service in loaded.spec.services}):
-        raise FixedError(f"{', '.join(missing)} runs, and isn't in it")
+        raise FixedError(f"it does not define the running service {', '.join(missing)}")
     changed, notes = moved(decoded(text, file.name), load_document(text, around), stack.name)
     copies = {path: _copy(side_files, path) for path in loaded.side_files if (folder / path).is_file()}
     return replace(stack, text=changed.encode(), files=copies, notes=(*notes, *_notes(copies)))
@@ -56,12 +60,12 @@ def _taken(labels: Mapping[str, str], stack: FoundStack, environment: Mapping[st
 
 def _copy(files: DirectoryFiles, path: str) -> bytes:
     if posixpath.isabs(path) or posixpath.normpath(path).startswith(".."):
-        raise FixedError(f"it names {path}, outside of its folder")
+        raise FixedError(f"it refers to {path}, which is outside its directory")
     return files.read(path)
 
 
 def _notes(copies: Mapping[str, bytes]) -> tuple[Note, ...]:
     if not copies:
         return ()
-    hint = "look for passwords in them before you commit them"
+    hint = "check them for passwords before you commit them"
     return (Note(f"files {', '.join(sorted(copies))}", "copied, because the stack file uses them", hint),)

@@ -1,7 +1,7 @@
-"""Asks Docker through its own command, which knows the person's contexts, certificates and SSH hosts. Only reads.
+"""Read-only queries through the `docker` CLI, which supports the user's Docker contexts, certificates and SSH hosts.
 
-The library that the daemon uses (`agent.executor.docker.engine.client`) knows none of these, and takes longer to load than all that is
-asked here.
+The daemon's client library (`agent.executor.docker.engine.client`) supports none of these, and takes longer to import than
+these queries take to run.
 """
 
 from __future__ import annotations
@@ -16,36 +16,38 @@ from stackd.base.errors import NotFound, StackdError
 
 LONGEST_SECONDS = 60
 AT_ONCE = 200
-"""How many objects are asked for in one call: command lines have a limit."""
+"""Maximum number of objects per `docker inspect` call, to stay within the command line length limit."""
 
 _GONE = re.compile(r"no such|not found", re.IGNORECASE)
 
 
 class Docker:
-    """The engine that `docker` reaches, or the one at `address`."""
+    """Runs `docker` commands against the default Docker Engine, or the one at `address`."""
 
     def __init__(self, environment: Mapping[str, str], address: str = "") -> None:
         self._environment = dict(environment)
         self._command = ["docker", *(("--host", address) if address else ())]
 
     def lines(self, *words: str) -> list[str]:
-        """What a command prints. Raises StackdError where it fails, in Docker's words."""
+        """Run a `docker` command and return its output lines. Raises StackdError with Docker's message if it fails."""
         done = self._run(words)
         if done.returncode:
             raise _failed(done.stderr)
         return done.stdout.decode(errors="replace").splitlines()
 
     def content(self, *words: str) -> bytes | None:
-        """What a command prints, as it is; None where it fails."""
+        """Run a `docker` command and return its raw output, or None if it fails."""
         done = self._run(words)
         return None if done.returncode else done.stdout
 
     def record(self, *words: str) -> Any:
-        """The JSON that a command prints with a format that gives one line."""
+        """Run a `docker` command that prints one JSON value, and return the decoded value."""
         return json.loads("\n".join(self.lines(*words)) or "null")
 
     def inspect(self, kind: str, names: Sequence[str]) -> list[Any]:
-        """Everything about these objects. What has gone since they were listed is left out."""
+        """Return the `docker inspect` data of the named objects. Objects that were removed since they were listed are
+        skipped.
+        """
         return [found for start in range(0, len(names), AT_ONCE) for found in self._some(kind, names[start : start + AT_ONCE])]
 
     def _some(self, kind: str, names: Sequence[str]) -> Iterator[Any]:
@@ -65,17 +67,20 @@ class Docker:
                 env=self._environment,
             )
         except FileNotFoundError:
-            hint = "type this where `docker service ls` works; its package is docker-ce-cli or docker.io"
-            raise NotFound("cli.docker.missing", "there is no docker command here", hint=hint) from None
+            hint = (
+                "run this on a host where `docker service ls` works; the docker CLI is in the package docker-ce-cli or "
+                "docker.io"
+            )
+            raise NotFound("cli.docker.missing", "docker command not found", hint=hint) from None
         except subprocess.TimeoutExpired:
-            raise StackdError("cli.docker.failed", f"Docker didn't answer for {LONGEST_SECONDS} s") from None
+            raise StackdError("cli.docker.failed", f"docker timed out after {LONGEST_SECONDS} s") from None
 
 
 def _failed(stderr: bytes) -> StackdError:
     words = " ".join(stderr.decode(errors="replace").split())
     hint = None
     if "not a swarm manager" in words:
-        hint = "type this on a manager, or name one with --docker-host"
+        hint = "run this on a Swarm manager, or specify one with --docker-host"
     elif "connect to the Docker daemon" in words or "permission denied" in words:
-        hint = "`docker ps` has to work here; --docker-host names another engine"
-    return StackdError("cli.docker.failed", words or "docker failed without a word", hint=hint)
+        hint = "check that `docker ps` works on this host, or specify another engine with --docker-host"
+    return StackdError("cli.docker.failed", words or "docker failed without an error message", hint=hint)

@@ -1,4 +1,4 @@
-"""`--in-place`: what becomes of the containers that Compose runs on this machine, and how people are told, also of Swarm's."""
+"""`--in-place` for Compose: takes over the local Compose containers, and formats the takeover plan for Compose and Swarm."""
 
 from __future__ import annotations
 
@@ -19,25 +19,29 @@ _NEW_TASKS = ("create", "update", "scale")
 
 
 def containers_in_place(daemon: Daemon, files: Iterable[StackFile], plan: PlanView) -> tuple[ContainerView, ...]:
-    """The containers of Compose that run for services which get new tasks. Raises Refused if there are some where other nodes
-    might get these tasks."""
+    """Return the running Compose containers of services that will get new tasks.
+
+    Raises Refused if there are Compose containers and the cluster has other nodes, where the tasks might be scheduled.
+    """
     is_alone = len(daemon.call(NODES, Empty()).items) == 1
     try:
         found = daemon.call(TAKE_IN_PLACE, InPlaceRequest(stacks=tuple(file.spec for file in files))).items
     except Refused:
         if is_alone:
             raise
-        return ()  # this node has no engine; others may have the swarm's
+        return ()  # this node has no Docker Engine; other nodes may still be in the swarm
     if found and not is_alone:
-        hint = "take them over first, and let the other nodes join afterwards"
-        raise Refused("cli.in_place.nodes", "containers of Compose need a cluster of this node alone", hint=hint)
+        hint = "take over the containers first, then join the other nodes"
+        raise Refused("cli.in_place.nodes", "taking over Compose containers requires a single-node cluster", hint=hint)
     changed = {service.name for service in plan.services if service.action in _NEW_TASKS}
     return tuple(one for one in found if one.service in changed)
 
 
 @contextlib.contextmanager
 def offered(daemon: Daemon, files: Sequence[StackFile]) -> Iterator[None]:
-    """Let the tasks that the block asks for have the containers of these files' stacks; not if it fails."""
+    """Allow tasks created inside the block to adopt the Compose containers of these stacks. Withdraw the offer if the block
+    raises.
+    """
     if not files:
         yield
         return
@@ -50,26 +54,26 @@ def offered(daemon: Daemon, files: Sequence[StackFile]) -> Iterator[None]:
 
 
 def replaced(containers: Iterable[ContainerView]) -> list[str]:
-    """The names of those that will be stopped."""
+    """Return the names of the containers that will be stopped and replaced."""
     return [one.name for one in containers if one.fate == "replaced"]
 
 
 def in_place_lines(containers: Sequence[ContainerView], now: Instant) -> Iterator[str]:
-    """A line for each container: = goes on, or nobody notices, ! is replaced, ? stays beside."""
+    """Yield a plan line for each container, marked = (no interruption), ! (stopped and replaced) or ? (left unmanaged)."""
     width = max((len(_task(one)) for one in containers), default=0)
     for one in containers:
         where = f" on {one.node}" if one.node else ""
         match one.fate:
             case "adopted":
                 age = about(max(0, now - instant(one.started_at)) / SECOND).lower()
-                sign, words = "=", f"takes over {one.name}, which has run for {age}; no restart"
+                sign, words = "=", f"takes over {one.name}, running for {age}; no restart"
             case "followed":
-                sign, words = "=", f"starts beside {one.name}{where}, and gets its clients; no request is lost"
+                sign, words = "=", f"starts alongside {one.name}{where} and takes over its traffic; no requests are lost"
             case "replaced":
                 why = f"{', '.join(one.differences)} differ" if one.differences else "two tasks can't share data or ports"
                 sign, words = "!", f"replaces {one.name}{where}, which is stopped first: {why}"
             case _:
-                sign, words = "?", f"no task needs {one.name}: it goes on without stackd"
+                sign, words = "?", f"no task needs {one.name}: it keeps running, unmanaged by stackd"
         yield f"{sign} {_task(one):{width}}  {words}"
 
 

@@ -1,7 +1,8 @@
-"""`--in-place` where a swarm on the cluster's own hosts runs the stacks: their services come here one by one, and go back.
+"""`--in-place` for Swarm: migrates services one by one from a swarm on the same hosts, and back again.
 
-Whoever keeps no data starts beside Swarm's tasks, and has the clients before these end. The others' successors are made ahead,
-and start when Swarm's tasks have ended: that is asked for once they wait for nothing else.
+A stateless service starts alongside its Swarm tasks and takes over their traffic before they stop. For a stateful service, the
+new tasks are prepared in advance and start once the Swarm tasks have stopped. Swarm is told to stop them only when the new
+tasks are otherwise ready.
 """
 
 from __future__ import annotations
@@ -26,21 +27,23 @@ from stackd.engine.state.values import VolumeHome
 from stackd.spec.stack import MountType, PublishMode, ServiceMode, ServiceSpec, TaskSpec
 
 DRAIN_SECONDS = 10.0
-"""How long clients of Swarm's last tasks get for what they have begun."""
+"""Time allowed for open connections to the last Swarm tasks to finish."""
 
 END_SECONDS = 60.0
-"""How long Swarm may take to end tasks, or to have them again."""
+"""Maximum time to wait for Swarm to stop or restart its tasks."""
 
 _LOOK_SECONDS = 0.1
 _STEADY = (ServiceMode.REPLICATED, ServiceMode.GLOBAL)
-"""Jobs begin anew in any case."""
+"""Service modes that are migrated. Jobs are excluded, because they always run again from the start."""
 
 _NO_DATA = ("/run/", "/var/run/", "/dev/", "/proc", "/sys")
-"""Folders of a host in which nobody keeps data: sockets lie there, and what the kernel says."""
+"""Host paths that hold only sockets and kernel interfaces. Mounting them doesn't make a service stateful."""
 
 
 def keeps_data(spec: TaskSpec) -> bool:
-    """Whether two tasks might write to the same data."""
+    """Return True if the task has a writable named volume or data bind mount, so that two tasks could write to the same
+    data.
+    """
     return any(
         not mount.read_only
         and (
@@ -53,7 +56,7 @@ def keeps_data(spec: TaskSpec) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Arrival:
-    """A service that a swarm has, and that is to come here."""
+    """A Swarm service that is being migrated to stackd."""
 
     name: str
     spec: ServiceSpec
@@ -62,7 +65,10 @@ class _Arrival:
 
 
 class SwarmMove:
-    """What the swarm runs for some stack files. Its steps are those of `api.control.swarm_migration`. Raises Refused if it can't be moved."""
+    """Migrates the services of some stack files from Swarm, using the steps in `api.control.swarm_migration`.
+
+    The constructor raises Refused if the services can't be migrated.
+    """
 
     def __init__(self, daemon: Daemon, files: Sequence[StackFile]) -> None:
         self._daemon = daemon
@@ -73,8 +79,12 @@ class SwarmMove:
         specs = {f"{file.spec.name}_{one.name}": one for file in files for one in file.spec.services}
         wanted = [name for name, one in specs.items() if one.settings.mode in _STEADY and (name in running or name in known)]
         if wanted and not known:
-            hint = "let one of its managers join this cluster, or scale its services to 0 and deploy without --in-place"
-            raise Refused("cli.in_place.swarm", f"no node here manages the swarm that runs {wanted[0]}", hint=hint)
+            hint = (
+                "join one of the Swarm managers to this cluster, or scale the Swarm services to 0 and deploy without --in-place"
+            )
+            raise Refused(
+                "cli.in_place.swarm", f"no node in this cluster is a manager of the swarm that runs {wanted[0]}", hint=hint
+            )
         present = {name: known[name] for name in wanted if name in known}
         self._arrivals = [
             _Arrival(name, specs[name], there, self._comes_beside(specs[name])) for name, there in present.items()
@@ -89,17 +99,17 @@ class SwarmMove:
         return not keeps_data(service.task) and (leads or not service.task.ports)
 
     def _check_hosts(self) -> None:
-        """Raises Refused if tasks run where stackd doesn't."""
+        """Raise Refused if a Swarm task runs on a host that isn't a stackd node."""
         ours = {view.swarm_node for view in self._views}
         for one in self._arrivals:
             if set(one.there.nodes) - ours:
-                hint = "let all hosts on which the stack runs join this cluster first: `docker service ps` lists them"
-                message = f"{one.name} also runs on hosts that are no nodes of this cluster"
+                hint = "join all hosts that run the stack to this cluster first; run `docker service ps` to list them"
+                message = f"{one.name} also runs on hosts that are not in this cluster"
                 raise Refused("cli.in_place.hosts", message, hint=hint)
 
     @property
     def containers(self) -> tuple[ContainerView, ...]:
-        """What becomes of each container."""
+        """Return the Swarm containers of the migrating services, each with its planned outcome."""
         fates = {one.name: "followed" if one.beside else "replaced" for one in self._arrivals}
         return tuple(
             ContainerView(
@@ -118,7 +128,7 @@ class SwarmMove:
 
     @property
     def homes(self) -> tuple[VolumeHome, ...]:
-        """Where the data of the services is."""
+        """Return the volume affinities of the migrating services: the node that holds each slot's data."""
         return tuple(
             VolumeHome(volume=volume, service=task.service, slot=task.slot, node_id=NodeId(view.node_id))
             for view in self._views
@@ -129,7 +139,7 @@ class SwarmMove:
 
     @contextlib.contextmanager
     def agreed(self) -> Iterator[None]:
-        """The tasks that the block asks for stand in for Swarm's; not if it fails."""
+        """Mark tasks created inside the block as successors of the Swarm tasks. Undo this if the block raises."""
         if self:
             self._all("take", self._names(), beside=self._names(beside=True))
         try:
@@ -141,7 +151,9 @@ class SwarmMove:
 
     @contextlib.contextmanager
     def handing_over(self, invocation: Invocation) -> Iterator[None]:
-        """While the block waits for the new tasks, Swarm ends those of its own that they wait for."""
+        """While the block waits for the new tasks, stop each stateful service's Swarm tasks as soon as their successors are
+        ready.
+        """
         over = threading.Event()
         thread = threading.Thread(target=self._hand_over, args=(invocation, over), name="swarm", daemon=True)
         thread.start()
@@ -160,13 +172,13 @@ class SwarmMove:
                         _step(daemon, "silence", self._stacks, (name,), node_id=_manager(self._views))
                         waiting.remove(name)
                 except Unavailable:
-                    pass  # another manager may be about to lead
+                    pass  # a leader election may be in progress
                 except StackdError as error:
-                    click.echo(f"Swarm doesn't end its tasks: {error.message}", err=True)
+                    click.echo(f"failed to stop the Swarm tasks: {error.message}", err=True)
                     return
 
     def finish(self) -> None:
-        """The new tasks run, and have the clients: end what is left in the swarm. Raises Refused if clients would be lost."""
+        """Stop the remaining Swarm tasks once the new tasks have the traffic. Raises Refused if clients would lose access."""
         if self:
             self._end_there()
         if moved := {name for view in self._views for name in view.beside}.union(self._names(beside=True)):
@@ -178,21 +190,24 @@ class SwarmMove:
         ports = tuple(sorted({port for one in self._arrivals if one.beside for port in one.there.ports}))
         self._all("drain", beside, ports=ports, seconds=DRAIN_SECONDS)
         self._all("silence", self._names(), node_id=_manager(self._views))
-        _until(lambda: not self._left(), "Swarm's tasks have ended")
+        _until(lambda: not self._left(), "the Swarm tasks to stop")
 
     def _left(self) -> bool:
         names = self._names()
         return any(task.service in names for view in self._all("look") for task in view.tasks)
 
     def _check_doors(self) -> None:
-        """A port in host mode answers where a task is: clients that ask elsewhere would find nobody."""
+        """Raise Refused if a host-mode port would stop responding on a node, because no new task runs there."""
         for one in self._arrivals:
             if not any(port.mode is PublishMode.HOST for port in one.spec.task.ports):
                 continue
             before = {view.node for view in self._views for task in view.tasks if task.service == one.name}
             present = {task.node for task in _tasks(self._daemon, one.name)}
             if one.beside and (lost := sorted(before - present)):
-                message = f"{one.name} has no task on {', '.join(lost)}, where Swarm's still takes requests; both run on"
+                message = (
+                    f"{one.name} has no task on {', '.join(lost)}, where Swarm still serves requests; both services keep "
+                    "running"
+                )
                 hint = "constrain it to these nodes, or publish its port in ingress mode, and apply again"
                 raise Refused("cli.in_place.doors", message, hint=hint)
 
@@ -204,7 +219,7 @@ class SwarmMove:
 
 
 class SwarmReturn:
-    """The way back of one stack."""
+    """Migrates one stack back to Swarm."""
 
     def __init__(self, daemon: Daemon, stack: str) -> None:
         self._daemon = daemon
@@ -217,11 +232,13 @@ class SwarmReturn:
 
     @property
     def services(self) -> tuple[str, ...]:
-        """Those that Swarm gets back, or still has: a move may have been broken off."""
+        """Return the services to give back to Swarm, including those that an interrupted migration left running there."""
         return tuple(sorted(self._silent.keys() | self._followed))
 
     def begin(self) -> None:
-        """Have Swarm run again what can run beside our tasks, before these go, and tell it where data is."""
+        """Restart stateless services in Swarm before the stackd tasks stop, and pin stateful services to the node with their
+        data.
+        """
         for name in self._silent.keys() - set(self._beside):
             nodes = {task.node for task in _tasks(self._daemon, name)}
             hosts = [view.swarm_host for view in self._views if view.node in nodes]
@@ -231,8 +248,8 @@ class SwarmReturn:
             return
         self._all("yield", self._beside)
         self._all("wake", self._beside, node_id=_manager(self._views))
-        with contextlib.suppress(Unavailable):  # what it needs may come back with the rest of the stack
-            _until(self._is_back, "Swarm runs its tasks again")
+        with contextlib.suppress(Unavailable):  # the service may depend on others that are restored later
+            _until(self._is_back, "Swarm to restart its tasks")
             for name in self._beside:
                 self._all("greet", (name,), ports=self._silent[name].ports)
 
@@ -241,17 +258,19 @@ class SwarmReturn:
         return all(len(found[name].nodes) >= self._silent[name].wanted for name in self._beside if name in found)
 
     def undo(self) -> None:
-        """The stack stays here after all."""
+        """Cancel the migration back to Swarm, and keep the stack in stackd."""
         if self._beside:
             self._all("silence", self._beside, node_id=_manager(self._views))
-            _until(lambda: not self._runs_there(), "Swarm's tasks have ended")
+            _until(lambda: not self._runs_there(), "the Swarm tasks to stop")
             self._all("settle", self._beside)
 
     def _runs_there(self) -> bool:
         return any(task.service in self._beside for view in self._all("look") for task in view.tasks)
 
     def go_on(self) -> tuple[str, ...]:
-        """Give back what has ended here, and say what hasn't. Nothing: all is over."""
+        """Restart in Swarm the services whose stackd tasks have stopped. Return the stackd tasks that remain, or () when
+        done.
+        """
         if not self.services:
             return ()
         views = self._all("look")
@@ -272,12 +291,13 @@ class SwarmReturn:
 def _step(
     daemon: Daemon, step: str, stacks: tuple[str, ...], services: tuple[str, ...] = (), **more: object
 ) -> tuple[SwarmView, ...]:
-    request = SwarmRequest(step=step, stacks=stacks, services=services, **more)  # type: ignore[arg-type]  # its other fields
+    # `more` holds the other request fields
+    request = SwarmRequest(step=step, stacks=stacks, services=services, **more)  # type: ignore[arg-type]
     return daemon.call(SWARM, request).items
 
 
 def _manager(views: Iterable[SwarmView]) -> str:
-    """The node that is asked to change the swarm."""
+    """Return the ID of a node that is a Swarm manager, and so can change the swarm."""
     return next(view.node_id for view in views if view.manages)
 
 
@@ -287,16 +307,16 @@ def _tasks(daemon: Daemon, service: str) -> list[TaskView]:
 
 
 def _is_ready(daemon: Daemon, service: str) -> bool:
-    """Whether its tasks wait for nothing but Swarm's."""
+    """Return True if all of the service's tasks are running, or are only waiting for the Swarm tasks to stop."""
     tasks = _tasks(daemon, service)
     return bool(tasks) and all(task.state in ("starting", "running") for task in tasks)
 
 
 def _until(is_so: Callable[[], bool], what: str) -> None:
-    """Raises Unavailable if it isn't so in time."""
+    """Wait for a Swarm condition. Raises Unavailable after END_SECONDS."""
     deadline = time.monotonic() + END_SECONDS
     while not is_so():
         if time.monotonic() > deadline:
-            message = f"not within {END_SECONDS:.0f} s: {what}"
-            raise Unavailable("cli.in_place.slow", message, hint="`docker service ps` says why")
+            message = f"timed out after {END_SECONDS:.0f} s waiting for {what}"
+            raise Unavailable("cli.in_place.slow", message, hint="run `docker service ps` for details")
         time.sleep(_LOOK_SECONDS)

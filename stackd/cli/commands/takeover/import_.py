@@ -1,4 +1,4 @@
-"""`stackd import`: stack files for what Docker runs already. Reads Docker, writes new files, changes nothing that runs."""
+"""`stackd import`: generate stack files from running Swarm stacks and Compose projects, without changing them."""
 
 from __future__ import annotations
 
@@ -26,18 +26,18 @@ _TO = click.option(
     "folder",
     required=True,
     type=click.Path(path_type=Path, file_okay=False),
-    help="Folder for the files: each stack gets a folder of its own there.",
+    help="Output directory; each stack gets its own subdirectory.",
 )
 _DOCKER_HOST = click.option(
-    "--docker-host", default="", metavar="URL", help="Docker's address (default: the one that `docker` uses)."
+    "--docker-host", default="", metavar="URL", help="Docker Engine address (default: the one that `docker` uses)."
 )
 
 
 @click.group("import", cls=Group, epilog=example("stackd import swarm --to stacks/", "stackd plan -f stacks/"))
 def import_() -> None:
-    """Write stack files for what Docker runs already.
+    """Generate stack files from Docker Swarm or Compose.
 
-    Nothing that runs is changed, and no file is replaced.
+    Running containers are not changed, and existing files are not overwritten.
     """
 
 
@@ -51,17 +51,17 @@ def import_() -> None:
 @click.option(
     "--read-secrets",
     is_flag=True,
-    help="Also write what secrets hold, as tasks on this host have it: in clear, in files that only you can read.",
+    help="Also export secret values from tasks on this host, unencrypted, to files that only you can read.",
 )
 @_DOCKER_HOST
 @output_option("table", "json")
 @pass_invocation
 def swarm(invocation: Invocation, stacks: tuple[str, ...], folder: Path, read_secrets: bool, docker_host: str) -> None:
-    """Write a stack file for each stack of a Docker swarm.
+    """Generate a stack file for each stack in a swarm.
 
-    Type it on a manager of the swarm. The files deploy the same with `stackd apply` and with `docker stack deploy`. What they
-    can't hold is listed, with the next step for each: values of secrets, folders of hosts, passwords in clear. Only you can
-    read the files, because there may be passwords in them.
+    Run this on a Swarm manager. The files work with both `stackd apply` and `docker stack deploy`. Anything that needs manual
+    work is listed with a next step: secret values, host directories and plaintext passwords. Only you can read the files,
+    because they may contain passwords.
     """
     docker = Docker(invocation.environment, docker_host)
     answer = _swarm(docker)
@@ -69,7 +69,9 @@ def swarm(invocation: Invocation, stacks: tuple[str, ...], folder: Path, read_se
         answer = msgspec.structs.replace(answer, values=dict(_values(docker, answer, stacks)))
     found = tuple(stacks_of(answer, stacks))
     if missing := sorted(set(stacks) - {stack.origin for stack in found}):
-        raise NotFound("cli.import.unknown", f"no stack {', '.join(missing)} in the swarm", hint="`docker stack ls` lists them")
+        raise NotFound(
+            "cli.import.unknown", f"no stack {', '.join(missing)} in the swarm", hint="run `docker stack ls` to list stacks"
+        )
     write_stacks(invocation, found, folder)
 
 
@@ -78,28 +80,32 @@ def swarm(invocation: Invocation, stacks: tuple[str, ...], folder: Path, read_se
 )
 @click.argument("project", required=False)
 @_TO
-@click.option("--from-containers", is_flag=True, help="Write the file anew also where Compose's own is still there.")
+@click.option(
+    "--from-containers", is_flag=True, help="Generate the file from the containers even if the original Compose file exists."
+)
 @_DOCKER_HOST
 @output_option("table", "json")
 @pass_invocation
 def compose(invocation: Invocation, project: str | None, folder: Path, from_containers: bool, docker_host: str) -> None:
-    """Write a stack file for each project of Docker Compose, or for PROJECT.
+    """Generate a stack file for PROJECT, or for each Compose project.
 
-    Type it on the host that runs the project. A project's own file is copied, with its comments and variables, and with the
-    files that it names; folders of the host get their full path. Where that file is gone, or builds its images, a new one is
-    written from the containers that run. Only you can read the files, because there may be passwords in them.
+    Run this on the host that runs the project. The original Compose file is copied with its comments, variables and referenced
+    files; host paths are made absolute. If that file is missing or builds images, a new one is generated from the running
+    containers. Only you can read the files, because they may contain passwords.
     """
     engine = _engine(Docker(invocation.environment, docker_host), project)
     projects = sorted({container.project for container in engine.containers})
     if project is not None and not projects:
-        raise NotFound("cli.import.unknown", f"no containers of project {project}", hint="`docker compose ls` lists projects")
+        raise NotFound(
+            "cli.import.unknown", f"no containers found for project {project}", hint="run `docker compose ls` to list projects"
+        )
     found = (project_of(engine, name) for name in projects)
     kept = (stack if from_containers else own_file(engine, stack, invocation.environment) for stack in found)
     write_stacks(invocation, tuple(kept), folder)
 
 
 def _swarm(docker: Docker) -> answers.Swarm:
-    """Everything about the swarm that a stack file can say."""
+    """Read the swarm's services, configs, networks and task placement through the `docker` CLI."""
     names = {kind: docker.lines(kind, "ls", "--quiet") for kind in ("service", "config", "secret")}
     networks = docker.lines("network", "ls", "--quiet", "--no-trunc")
     told = {
@@ -113,7 +119,7 @@ def _swarm(docker: Docker) -> answers.Swarm:
 
 
 def _values(docker: Docker, swarm: answers.Swarm, stacks: Collection[str]) -> Iterator[tuple[str, bytes]]:
-    """What secrets hold: tasks that run here have them as files."""
+    """Yield the name and value of each secret that can be read from a task running on this host."""
     for service in swarm.services:
         container = service.spec.task_template.container_spec
         if container is None or (stacks and service.spec.labels.get(NAMESPACE_LABEL) not in stacks):
@@ -126,7 +132,7 @@ def _values(docker: Docker, swarm: answers.Swarm, stacks: Collection[str]) -> It
 
 
 def _places(docker: Docker, services: Sequence[str]) -> dict[str, list[str]]:
-    """The hosts on which each service runs, by its name."""
+    """Return the hosts that run each Swarm service, by service name."""
     if not services:
         return {}
     form = ("--filter", "desired-state=running", "--format", "{{.Name}} {{.Node}}")
@@ -139,7 +145,7 @@ def _places(docker: Docker, services: Sequence[str]) -> dict[str, list[str]]:
 
 
 def _engine(docker: Docker, project: str | None) -> containers.Engine:
-    """The containers of one project, or of all, with their images and networks."""
+    """Read the containers, images and networks of one Compose project, or of all projects if `project` is None."""
     wanted = containers.PROJECT if project is None else f"{containers.PROJECT}={project}"
     filters = ("--filter", f"label={wanted}", "--filter", f"label={containers.ONE_OFF}=False")
     found = docker.inspect("container", docker.lines("ps", "--all", "--quiet", "--no-trunc", *filters))

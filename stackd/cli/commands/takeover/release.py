@@ -1,4 +1,4 @@
-"""`stackd release`: give the containers back that `apply --in-place` has taken over."""
+"""`stackd release`: return containers taken over by `apply --in-place` to Compose or Swarm."""
 
 from __future__ import annotations
 
@@ -19,30 +19,30 @@ from stackd.cli.wait.poll import Sight, settle
 @click.command(epilog=example("stackd release shop", "stackd release shop --timeout 1m"))
 @click.argument("stack")
 @override_option
-@click.option("--timeout", type=DURATION, default=DEFAULT_WAIT, show_default=True, help="Stop waiting after this time.")
+@click.option("--timeout", type=DURATION, default=DEFAULT_WAIT, show_default=True, help="Maximum time to wait.")
 @output_option("table", "json")
 @own_host_option
 @pass_invocation
 def release(invocation: Invocation, stack: str, override: bool, timeout: Duration) -> None:
-    """Give the containers of STACK back to Compose or Swarm.
+    """Return a stack to Docker Compose or Swarm.
 
-    Undoes `stackd apply --in-place`. Containers that were taken over go on without a restart, with their old names and restart
-    policies. Those that had been replaced start again once their replacements are gone. A swarm runs its services again: those
-    without data before stackd's tasks go, so that no request is lost. stackd then has no such stack; volumes stay. If it is
-    interrupted, type it again.
+    Undoes `stackd apply --in-place`. Adopted containers keep running, with their original names and restart policies. Replaced
+    containers are restarted once their replacements have stopped. Swarm services are restarted; stateless ones start before the
+    stackd tasks stop, so no requests are lost. The stack is then removed from stackd, and volumes are kept. If the command is
+    interrupted, run it again.
     """
     with invocation.own_daemon() as daemon:
         swarm = SwarmReturn(daemon, stack)
         alone = len(daemon.call(NODES, Empty()).items) == 1
         begun = daemon.call(RELEASE, ReleaseRequest(stack=stack, step="begin")) if alone else ReleaseView()
         if not (begun.kept or begun.restored or swarm.services):
-            hint = f"`stackd stack rm {stack}` removes a stack with its containers"
-            raise NotFound("cli.release.nothing", f"nothing was taken over for the stack {stack}", hint=hint)
+            hint = f"run `stackd stack rm {stack}` to remove the stack and its containers"
+            raise NotFound("cli.release.nothing", f"stack {stack} has no containers that were taken over", hint=hint)
         swarm.begin()
         try:
             daemon.call(REMOVE_STACK, NameRequest(name=stack, override=override))
         except NotFound:
-            pass  # an earlier call has come as far as this
+            pass  # an interrupted earlier run already removed the stack
         except BaseException:
             swarm.undo()
             if alone:
@@ -53,9 +53,9 @@ def release(invocation: Invocation, stack: str, override: bool, timeout: Duratio
             left = swarm.go_on()
             if alone and not left:
                 left = daemon.call(RELEASE, ReleaseRequest(stack=stack, step="finish")).waiting
-            return Sight({one: f"{one}: not given back yet" for one in left}, done=not left)
+            return Sight({one: f"{one}: not released yet" for one in left}, done=not left)
 
-        settle(invocation, look, timeout, f"type `stackd release {stack}` again")
+        settle(invocation, look, timeout, f"run `stackd release {stack}` again")
     _print(invocation, ReleaseView(kept=begun.kept, restored=(*begun.restored, *swarm.services)))
 
 
@@ -64,6 +64,6 @@ def _print(invocation: Invocation, found: ReleaseView) -> None:
         click.echo(document("Release", {"kept": found.kept, "restarted": found.restored}))
         return
     for name in found.kept:
-        click.echo(f"{name}: goes on without a restart")
+        click.echo(f"{name}: kept running")
     for name in found.restored:
-        click.echo(f"{name}: started again")
+        click.echo(f"{name}: restarted")

@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""Commands that access running tasks on any node: `stackd exec`, `cp` and `stats`."""

@@ -1,4 +1,4 @@
-"""`stackd cp`: files out of a task and into one, wherever it runs."""
+"""`stackd cp`: copy files between the local host and a task on any node."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from stackd.content.copies import Unfit, base_of, pack, unpack
 
 _STAT = "X-Docker-Container-Path-Stat"
 _IS_FOLDER = 1 << 31
-"""In the mode of a file as Go has it."""
+"""The directory bit of Go's `os.FileMode`, which Docker uses in path stats."""
 
 _STREAM = "-"
 _CHUNK = 128 * 1024
@@ -37,20 +37,21 @@ _CHUNK = 128 * 1024
         "stackd cp shop_web:/var/log - | tar t",
     ),
 )
-@click.option("-L", "--follow-link", is_flag=True, help="If the source is a link, copy what it leads to.")
+@click.option("-L", "--follow-link", is_flag=True, help="Follow a symlink in the source path.")
 @host_option
 @click.argument("source", metavar="SERVICE|TASK:PATH|PATH")
 @click.argument("target", metavar="SERVICE|TASK:PATH|PATH")
 @pass_invocation
 def copy(invocation: Invocation, follow_link: bool, source: str, target: str) -> None:
-    """Copy files and folders out of a task, or into one, on whichever node it is.
+    """Copy files between a task and the local host.
 
-    Of a service the first running task is taken. An existing folder as target gets the source under its own name; `FOLDER/.`
-    is what is in a folder. `-` is a tar archive on the standard input or output. In the task, all belongs to the task's user.
+    The task can be on any node. For a service, its first running task is used. If the target is an existing directory, the
+    source is copied into it; `DIR/.` copies a directory's contents. `-` reads or writes a tar archive on stdin or stdout. Files
+    copied into a task are owned by the task's user.
     """
     (name, inside), (other, outside) = _place(source), _place(target)
     if bool(name) == bool(other):
-        raise click.UsageError("one of the two has to be in a task: SERVICE:PATH")
+        raise click.UsageError("exactly one of the source and target must be in a task (SERVICE:PATH)")
     with invocation.daemon() as daemon:
         try:
             said = (
@@ -59,16 +60,16 @@ def copy(invocation: Invocation, follow_link: bool, source: str, target: str) ->
         except Unfit as error:
             raise Refused("copy.unfit", str(error)) from error
         except (tarfile.TarError, EOFError) as error:
-            raise StackdError("copy.broken", f"the copy isn't whole: {error}") from error
+            raise StackdError("copy.broken", f"the archive is truncated or corrupt: {error}") from error
         except BrokenPipeError:
-            raise  # whoever reads our output has enough
+            raise  # the reader closed our stdout
         except OSError as error:
             raise Refused("copy.file", f"{error.filename or 'the copy'}: {error.strerror}") from error
     click.echo(said, err=True)
 
 
 def _place(text: str) -> tuple[str, str]:
-    """The name of a task and a path in it; "" and the path for one that is here."""
+    """Split a `cp` argument into a task name and a path. The name is "" for a local path."""
     name, colon, path = text.partition(":")
     if not colon or not name or text[0] in "./" or "/" in name:
         return "", text
@@ -76,7 +77,7 @@ def _place(text: str) -> tuple[str, str]:
 
 
 def _look(daemon: Daemon, name: str, path: str) -> dict[str, Any]:
-    """What there is at a path. Raises NotFound."""
+    """Return the stat of a path inside a task. Raises NotFound."""
     with asked(daemon, name, TaskRequest("HEAD", "archive", {"path": path})) as answer:
         return _told(answer)
 
@@ -103,14 +104,14 @@ def _out(daemon: Daemon, name: str, path: str, target: str, follow_link: bool) -
 
 
 def _landing(target: str, called: str, *, is_folder: bool) -> tuple[str, str]:
-    """In which folder the copy goes, and under which name; "" for what goes into it without one of its own."""
+    """Return the local destination directory and file name. The name is "" when a directory's contents are copied into it."""
     if os.path.isdir(target):
         return target, "" if called in (".", "/") else called
     above, name = os.path.split(target)
     if not name or not os.path.isdir(above or "."):
-        raise Refused("copy.file", f"there is no folder {above or target}")
+        raise Refused("copy.file", f"no such directory: {above or target}")
     if is_folder and os.path.lexists(target):
-        raise Refused("copy.file", f"{target} is a file, and what is copied is a folder")
+        raise Refused("copy.file", f"cannot copy a directory onto the file {target}")
     return above or ".", name
 
 
@@ -120,22 +121,22 @@ def _into(daemon: Daemon, source: str, name: str, path: str, follow_link: bool) 
     if source != _STREAM:
         os.lstat(place)
         path, called = _landing_inside(daemon, name, path, called, is_folder=os.path.isdir(place))
-    # all of it belongs to the user that the task runs as
+    # copyUIDGID makes the task's user the owner of the files
     query = {"path": path, "noOverwriteDirNonDir": "true", "copyUIDGID": "true"}
     with asked(daemon, name, TaskRequest("PUT", "archive", query)) as answer:
-        with suppress(NotFound):  # it has refused already, and says why
+        with suppress(NotFound):  # the task has already rejected the upload; its response has the reason
             if source == _STREAM:
                 while data := sys.stdin.buffer.read(_CHUNK):
                     answer.write(data)
             else:
-                pack(place, called, answer, owner=(0, 0))  # type: ignore[arg-type]  # all that is asked of it is to write
+                pack(place, called, answer, owner=(0, 0))  # type: ignore[arg-type]  # pack() only calls write()
             answer.end()
         answer.head()
         return f"copied to {answer.task}:{path}"
 
 
 def _landing_inside(daemon: Daemon, name: str, path: str, called: str, *, is_folder: bool) -> tuple[str, str]:
-    """The folder in the task, and the name of the copy there."""
+    """Return the destination directory and file name inside the task."""
     above, last = os.path.split(path.rstrip("/"))
     try:
         found = _look(daemon, name, path)
@@ -148,17 +149,17 @@ def _landing_inside(daemon: Daemon, name: str, path: str, called: str, *, is_fol
     if found["mode"] & _IS_FOLDER:
         return path, called
     if is_folder:
-        raise Refused("copy.file", f"{path} is a file, and what is copied is a folder")
+        raise Refused("copy.file", f"cannot copy a directory onto the file {path}")
     above, last = os.path.split(path)
     return above, last
 
 
 def _entries(count: int) -> str:
-    return "1 file" if count == 1 else f"{count} files and folders"
+    return "1 file" if count == 1 else f"{count} files and directories"
 
 
 class _Pieces(RawIOBase):
-    """An answer as a file to read."""
+    """A readable file object over the chunks of a response body."""
 
     def __init__(self, pieces: Iterator[bytes]) -> None:
         self._pieces = pieces

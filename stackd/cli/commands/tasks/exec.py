@@ -1,4 +1,4 @@
-"""`stackd exec`: a command, or a shell, in a task wherever it runs."""
+"""`stackd exec`: run a command or shell in a task on any node."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from stackd.cli.core.options import example, host_option
 _CHUNK = 32 * 1024
 
 NOT_RUN = 125
-"""Exit code for a command that never ran, as Docker has it."""
+"""Exit code if the command could not be started, as in Docker."""
 
 
 @click.command(
@@ -29,12 +29,12 @@ NOT_RUN = 125
     context_settings={"allow_interspersed_args": False},
     epilog=example("stackd exec -it hello_web sh", "stackd exec hello_web.2 ps aux", "stackd exec -i shop_db psql < dump.sql"),
 )
-@click.option("-i", "--interactive", is_flag=True, help="Pass on the standard input.")
-@click.option("-t", "--tty", is_flag=True, help="Give the command a terminal.")
-@click.option("-d", "--detach", is_flag=True, help="Return when it runs, and let it go on without its output.")
-@click.option("-e", "--env", multiple=True, metavar="NAME=VALUE", help="One more variable for the command.")
-@click.option("-u", "--user", default="", help="Run it as this user of the task (USER[:GROUP]), not as the task's own.")
-@click.option("-w", "--workdir", default="", metavar="DIR", help="Start in this directory of the task.")
+@click.option("-i", "--interactive", is_flag=True, help="Forward stdin to the command.")
+@click.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY.")
+@click.option("-d", "--detach", is_flag=True, help="Run the command in the background and discard its output.")
+@click.option("-e", "--env", multiple=True, metavar="NAME=VALUE", help="Set an environment variable.")
+@click.option("-u", "--user", default="", help="User to run as (USER[:GROUP]; default: the task's user).")
+@click.option("-w", "--workdir", default="", metavar="DIR", help="Working directory inside the task.")
 @host_option
 @click.argument("name", metavar="SERVICE|TASK")
 @click.argument("command", nargs=-1, required=True)
@@ -50,15 +50,15 @@ def exec_(
     name: str,
     command: tuple[str, ...],
 ) -> None:
-    """Run a command in a task, on whichever node it is.
+    """Run a command in a running task.
 
-    Of a service the first running task is taken. The exit code is that of the command. It ends when this ends, unless it is
-    detached.
+    The task can be on any node. For a service, its first running task is used. Exits with the command's exit code. Unless it is
+    detached, the command is stopped when `stackd exec` exits.
     """
     if detach and interactive:
-        raise click.UsageError("a command that goes on by itself has no input: leave out -i")
+        raise click.UsageError("--detach cannot be combined with -i")
     if tty and interactive and not sys.stdin.isatty():
-        raise Refused("exec.no_terminal", "the input is no terminal", hint="leave out -t")
+        raise Refused("exec.no_terminal", "the input device is not a TTY", hint="omit -t")
     size = shutil.get_terminal_size() if tty else None
     request = ExecRequest(
         name=name,
@@ -77,7 +77,7 @@ def exec_(
 
 
 def _run(daemon: Daemon, request: ExecRequest, *, interactive: bool) -> int:
-    """The command's exit code, once all that it has written is out."""
+    """Run the command, forward all of its output and return its exit code."""
     with _terminal(raw=request.terminal and interactive):
         for piece in daemon.stream(EXEC, request):
             if request.detached and piece.stream == HEAD:
@@ -98,10 +98,10 @@ def _run(daemon: Daemon, request: ExecRequest, *, interactive: bool) -> int:
 
 
 def _start_input(daemon: Daemon, session: str, *, interactive: bool) -> None:
-    """Pass on what is typed, in a thread that ends with the process."""
+    """Forward stdin to the exec session from a daemon thread."""
 
     def pass_on() -> None:
-        with suppress(StackdError):  # the command is over
+        with suppress(StackdError):  # the command has exited
             while interactive and (data := os.read(sys.stdin.fileno(), _CHUNK)):
                 daemon.call(EXEC_INPUT, ExecInputRequest(session=session, data=data))
             daemon.call(EXEC_INPUT, ExecInputRequest(session=session, end=True))
@@ -110,7 +110,7 @@ def _start_input(daemon: Daemon, session: str, *, interactive: bool) -> None:
 
 
 def _follow_size(daemon: Daemon, session: str) -> None:
-    """Tell the command's terminal whenever ours has another size."""
+    """Resize the exec session's terminal whenever the local terminal is resized (SIGWINCH)."""
 
     def tell() -> None:
         size = shutil.get_terminal_size()
@@ -122,11 +122,11 @@ def _follow_size(daemon: Daemon, session: str) -> None:
 
 @contextmanager
 def _terminal(*, raw: bool) -> Iterator[None]:
-    """Every key goes to the command inside the block, Ctrl-C too."""
+    """If `raw` is set, put the terminal in raw mode inside the block, so that all keys reach the command, including Ctrl-C."""
     if not raw:
         yield
         return
-    import termios  # not there on Windows, where no terminal is passed on
+    import termios  # not available on Windows, where no terminal is forwarded
     import tty
 
     descriptor = sys.stdin.fileno()

@@ -1,4 +1,4 @@
-"""Questions to a task: its files, and what it uses. They travel as a command in it does (`api.agent.task_request`)."""
+"""Client for file and stats requests to a task. They are sent through an exec session (see `api.agent.task_request`)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _MISSING = 404
 
 @dataclass(slots=True)
 class Answer:
-    """`task` is the one that answers: of a service the first that runs."""
+    """The streaming response to a task request. `task` is the responding task; for a service, its first running task."""
 
     task: str
     session: str
@@ -30,7 +30,7 @@ class Answer:
     pieces: Incoming[ExecPiece]
 
     def write(self, data: bytes) -> int:
-        """Give it this; as a file would take it."""
+        """Send part of the request body. Return the number of bytes written, like a file object."""
         self.daemon.call(EXEC_INPUT, ExecInputRequest(session=self.session, data=bytes(data)))
         return len(data)
 
@@ -38,17 +38,19 @@ class Answer:
         self.daemon.call(EXEC_INPUT, ExecInputRequest(session=self.session, end=True))
 
     def head(self) -> AnswerHead:
-        """Raises Refused with what the task says, if it has nothing good to say; NotFound if there is no such file."""
+        """Read the response status and headers. Raises NotFound for a missing file, or Refused with the task's message for
+        other errors.
+        """
         head = next((read_head(piece.data) for piece in self._checked() if piece.stream == HEAD), None)
         if head is None:
-            raise Refused("exec.failed", "the task doesn't answer")
+            raise Refused("exec.failed", "no response from the task")
         if head.status < 400:
             return head
         said = b"".join(self.body())
         try:
             why = str(msgspec.json.decode(said)["message"])
         except (msgspec.DecodeError, KeyError, TypeError):
-            why = said.decode(errors="replace").strip() or f"the task refuses: {head.status}"
+            why = said.decode(errors="replace").strip() or f"task request failed with status {head.status}"
         if head.status == _MISSING:
             raise NotFound("exec.refused", why)
         raise Refused("exec.refused", why)
@@ -65,9 +67,9 @@ class Answer:
 
 @contextmanager
 def asked(daemon: Daemon, name: str, question: TaskRequest) -> Iterator[Answer]:
-    """Ask a task, or the first of a service. Raises StackdError."""
+    """Send a request to a task, or to a service's first running task, and yield the response. Raises StackdError."""
     with closing(daemon.stream(EXEC, ExecRequest(name=name, command=(), request=question.text))) as pieces:
         first = next(pieces, None)
         if first is None:
-            raise StackdError("exec.failed", "the daemon doesn't answer")
+            raise StackdError("exec.failed", "no response from the daemon")
         yield Answer(first.task, first.session, daemon, pieces)

@@ -1,4 +1,4 @@
-"""`stackd stats`: what tasks use of their nodes."""
+"""`stackd stats`: show the resource usage of tasks."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import list_document, table
 
 _AT_ONCE = 16
-"""Tasks that are asked at the same time."""
+"""Maximum number of tasks queried concurrently."""
 
 _HEADERS = ("TASK", "NODE", "CPU", "MEMORY", "LIMIT", "RECEIVED", "SENT", "READ", "WRITTEN", "THREADS")
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 _STEP = 1024
 _TEN = 10
 _CACHES = ("inactive_file", "total_inactive_file")
-"""What the kernel gives back when memory gets short doesn't count (control groups v2, v1)."""
+"""Memory stats for reclaimable page cache (cgroup v2 and v1), which is subtracted from the usage."""
 
 
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
-    """What one task uses. `cpu_percent` 100 is one processor; all others are numbers since its start, or as it is now."""
+    """Resource usage of one task. A `cpu_percent` of 100 is one CPU. I/O counters are totals since the task started."""
 
     task: str
     node: str
@@ -50,9 +50,10 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
 @host_option
 @pass_invocation
 def stats(invocation: Invocation, names: tuple[str, ...]) -> None:
-    """Show what the running tasks of services use: processors, memory, network and disks, on whichever nodes.
+    """Show the resource usage of services' tasks.
 
-    A task without a limit may use all the memory of its node. `watch stackd stats SERVICE` looks again and again.
+    Shows CPU, memory, network and disk usage for running tasks on all nodes. For a task without a memory limit, the limit is
+    the node's memory. Use `watch stackd stats SERVICE` for continuous updates.
     """
     with invocation.daemon() as daemon:
         tasks = [
@@ -61,7 +62,7 @@ def stats(invocation: Invocation, names: tuple[str, ...]) -> None:
             for task in daemon.call(TASKS, ListRequest(service=name, history=False)).items
             if task.state == "running"
         ]
-        with ThreadPoolExecutor(_AT_ONCE) as pool:  # each takes a second
+        with ThreadPoolExecutor(_AT_ONCE) as pool:  # each request takes a second
             answers = list(pool.map(lambda task: _look(daemon, task), tasks))
     found = [one for one in answers if isinstance(one, Figures)]
     if invocation.as_json:
@@ -86,7 +87,7 @@ def _look(daemon: Daemon, task: TaskView) -> Figures | StackdError:
 
 
 def figures_of(task: str, node: str, told: Mapping[str, Any]) -> Figures:
-    """What Docker's API tells of a container. The part of the processors is that since the look before."""
+    """Convert a Docker API stats response to TaskStats. CPU usage is measured since the previous sample."""
     now, before, memory = told["cpu_stats"], told["precpu_stats"], told["memory_stats"]
     used = now["cpu_usage"]["total_usage"] - before["cpu_usage"]["total_usage"]
     passed = now.get("system_cpu_usage", 0) - before.get("system_cpu_usage", 0)
@@ -126,7 +127,7 @@ def _row(one: Figures) -> Sequence[str]:
 
 
 def size_text(size: float) -> str:
-    """`1.5 MiB`, `20 MiB`."""
+    """Format a size in binary units, such as `1.5 MiB` or `20 MiB`."""
     step = 0
     while size >= _STEP and step < len(_UNITS) - 1:
         size, step = size / _STEP, step + 1

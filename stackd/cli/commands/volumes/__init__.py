@@ -1,1 +1,1 @@
-"""TODO: say in one sentence what this package does."""
+"""The `stackd volume` and `stackd backup` commands."""

@@ -1,4 +1,4 @@
-"""`stackd backup target`: where backups of volumes are kept. What opens a target is never shown."""
+"""`stackd backup target`: manage the storage locations for volume backups. Credentials are never printed."""
 
 from __future__ import annotations
 
@@ -24,16 +24,18 @@ from stackd.cli.render.lists import print_list
     cls=Group, epilog=example("stackd backup target add nas /mnt/nas/backups", "stackd volume backup shop_data --to nas")
 )
 def backup() -> None:
-    """Say where backups of volumes are kept.
+    """Manage backup targets.
 
-    `stackd volume backup` makes them, `stackd cluster backup` saves the cluster itself."""
+    Use `stackd volume backup` to back up a volume, and `stackd cluster backup` to back up the cluster state.
+    """
 
 
 @backup.group(cls=Group, epilog=example("stackd backup target add nas /mnt/nas/backups", "stackd backup target ls"))
 def target() -> None:
-    """Directories, sftp servers and S3 buckets for backups.
+    """Manage directories, SFTP servers and S3 buckets for backups.
 
-    Each is a repository of restic, encrypted with a password that the cluster keeps sealed."""
+    Each target is a restic repository, encrypted with a password that the cluster stores encrypted.
+    """
 
 
 @target.command(
@@ -48,11 +50,13 @@ def target() -> None:
 @click.option(
     "--credentials",
     metavar="FILE",
-    help=f"File with {PASSWORD}=..., for S3 also with {KEY_ID}=... and {KEY}=... (- is stdin).",
+    help=f"File with {PASSWORD}=..., plus {KEY_ID}=... and {KEY}=... for S3 (- for stdin).",
 )
-@click.option("--ssh-key", metavar="FILE", help="Private key for sftp, without a passphrase (default: root's on each node).")
-@click.option("--known-hosts", metavar="FILE", help="The server's host key, as `ssh-keyscan HOST` prints it.")
-@click.option("--ca", metavar="FILE", help="Root certificate (PEM) of the S3 server, if it is a private one.")
+@click.option(
+    "--ssh-key", metavar="FILE", help="SSH private key for SFTP, without a passphrase (default: root's key on each node)."
+)
+@click.option("--known-hosts", metavar="FILE", help="SSH host key of the server, as printed by `ssh-keyscan HOST`.")
+@click.option("--ca", metavar="FILE", help="CA certificate (PEM) of an S3 server that uses a private CA.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
@@ -65,11 +69,12 @@ def add(
     known_hosts: str | None,
     ca: str | None,
 ) -> None:
-    """Keep backups in a directory, on an sftp server or in S3.
+    """Add a directory, SFTP server or S3 bucket as a backup target.
 
-    The password encrypts them: keep a copy of it outside of the cluster, or nobody can read them once the cluster is lost. A
-    node tries the target first, and makes the repository if there is none. A directory has to be the same on all nodes (NFS),
-    or each has its own backups."""
+    The password encrypts the backups. Keep a copy outside the cluster, or the backups can't be read if the cluster is lost. A
+    node tests the target first, and creates the repository if needed. A directory must be shared by all nodes (NFS); otherwise
+    each node has separate backups.
+    """
     given = _variables(invocation, location, credentials)
     repository = Repository(
         location=location,
@@ -88,7 +93,9 @@ def add(
 
 
 def _variables(invocation: Invocation, location: str, credentials: str | None) -> dict[str, str]:
-    """What opens the target, by the names that restic knows: from a file, typed unseen, or the password alone from stdin."""
+    """Return the target's credentials as restic environment variables, from a file, from prompts, or from a password on
+    stdin.
+    """
     if credentials is not None:
         try:
             words = shlex.split(_text(credentials), comments=True)
@@ -106,7 +113,9 @@ def _variables(invocation: Invocation, location: str, credentials: str | None) -
         given[PASSWORD] = click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True)
         return given
     if is_s3 or sys.stdin.isatty():
-        raise click.UsageError("give what opens it with --credentials FILE" + ("" if is_s3 else ", or pipe the password in"))
+        raise click.UsageError(
+            "specify the credentials with --credentials FILE" + ("" if is_s3 else ", or pass the password on stdin")
+        )
     return {PASSWORD: _text("-").rstrip("\r\n")}
 
 
@@ -119,7 +128,7 @@ def _text(path: str | None) -> str:
 @host_option
 @pass_invocation
 def ls(invocation: Invocation) -> None:
-    """List the places for backups."""
+    """List backup targets."""
     with invocation.daemon() as daemon:
         found = daemon.call(BACKUP_TARGETS, Empty()).items
     rows = [(one.name, one.location, ", ".join(one.credentials), ago(one.changed_at, invocation.now())) for one in found]
@@ -132,7 +141,10 @@ def ls(invocation: Invocation) -> None:
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, names: tuple[str, ...]) -> None:
-    """Forget places for backups, and what opens them. The backups there stay."""
+    """Remove one or more backup targets and their credentials.
+
+    The backups themselves are not deleted.
+    """
     with invocation.daemon() as daemon:
         for name in names:
             daemon.call(REMOVE_BACKUP_TARGET, TargetRequest(name=name))

@@ -1,4 +1,4 @@
-"""`stackd volume`: where the data of services is, its backups, and getting it back."""
+"""`stackd volume`: list, back up, restore, move and remove volumes."""
 
 from __future__ import annotations
 
@@ -42,9 +42,11 @@ from stackd.cli.wait.poll import Sight, settle
 
 @click.group(cls=Group, epilog=example("stackd volume ls", "stackd volume backup shop_data --to nas"))
 def volume() -> None:
-    """Show volumes, back them up, restore them, and say which copy counts.
+    """Manage volumes and their backups.
 
-    A named volume lies on the disk of one node, and the tasks that use it run there. They wait for a node that is away."""
+    A named volume is stored on one node, and tasks that use it are scheduled there. If that node is down, the tasks wait for
+    it.
+    """
 
 
 @volume.command(epilog=example("stackd volume ls", "stackd volume ls -o json"))
@@ -52,7 +54,7 @@ def volume() -> None:
 @host_option
 @pass_invocation
 def ls(invocation: Invocation) -> None:
-    """List the copies of volumes that services have written to, by node."""
+    """List the volume copies on each node that services have written to."""
     with invocation.daemon() as daemon:
         found = daemon.call(VOLUMES, Empty()).items
     names = dict.fromkeys(one.name for one in found)
@@ -65,11 +67,11 @@ def ls(invocation: Invocation) -> None:
 @host_option
 @pass_invocation
 def inspect(invocation: Invocation, name: str) -> None:
-    """Show the copies of one volume: on which nodes, with whose data."""
+    """Show each copy of a volume, with its node and tasks."""
     with invocation.daemon() as daemon:
         found = [one for one in daemon.call(VOLUMES, Empty()).items if one.name == name]
     if not found:
-        raise NotFound("volume.unknown", f'no volume named "{name}"', hint="`stackd volume ls` lists them")
+        raise NotFound("volume.unknown", f'no volume named "{name}"', hint="run `stackd volume ls` to list volumes")
     if invocation.as_json:
         click.echo(list_document("VolumeList", found))
     else:
@@ -78,13 +80,15 @@ def inspect(invocation: Invocation, name: str) -> None:
 
 @volume.command(epilog=example("stackd volume release shop_data", "stackd volume release shop_data --to west"))
 @click.argument("name")
-@click.option("--to", default="", metavar="NODE", help="What lies on this node is the data from now on.")
+@click.option("--to", default="", metavar="NODE", help="Use the copy on this node from now on.")
 @host_option
 @pass_invocation
 def release(invocation: Invocation, name: str, to: str) -> None:
-    """Let a service start without its data, or with another copy.
+    """Release a volume from its node.
 
-    For when the node that has it doesn't come back. The copy there is kept, but nothing mounts it any more."""
+    Use this if the node is permanently lost. The service then starts with an empty volume, or with the copy given by --to. The
+    old copy is kept but is no longer mounted.
+    """
     with invocation.daemon() as daemon:
         daemon.call(RELEASE_VOLUME, ReleaseVolumeRequest(name=name, to=to))
     click.echo(name)
@@ -92,11 +96,11 @@ def release(invocation: Invocation, name: str, to: str) -> None:
 
 @volume.command(epilog=example("stackd volume rm shop_data --node east"))
 @click.argument("name")
-@click.option("--node", default="", metavar="NODE", help="The node whose copy is deleted; needed if there are several.")
+@click.option("--node", default="", metavar="NODE", help="Node whose copy to delete; required if there are several.")
 @host_option
 @pass_invocation
 def rm(invocation: Invocation, name: str, node: str) -> None:
-    """Delete a copy that no service needs any more, with all that is in it."""
+    """Delete an unused copy of a volume and all its data."""
     with invocation.daemon() as daemon:
         daemon.call(REMOVE_VOLUME, RemoveVolumeRequest(name=name, node=node))
     click.echo(name)
@@ -111,21 +115,27 @@ def rm(invocation: Invocation, name: str, node: str) -> None:
 )
 @click.argument("name")
 @click.option(
-    "--to", default="", metavar="TARGET", help="Where to keep it (default: where the last one is, or the only target)."
+    "--to", default="", metavar="TARGET", help="Backup target (default: that of the last backup, or the only target)."
 )
-@click.option("--node", default="", metavar="NODE", help="The node whose copy is backed up; needed if there are several.")
-@click.option("--before", default="", metavar="COMMAND", help="Run this in the task first, and hold nobody.")
-@click.option("--stop", is_flag=True, help="Stop what uses it instead of pausing it, for programs that keep much in memory.")
+@click.option("--node", default="", metavar="NODE", help="Node whose copy to back up; required if there are several.")
+@click.option(
+    "--before",
+    default="",
+    metavar="COMMAND",
+    help="Run this command in the task before the backup, instead of pausing the task.",
+)
+@click.option("--stop", is_flag=True, help="Stop the tasks instead of pausing them, for programs that buffer writes in memory.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def backup(invocation: Invocation, name: str, to: str, node: str, before: str, stop: bool) -> None:
-    """Back up a volume while its service runs.
+    """Back up a volume while its service is running.
 
-    First all is read while the service works, then what has changed meanwhile: for these seconds the service is paused. A
-    volume that has not changed since its last backup holds nobody."""
+    The volume is first read while the service runs. The service is then paused for a few seconds while the changes are read. If
+    the volume hasn't changed since its last backup, the service isn't paused.
+    """
     if before and stop:
-        raise click.UsageError("--before holds nobody, so there is nothing to stop")
+        raise click.UsageError("--before cannot be combined with --stop")
     request = BackupRequest(volume=name, to=to, node=node, before=before, stops=stop)
     with invocation.daemon() as daemon:
         made = None
@@ -138,21 +148,24 @@ def backup(invocation: Invocation, name: str, to: str, node: str, before: str, s
 
 def _in_words(made: BackupView) -> str:
     new = f"{binary_size(made.added_bytes)} new" if made.added_bytes else "nothing new"
-    held = f"held for {clock_time(made.held_seconds)}" if made.held_seconds else "nobody was held"
+    held = f"paused for {clock_time(made.held_seconds)}" if made.held_seconds else "not paused"
     return (
         f"{made.volume}: snapshot {made.snapshot} in {made.target} ({binary_size(made.size_bytes) or 'empty'}, {new}, {held})"
     )
 
 
 def _wait(invocation: Invocation, daemon: Daemon, name: str, timeout: Duration) -> None:
-    """Until the services run that use the volume."""
+    """Wait until the services that use the volume have converged."""
     settle(
-        invocation, partial(_services_of, daemon, name), timeout, "the data is there; `stackd service ls` shows its services"
+        invocation,
+        partial(_services_of, daemon, name),
+        timeout,
+        "the volume is ready; run `stackd service ls` to check its services",
     )
 
 
 def _services_of(daemon: Daemon, name: str) -> Sight:
-    """Whether all services that use the volume run."""
+    """Poll the services that use a volume. The result is done when all of them have converged."""
     users = {user for one in daemon.call(VOLUMES, Empty()).items if one.name == name for user in one.used_by}
     names = tuple(sorted({user.rpartition(".")[0] or user for user in users}))
     services = daemon.call(SERVICES, ListRequest(names=names)).items if names else ()
@@ -168,13 +181,13 @@ def _say(invocation: Invocation, step: str) -> None:
 
 @volume.command(epilog=example("stackd volume snapshots shop_data", "stackd volume snapshots shop_data --from nas -o json"))
 @click.argument("name")
-@click.option("--from", "source", default="", metavar="TARGET", help="Where to look (default: where the last backup is).")
-@click.option("--node", default="", metavar="NODE", help="The node whose copy was backed up, of a global service.")
+@click.option("--from", "source", default="", metavar="TARGET", help="Backup target (default: that of the last backup).")
+@click.option("--node", default="", metavar="NODE", help="For a global service, the node whose backups to list.")
 @output_option("table", "json", "name")
 @host_option
 @pass_invocation
 def snapshots(invocation: Invocation, name: str, source: str, node: str) -> None:
-    """List the backups of a volume, the latest first."""
+    """List the snapshots of a volume, newest first."""
     with invocation.daemon() as daemon:
         found = daemon.call(SNAPSHOTS, SnapshotsRequest(volume=name, source=source, node=node)).items
     rows = [(one.id, ago(one.at, invocation.now()), one.node, one.target) for one in found]
@@ -190,10 +203,16 @@ def snapshots(invocation: Invocation, name: str, source: str, node: str) -> None
     )
 )
 @click.argument("name")
-@click.option("--snapshot", default="", metavar="ID", help="What to restore (default: the latest).")
-@click.option("--from", "source", default="", metavar="TARGET", help="Where it is (default: where the last backup is).")
-@click.option("--to", default="", metavar="NODE", help="The node to restore into (default: the one that has the volume).")
-@click.option("--as", "new_name", default="", metavar="VOLUME", help="Lay it out as a new volume, and change nothing else.")
+@click.option("--snapshot", default="", metavar="ID", help="Snapshot to restore (default: the latest).")
+@click.option("--from", "source", default="", metavar="TARGET", help="Backup target (default: that of the last backup).")
+@click.option("--to", default="", metavar="NODE", help="Node to restore to (default: the volume's current node).")
+@click.option(
+    "--as",
+    "new_name",
+    default="",
+    metavar="VOLUME",
+    help="Restore into a new volume with this name, and leave the original unchanged.",
+)
 @wait_options
 @output_option("table", "json")
 @host_option
@@ -208,10 +227,11 @@ def restore(
     detach: bool,
     timeout: Duration,
 ) -> None:
-    """Have a volume hold what it held at a backup.
+    """Restore a volume from a snapshot.
 
-    The service stops for a moment, once all is there. What was in the volume before is kept as a volume of its own. With --to
-    the service runs on that node from now on."""
+    The service is stopped briefly after the data has been downloaded. The previous content is kept as a separate volume. With
+    --to, the service moves to that node.
+    """
     request = RestoreRequest(volume=name, source=source, snapshot=snapshot, to=to, name=new_name)
     with invocation.daemon() as daemon:
         restored = None
@@ -226,24 +246,29 @@ def restore(
         return
     click.echo(f"{restored.volume} on {restored.node}: snapshot {restored.snapshot}, made {ago(restored.at, invocation.now())}")
     if restored.kept:
-        click.echo(f"What was there before is in {restored.kept}: `stackd volume rm {restored.kept}` deletes it.", err=True)
+        click.echo(
+            f"The previous content is kept in {restored.kept}; run `stackd volume rm {restored.kept}` to delete it.", err=True
+        )
 
 
 @volume.command(
     epilog=example("stackd volume move shop_data --to west", "stackd volume move shop_data --to west --through nas")
 )
 @click.argument("name")
-@click.option("--to", required=True, metavar="NODE", help="The node that the data goes to.")
-@click.option("--through", default="", metavar="TARGET", help="Where it is backed up on the way (default: as with `backup`).")
+@click.option("--to", required=True, metavar="NODE", help="Destination node.")
+@click.option(
+    "--through", default="", metavar="TARGET", help="Backup target to transfer the data through (default: as for `backup`)."
+)
 @wait_options
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def move(invocation: Invocation, name: str, to: str, through: str, detach: bool, timeout: Duration) -> None:
-    """Bring a volume to another node, and the services that use it.
+    """Move a volume and its services to another node.
 
-    They go on while most of it is read, and stop for the rest. Other volumes that they use go along. If anything fails, they go
-    on where they were. The old copy is kept, and used by nobody."""
+    The services keep running while most of the data is copied, and are stopped for the rest. Their other volumes are moved too.
+    If the move fails, they resume on the original node. The old copy is kept but not used.
+    """
     with invocation.daemon() as daemon:
         moved = None
         for news in daemon.stream(MOVE_VOLUME, MoveRequest(volume=name, to=to, through=through)):
@@ -257,4 +282,4 @@ def move(invocation: Invocation, name: str, to: str, through: str, detach: bool,
         return
     click.echo(f"{', '.join(moved.volumes)}: on {moved.node}")
     old = moved.volumes[0]
-    click.echo(f"The old copy is kept: `stackd volume rm {old} --node {moved.source}` deletes it.", err=True)
+    click.echo(f"The old copy is kept; run `stackd volume rm {old} --node {moved.source}` to delete it.", err=True)

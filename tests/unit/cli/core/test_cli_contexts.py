@@ -1,4 +1,4 @@
-"""Where a command goes: sockets, managers far away, and the contexts that lead there."""
+"""Tests of how the CLI selects a daemon: sockets, remote managers, contexts and user tokens."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ SOCKET = "unix:///run/stackd.sock"
 
 @pytest.fixture(scope="module")
 def ann() -> Context:
-    """A context whose certificate lives for an hour from the time at which commands run."""
+    """Return a context whose certificate is valid for one hour from the tests' fixed time."""
     signer, key = Authority.create(NOW), NodeKey.create()
     identity = UserIdentity("ann", UserRole.VIEWER, "cluster1")
     certificate = signer.issue(key.request(), identity, NOW, Duration(HOUR))
@@ -40,7 +40,7 @@ def ann() -> Context:
 
 @pytest.fixture
 def home(tmp_path: Path, ann: Context, stackd: Stackd) -> Path:
-    """A home with the context `shop`, and an environment that names neither host nor context."""
+    """Create a home directory with the context `shop`, and clear $STACKD_HOST and $STACKD_CONTEXT."""
     path = tmp_path / ".config" / "stackd" / "contexts" / "shop.json"
     path.parent.mkdir(parents=True)
     path.touch(mode=0o600)
@@ -50,7 +50,7 @@ def home(tmp_path: Path, ann: Context, stackd: Stackd) -> Path:
 
 
 def hosts(stackd: Stackd, *arguments: str, **environment: str) -> list[str]:
-    """Where `service ls` goes."""
+    """Run `service ls` and return the addresses that it connects to."""
     stackd.environment |= environment
     stackd.control.hosts.clear()
     ended = stackd("service", "ls", *arguments)
@@ -58,7 +58,7 @@ def hosts(stackd: Stackd, *arguments: str, **environment: str) -> list[str]:
     return stackd.control.hosts
 
 
-def test_a_command_goes_to_this_machines_daemon_unless_told_otherwise(stackd: Stackd, home: Path) -> None:
+def test_cli_connects_to_the_local_daemon_by_default(stackd: Stackd, home: Path) -> None:
     assert hosts(stackd) == ["unix:///data/stackd.sock"]
     assert hosts(stackd, STACKD_HOST=SOCKET) == [SOCKET]
     assert hosts(stackd, "--host", "unix:///other") == ["unix:///other"]
@@ -66,7 +66,9 @@ def test_a_command_goes_to_this_machines_daemon_unless_told_otherwise(stackd: St
 
 
 @pytest.mark.parametrize("by", ["name", "path", "environment", "token"])
-def test_a_context_leads_to_its_managers_with_its_certificate(stackd: Stackd, home: Path, ann: Context, by: str) -> None:
+def test_cli_connects_to_the_managers_of_a_context_with_its_certificate(
+    stackd: Stackd, home: Path, ann: Context, by: str
+) -> None:
     managers = ["tcp://10.0.0.1:2377", "tcp://10.0.0.2:2377"]
     match by:
         case "name":
@@ -80,29 +82,29 @@ def test_a_context_leads_to_its_managers_with_its_certificate(stackd: Stackd, ho
     assert stackd.control.material == ann.material(NOW)
 
 
-def test_the_command_line_counts_for_more_than_the_environment(stackd: Stackd, home: Path) -> None:
+def test_host_and_context_options_override_the_environment(stackd: Stackd, home: Path) -> None:
     assert hosts(stackd, "--context", "shop", STACKD_HOST=SOCKET)[0] == "tcp://10.0.0.1:2377"
     assert hosts(stackd, "--host", SOCKET, STACKD_CONTEXT="shop") == [SOCKET]
 
 
-def test_an_address_far_away_is_asked_with_the_certificate_of_the_context(stackd: Stackd, home: Path) -> None:
+def test_tcp_host_uses_the_certificate_of_the_context(stackd: Stackd, home: Path) -> None:
     assert hosts(stackd, "--host", "tcp://10.0.0.9", "--context", "shop") == ["tcp://10.0.0.9"]
     assert stackd.control.material is not None
     assert hosts(stackd, "--host", "tcp://10.0.0.8", STACKD_CONTEXT="shop") == ["tcp://10.0.0.8"]
     assert hosts(stackd, STACKD_HOST="tcp://10.0.0.7", STACKD_CONTEXT="shop") == ["tcp://10.0.0.7"]
 
 
-def test_a_context_for_a_socket_is_an_error_of_usage(stackd: Stackd, home: Path) -> None:
+def test_context_with_a_unix_socket_is_a_usage_error(stackd: Stackd, home: Path) -> None:
     assert stackd("service", "ls", "--host", SOCKET, "--context", "shop").code == 64
 
 
-def test_an_expired_certificate_is_told_before_anybody_is_asked(stackd: Stackd, home: Path, ann: Context) -> None:
+def test_expired_context_is_rejected_before_connecting(stackd: Stackd, home: Path, ann: Context) -> None:
     with pytest.raises(StackdError) as expired:
         ann.material(Instant(NOW + 2 * HOUR))
     assert expired.value.code == "cli.context.expired"
 
 
-def test_a_context_that_is_not_there_or_none_at_all_is_refused(stackd: Stackd, home: Path) -> None:
+def test_load_context_rejects_a_missing_or_invalid_file(stackd: Stackd, home: Path) -> None:
     with pytest.raises(NotFound) as missing:
         load_context("nothing", stackd.environment)
     assert missing.value.code == "cli.context.unknown"
@@ -114,7 +116,7 @@ def test_a_context_that_is_not_there_or_none_at_all_is_refused(stackd: Stackd, h
         assert damaged.value.code == "cli.context.damaged"
 
 
-def test_a_user_token_is_refused_unless_it_is_whole(ann: Context) -> None:
+def test_load_context_rejects_a_truncated_or_corrupt_user_token(ann: Context) -> None:
     token = encode_token(ann)
     assert load_context(f"{token}\n", {}) == ann
     for broken in (token[:-30], token[:40], "STKU-1-", f"{token[:60]}*{token[61:]}", f"STKU-1-{token}"):
@@ -124,7 +126,7 @@ def test_a_user_token_is_refused_unless_it_is_whole(ann: Context) -> None:
         assert token not in str(damaged.value)
 
 
-def test_a_user_token_holds_the_certificate_of_one_key(stackd: Stackd, ann: Context) -> None:
+def test_ca_user_token_decodes_to_a_context_with_a_private_key(stackd: Stackd, ann: Context) -> None:
     stackd.control.issued = IssuedUser(certificate=ann.certificate.encode(), roots=b"roots", managers=("10.0.0.3:2377",))
     ended = stackd("cluster", "ca", "user", "ci", "--role", "deployer", "--token")
     context = load_context(ended.out, {})
@@ -132,20 +134,20 @@ def test_a_user_token_holds_the_certificate_of_one_key(stackd: Stackd, ann: Cont
     assert NodeKey.load(context.key.encode()).request()
 
 
-def test_a_context_that_others_may_read_is_refused(stackd: Stackd, home: Path) -> None:
+def test_context_file_readable_by_other_users_is_rejected(stackd: Stackd, home: Path) -> None:
     context_path("shop", stackd.environment).chmod(0o644)
     ended = stackd("service", "ls", "--context", "shop")
     assert ended.code == 1
     assert "error[cli.context.open]" in ended.err
 
 
-def test_who_replaces_the_root_from_afar_has_a_context_of_the_new_one_where_the_old_one_lay(stackd: Stackd, home: Path) -> None:
+def test_remote_ca_rotate_replaces_the_context_file_of_the_caller(stackd: Stackd, home: Path) -> None:
     path = context_path("shop", stackd.environment)
     former = read_context(path)
     stackd.control.user_list = [UserView(name="ann", role="viewer", created_at=None)]
     stackd.control.issued = IssuedUser(certificate=former.certificate.encode(), roots=b"both", managers=("10.0.0.3:2377",))
     ended = stackd("cluster", "ca", "rotate", "--detach", "--context", "shop")
-    assert ended.err == f"the context {path} is a new one\n"
+    assert ended.err == f"updated context {path}\n"
     request = next(one for one in stackd.control.requests if isinstance(one, IssueUserRequest))
     assert (request.name, request.role, request.life_seconds) == ("ann", UserRole.VIEWER, 3600)
     present = read_context(path)
@@ -156,7 +158,7 @@ def test_who_replaces_the_root_from_afar_has_a_context_of_the_new_one_where_the_
 
 
 def with_a_token(stackd: Stackd, ann: Context, *, host: str = "") -> str:
-    """An environment with a user token and, perhaps, a manager's address; the certificate that ann is issued again."""
+    """Put a user token, and optionally a manager address, in the environment, and set up its reissue. Return the token."""
     former = encode_token(ann)
     stackd.environment = {"STACKD_CONTEXT": former} | ({"STACKD_HOST": host} if host else {})
     stackd.control.user_list = [UserView(name="ann", role="viewer", created_at=None)]
@@ -164,20 +166,20 @@ def with_a_token(stackd: Stackd, ann: Context, *, host: str = "") -> str:
     return former
 
 
-def test_who_replaces_the_root_with_a_user_token_is_given_the_one_that_takes_its_place(stackd: Stackd, ann: Context) -> None:
+def test_ca_rotate_with_a_user_token_prints_a_replacement_token(stackd: Stackd, ann: Context) -> None:
     former = with_a_token(stackd, ann, host="tcp://10.0.0.1")
     stackd.control.rotations = [a_rotation("n0de5m1q0x8c2z7b4n6a9s1d3"), None]
     ended = stackd("cluster", "ca", "rotate")
     token = ended.out.strip()
     present = load_context(token, {})
     assert (token != former, present.name, present.roots, present.managers) == (True, "ann", "both", ("10.0.0.3:2377",))
-    assert ended.err.startswith("the user token of ann works until the rotation ends; this one takes its place\n")
-    assert ended.err.endswith("every node has moved\nEvery node uses the new root certificate (r00t).\n")
+    assert ended.err.startswith("the user token of ann stops working when the rotation ends; replace it with this new token\n")
+    assert ended.err.endswith("all nodes use the new root\nEvery node uses the new root certificate (r00t).\n")
     assert set(stackd.control.hosts) == {"tcp://10.0.0.1"}
-    assert stackd.control.material == present.material(NOW)  # the wait is over a connection that outlasts the rotation
+    assert stackd.control.material == present.material(NOW)  # the wait uses the new certificate, which survives the rotation
 
 
-def test_a_script_gets_the_new_user_token_also_when_nobody_waits_long_enough(stackd: Stackd, ann: Context) -> None:
+def test_ca_rotate_json_includes_the_new_token_on_detach_or_timeout(stackd: Stackd, ann: Context) -> None:
     with_a_token(stackd, ann)
     stackd.control.rotations = [a_rotation("n0de5m1q0x8c2z7b4n6a9s1d3")] * 9
     for arguments, code in ((("--detach",), 0), (("--timeout", "1ms"), 4)):
@@ -186,11 +188,11 @@ def test_a_script_gets_the_new_user_token_also_when_nobody_waits_long_enough(sta
         assert load_context(json.loads(ended.out)["token"], {}).roots == "both"
 
 
-def test_the_key_is_in_no_repr(ann: Context) -> None:
+def test_context_repr_omits_the_private_key(ann: Context) -> None:
     assert "PRIVATE KEY" not in repr(ann)
 
 
-def test_an_address_that_is_none_or_lacks_a_certificate_is_refused() -> None:
+def test_client_rejects_an_invalid_address_or_tcp_without_a_certificate() -> None:
     for host, code in (("http://here", "api.host.bad"), ("tcp://10.0.0.1", "api.host.no_certificate")):
         with pytest.raises(StackdError) as refused:
             Client(host)

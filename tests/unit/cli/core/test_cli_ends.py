@@ -1,4 +1,4 @@
-"""How commands end: exit codes, errors as text and as JSON, usage, help, interruption."""
+"""Tests of the CLI's exit codes, error output, usage errors, help and interruption."""
 
 from __future__ import annotations
 
@@ -33,18 +33,18 @@ from tests.support.fakes.cli_runner import Stackd
         (click.Abort(), 130),
     ],
 )
-def test_each_kind_of_error_has_its_exit_code(error: BaseException, code: int) -> None:
+def test_exit_code_maps_each_error_type(error: BaseException, code: int) -> None:
     assert exit_code(error) == code
 
 
-def test_errors_are_text_with_a_hint(stackd: Stackd) -> None:
+def test_cli_prints_errors_as_text_with_a_hint(stackd: Stackd) -> None:
     stackd.control.failure = Unavailable("api.no_daemon", "no daemon answers", hint="start one with `stackd up DIR`")
     ended = stackd("service", "ls")
     assert (ended.code, ended.out) == (1, "")
     assert ended.err == "error[api.no_daemon]: no daemon answers\n  hint: start one with `stackd up DIR`\n"
 
 
-def test_errors_are_json_where_json_was_asked_for(stackd: Stackd) -> None:
+def test_cli_prints_errors_as_json_with_output_json(stackd: Stackd) -> None:
     stackd.control.failure = StackdError("a.b", "no", position=Position("f.yaml", 3, 5), hint="do")
     assert json.loads(stackd("service", "ls", "-o", "json").err) == {
         "apiVersion": "stackd/v1",
@@ -58,30 +58,30 @@ def test_errors_are_json_where_json_was_asked_for(stackd: Stackd) -> None:
     }
 
 
-def test_usage_errors_are_json_too(stackd: Stackd) -> None:
+def test_cli_prints_usage_errors_as_json_with_output_json(stackd: Stackd) -> None:
     ended = stackd("service", "ls", "-o", "json", "--nothing")
     assert ended.code == 64
     assert json.loads(ended.err)["code"] == "cli.usage"
 
 
 @pytest.mark.parametrize("arguments", [("service", "ls", "--nothing"), ("nothing",), ("service", "ls", "-o", "xml"), ()])
-def test_wrong_usage_ends_with_64(stackd: Stackd, arguments: tuple[str, ...]) -> None:
+def test_usage_error_exits_with_64(stackd: Stackd, arguments: tuple[str, ...]) -> None:
     ended = stackd(*arguments)
     assert ended.code == 64
     assert "stackd" in ended.err
 
 
-def test_a_misspelt_command_is_guessed(stackd: Stackd) -> None:
+def test_cli_suggests_a_correction_for_a_misspelled_command(stackd: Stackd) -> None:
     assert "Did you mean 'service'?" in stackd("servce", "ls").err
 
 
-def test_the_daemon_is_found_by_option_before_environment(stackd: Stackd) -> None:
+def test_host_option_overrides_stackd_host(stackd: Stackd) -> None:
     stackd("service", "ls")
     stackd("service", "ls", "--host", "unix:///elsewhere.sock")
     assert stackd.control.hosts == ["unix:///run/stackd.sock", "unix:///elsewhere.sock"]
 
 
-def test_interruption_ends_with_130_and_says_that_the_rollout_goes_on(stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ctrl_c_exits_with_130_and_says_that_the_rollout_continues(stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> None:
     from tests.support.fakes.control_service import a_service
 
     stackd.control.service_list = (a_service(),)
@@ -92,10 +92,10 @@ def test_interruption_ends_with_130_and_says_that_the_rollout_goes_on(stackd: St
     monkeypatch.setattr("stackd.cli.wait.progress._snapshots", interrupted)
     ended = stackd("service", "scale", "shop_web=4")
     assert ended.code == 130
-    assert ended.err == "interrupted: the rollout goes on; `stackd status` shows it\n"
+    assert ended.err == "interrupted: the rollout continues; run `stackd status` to check its progress\n"
 
 
-def test_a_reader_that_leaves_early_is_no_error(stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_broken_stdout_pipe_exits_with_0(stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> None:
     def gone(*_: object, **__: object) -> None:
         raise BrokenPipeError
 
@@ -106,17 +106,17 @@ def test_a_reader_that_leaves_early_is_no_error(stackd: Stackd, monkeypatch: pyt
     assert forgotten == [True]
 
 
-def test_version_asks_nobody(stackd: Stackd) -> None:
+def test_version_does_not_connect_to_the_daemon(stackd: Stackd) -> None:
     assert stackd("version").out == f"stackd {__version__}\n"
     assert stackd.control.hosts == []
 
 
-def test_version_of_the_daemon(stackd: Stackd) -> None:
+def test_version_daemon_prints_the_daemon_version(stackd: Stackd) -> None:
     assert stackd("version", "--daemon").out.splitlines()[1] == "daemon 0.1.0 (pid 77, data in /var/lib/stackd)"
     assert json.loads(stackd("version", "--daemon", "-o", "json").out)["daemon"]["pid"] == 77
 
 
-def test_down_ends_the_daemon_of_the_data_directory(stackd: Stackd) -> None:
+def test_down_stops_the_daemon_of_the_given_data_directory(stackd: Stackd) -> None:
     stackd.control.down_progress = (DownProgress(remaining=3), DownProgress(remaining=0, done=True))
     ended = stackd("down", "--data-dir", "/srv/node")
     assert (ended.out, ended.err) == ("Everything is down.\n", "3 tasks left\n")
@@ -124,21 +124,21 @@ def test_down_ends_the_daemon_of_the_data_directory(stackd: Stackd) -> None:
     assert stackd.control.requests == [DownRequest(remove=True)]
 
 
-def test_down_ends_the_daemon_that_the_environment_names(stackd: Stackd) -> None:
+def test_down_stops_the_daemon_in_stackd_host(stackd: Stackd) -> None:
     stackd.environment["STACKD_HOST"] = "unix:///srv/node/stackd.sock"
     stackd.control.down_progress = (DownProgress(remaining=0, done=True),)
     assert stackd("down").out == "Everything is down.\n"
     assert stackd.control.hosts == ["unix:///srv/node/stackd.sock"]
 
 
-def test_down_says_where_no_node_has_ever_been(stackd: Stackd, tmp_path: Path) -> None:
+def test_down_reports_a_missing_data_directory(stackd: Stackd, tmp_path: Path) -> None:
     stackd.control.failure = Unavailable("api.no_daemon", "no daemon answers")
-    assert stackd("down", "--data-dir", str(tmp_path / "data")).out == f"No node runs here: there is no {tmp_path / 'data'}.\n"
+    assert stackd("down", "--data-dir", str(tmp_path / "data")).out == f"No node found: {tmp_path / 'data'} does not exist.\n"
 
 
-def test_down_can_keep_tasks(stackd: Stackd) -> None:
+def test_down_keep_tasks_stops_only_the_daemon(stackd: Stackd) -> None:
     stackd.control.down_progress = (DownProgress(remaining=3, done=True),)
-    assert stackd("down", "--keep-tasks").out == "The daemon has ended.\n"
+    assert stackd("down", "--keep-tasks").out == "The daemon has stopped.\n"
     assert stackd.control.requests == [DownRequest(remove=False)]
 
 
@@ -152,12 +152,12 @@ def test_down_can_keep_tasks(stackd: Stackd) -> None:
         ("up", "/no/such/directory"),
     ],
 )
-def test_up_refuses_what_does_not_go_together(stackd: Stackd, arguments: tuple[str, ...]) -> None:
+def test_up_rejects_invalid_or_conflicting_options(stackd: Stackd, arguments: tuple[str, ...]) -> None:
     assert stackd(*arguments).code == 64
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_completion_scripts_call_the_command_back(stackd: Stackd, shell: str) -> None:
+def test_completion_script_sets_the_completion_variable(stackd: Stackd, shell: str) -> None:
     ended = stackd("completion", shell)
     assert ended.code == 0
     assert "_STACKD_COMPLETE" in ended.out
@@ -174,7 +174,7 @@ def _commands(group: click.Group, path: tuple[str, ...] = ()) -> Iterator[tuple[
 
 
 @pytest.mark.parametrize("path", list(_commands(cli)), ids=" ".join)
-def test_the_help_of_each_command_ends_with_an_example(stackd: Stackd, path: tuple[str, ...]) -> None:
+def test_help_of_every_command_ends_with_an_example(stackd: Stackd, path: tuple[str, ...]) -> None:
     ended = stackd(*path, "--help")
     assert ended.code == 0
     assert ended.out.splitlines()[-1].startswith("    stackd") or 'eval "$(stackd' in ended.out

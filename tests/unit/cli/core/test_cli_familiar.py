@@ -1,4 +1,4 @@
-"""Whoever comes from Docker types Docker's commands: they do the same here, or say what does."""
+"""Tests that Docker commands either work in stackd or print a hint about the equivalent command."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.fakes.cli_runner import Stackd
 from tests.support.fakes.control_service import a_plan, a_service, a_service_plan
 
 
-def test_stack_deploy_is_apply_under_a_name(stackd: Stackd, tmp_path: Path) -> None:
+def test_stack_deploy_applies_the_file_under_the_given_name(stackd: Stackd, tmp_path: Path) -> None:
     file = tmp_path / "compose.yaml"
     file.write_text("services:\n  web:\n    image: nginx\n")
     stackd.control.planned = a_plan(a_service_plan(action="create"))
@@ -32,35 +32,35 @@ def test_stack_deploy_is_apply_under_a_name(stackd: Stackd, tmp_path: Path) -> N
         assert [stack.name for stack in request.stacks] == ["shop"]
 
 
-def test_an_option_that_holds_nothing_here_says_what_does(stackd: Stackd) -> None:
+def test_with_registry_auth_is_rejected_with_a_hint(stackd: Stackd) -> None:
     ended = stackd("stack", "deploy", "--with-registry-auth", "-c", "compose.yaml", "shop")
     assert ended.code == 64
     assert "`stackd registry login HOST`" in ended.err
 
 
-def test_ps_lists_what_runs_everywhere(stackd: Stackd) -> None:
+def test_ps_lists_running_tasks_of_all_services(stackd: Stackd) -> None:
     assert stackd("ps").code == 0
     assert ListRequest(service="", history=False) in stackd.control.requests
 
 
 @pytest.mark.parametrize("words", [("info",), ("swarm", "info"), ("service", "list"), ("stack", "list"), ("node", "list")])
-def test_second_names_do_the_same(stackd: Stackd, words: tuple[str, ...]) -> None:
+def test_docker_command_aliases_work(stackd: Stackd, words: tuple[str, ...]) -> None:
     assert stackd(*words, "--host", "unix:///run/stackd.sock").code == 0
 
 
-def test_a_command_of_another_group_is_found_with_what_was_typed(stackd: Stackd) -> None:
+def test_unknown_command_suggests_the_matching_subcommand_with_its_arguments(stackd: Stackd) -> None:
     ended = stackd("scale", "shop_web=3")
     assert ended.code == 64
-    assert ended.err == "error: No such command 'scale'.\n  hint: there is `stackd service scale shop_web=3`\n"
+    assert ended.err == "error: No such command 'scale'.\n  hint: did you mean `stackd service scale shop_web=3`?\n"
 
 
-def test_names_from_the_command_line_are_quoted() -> None:
+def test_docker_hint_shell_quotes_arguments() -> None:
     found = instead_of(("restart",), ["-t", "x; rm -rf /"])
     assert found is not None
     assert "--force 'x; rm -rf /'`" in found.hint
 
 
-def test_every_command_that_is_named_exists() -> None:
+def test_every_command_in_a_docker_hint_exists() -> None:
     named = [words for one in _INSTEAD.values() for words in re.findall(r"`stackd ([^`]*)`", one.hint)]
     assert len(named) > 10
     for words in named:
@@ -72,7 +72,7 @@ def test_every_command_that_is_named_exists() -> None:
         assert command is not None, words
 
 
-def test_the_tutorials_service_becomes_a_stack_file(tmp_path: Path) -> None:
+def test_docker_run_hint_converts_common_options_to_a_valid_stack_file(tmp_path: Path) -> None:
     typed = "--name web -p published=8080,target=80 --replicas=2 -e PRICE=$5 --network all -v data:/srv nginx:1.27 -g x"
     hint = stack_file_hint(typed.split())
     assert hint.startswith("save this as web.yaml, then `stackd apply -f web.yaml`\n")
@@ -87,18 +87,18 @@ def test_the_tutorials_service_becomes_a_stack_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("typed", ["--gpus all x", "", "--replicas many x", "--name"])
-def test_what_is_not_understood_is_not_left_out(typed: str) -> None:
+def test_docker_run_hint_suggests_stackd_new_for_unsupported_arguments(typed: str) -> None:
     assert "stackd new" in stack_file_hint(typed.split())
 
 
 @pytest.mark.parametrize("option", [("-d",), ("-f", "compose.yaml")])
-def test_up_as_compose_has_it_leads_to_apply(stackd: Stackd, option: tuple[str, ...]) -> None:
+def test_up_with_compose_options_suggests_apply(stackd: Stackd, option: tuple[str, ...]) -> None:
     ended = stackd("up", *option)
     assert ended.code == 64
     assert "`stackd apply -f FILE`" in ended.err
 
 
-def test_the_name_that_is_typed_wins_over_the_file(stackd: Stackd, tmp_path: Path) -> None:
+def test_stack_deploy_name_overrides_the_name_in_the_file(stackd: Stackd, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: nginx}}\n")
     assert stackd("stack", "deploy", "--detach", "-c", str(tmp_path / "compose.yaml"), "staging").code == 0
     assert [stack.name for stack in stackd.control.requests[-1].stacks] == ["staging"]

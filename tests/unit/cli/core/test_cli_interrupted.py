@@ -1,4 +1,4 @@
-"""Ctrl-C ends a command also if something swallows it."""
+"""Tests that Ctrl-C stops a command even if the first KeyboardInterrupt is swallowed."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ except KeyboardInterrupt:
 """
 
 
-def test_an_interruption_that_is_swallowed_comes_again() -> None:
+def test_swallowed_keyboard_interrupt_is_raised_again() -> None:
     ended = subprocess.run([sys.executable, "-c", SWALLOWING], capture_output=True, text=True, timeout=60, check=True)
     assert ended.stdout == "interrupted again\n"
 
@@ -39,9 +39,9 @@ try:
 except KeyboardInterrupt:
     print("interrupted", flush=True)
 """
-"""A signal that another thread gets ends no wait of this one, just like one that comes right before the wait."""
+"""Script in which another thread receives SIGINT. Like a signal just before a wait, this doesn't wake the main thread."""
 
 
-def test_an_interruption_that_ends_no_wait_is_heeded_after_it() -> None:
+def test_sigint_that_does_not_wake_a_wait_is_handled_after_the_wait() -> None:
     ended = subprocess.run([sys.executable, "-c", UNNOTICED], capture_output=True, text=True, timeout=60, check=True)
     assert ended.stdout == "interrupted\n"

@@ -1,4 +1,4 @@
-"""What a task uses, out of what Docker's API tells of a container."""
+"""Tests of converting Docker API container stats for `stackd stats`."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ def told(**more: Any) -> dict[str, Any]:
     }
 
 
-def test_the_part_of_the_processors_is_that_since_the_look_before() -> None:
+def test_stats_cpu_percent_is_measured_since_the_previous_sample() -> None:
     one = figures_of("web.1", "host1", told())
     assert (one.cpu_percent, one.memory_bytes, one.threads) == (200.0, 400, 0)
     assert figures_of("web.1", "host1", told(precpu_stats={"cpu_usage": {"total_usage": 0}})).cpu_percent == 120.0
 
 
-def test_what_is_moved_is_summed_over_networks_and_disks() -> None:
+def test_stats_io_is_summed_over_interfaces_and_disks() -> None:
     rows = [{"op": "Read", "value": 1}, {"op": "read", "value": 2}, {"op": "Write", "value": 5}, {"op": "Total", "value": 8}]
     networks = {"eth0": {"rx_bytes": 1, "tx_bytes": 2}, "eth1": {"rx_bytes": 10, "tx_bytes": 20}}
     one = figures_of("web.1", "host1", told(networks=networks, blkio_stats={"io_service_bytes_recursive": rows}))
@@ -36,5 +36,5 @@ def test_what_is_moved_is_summed_over_networks_and_disks() -> None:
 @pytest.mark.parametrize(
     ("size", "text"), [(0, "0 B"), (1023, "1023 B"), (1536, "1.5 KiB"), (20 << 20, "20 MiB"), (5 << 50, "5120 TiB")]
 )
-def test_sizes_are_short(size: int, text: str) -> None:
+def test_stats_sizes_use_short_binary_units(size: int, text: str) -> None:
     assert size_text(size) == text

@@ -1,4 +1,4 @@
-"""Times, sizes and counts in Docker's words."""
+"""Tests of human-readable durations, sizes, counts and tables."""
 
 from __future__ import annotations
 
@@ -30,45 +30,45 @@ from tests.support.fakes.control_service import a_port
         (800 * 86400, "2 years"),
     ],
 )
-def test_durations_are_said_as_docker_says_them(seconds: float, words: str) -> None:
+def test_durations_are_formatted_like_docker(seconds: float, words: str) -> None:
     assert about(seconds) == words
 
 
-def test_a_time_ahead_of_our_clock_counts_as_now() -> None:
+def test_ago_treats_a_future_time_as_now() -> None:
     assert ago("2026-05-01T12:00:03.000Z", NOW) == "less than a second ago"
     assert ago(None, NOW) == ""
 
 
 @pytest.mark.parametrize(("seconds", "words"), [(0.42, "0.4s"), (12.3, "12s"), (59.7, "1m0s"), (100, "1m40s"), (7500, "2h5m")])
-def test_short_durations(seconds: float, words: str) -> None:
+def test_clock_time_formats_compact_durations(seconds: float, words: str) -> None:
     assert clock_time(seconds) == words
 
 
 @pytest.mark.parametrize(
     ("size", "words"), [(0, ""), (512, "512B"), (64 * 1024**2, "64MiB"), (8350000000, "7.777GiB"), (2 * 1024**4, "2TiB")]
 )
-def test_sizes(size: int, words: str) -> None:
+def test_binary_size_formats_byte_counts(size: int, words: str) -> None:
     assert binary_size(size) == words
 
 
-def test_counts_have_their_plural() -> None:
+def test_count_pluralizes_its_noun() -> None:
     assert [count(number, "error") for number in (0, 1, 2)] == ["no errors", "1 error", "2 errors"]
 
 
-def test_ports_are_listed_in_dockers_form() -> None:
+def test_ports_are_formatted_like_docker() -> None:
     assert ports([a_port(), a_port(9000, 90)]) == "*:8080->80/tcp, *:9000->90/tcp"
 
 
-def test_tables_have_no_blanks_at_the_end_of_a_line() -> None:
+def test_table_lines_have_no_trailing_whitespace() -> None:
     assert table(("A", "LONG"), [("value", ""), ("", "x")]) == "A       LONG\nvalue\n        x"
 
 
-def test_shortened_texts_show_that_something_is_missing() -> None:
+def test_truncated_text_ends_with_an_ellipsis() -> None:
     assert shortened("one\n two three", 9) == "one two …"
     assert shortened("one two", 7) == "one two"
 
 
-def test_a_long_error_keeps_both_ends() -> None:
+def test_long_error_is_truncated_in_the_middle() -> None:
     text = f"driver failed programming external connectivity {'x' * 90} address already in use"
     cut = both_ends(text, 60)
     assert len(cut) == 60

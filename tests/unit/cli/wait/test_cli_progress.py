@@ -1,4 +1,4 @@
-"""Waiting for a change while connections come and go."""
+"""Tests of waiting for a rollout across lost connections."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ EXPECTED = Expectation(services=("shop_web",))
 
 
 class Restarting(MemoryDaemon):
-    """Nobody answers the first `failures` times."""
+    """A fake daemon whose first `failures` watch calls raise `error`."""
 
     def __init__(self, failures: int, error: StackdError) -> None:
         super().__init__()
@@ -41,13 +41,13 @@ def _in_a_hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lasting, "AGAIN_SECONDS", 0.001)
 
 
-def test_a_manager_that_restarts_ends_no_waiting() -> None:
+def test_rollout_wait_survives_a_manager_restart() -> None:
     control = Restarting(3, Unavailable("manager.leader_lost", "the leader did not answer"))
     wait_for(control, NoLines(), EXPECTED, Duration(MINUTE))
     assert control.failures == -1
 
 
-def test_who_waits_for_a_failure_is_told_what_the_task_said_last_and_what_to_do() -> None:
+def test_failed_rollout_error_includes_the_last_log_line_and_a_hint() -> None:
     control = MemoryDaemon()
     failed = a_service(converged=False, health="failed", message="shop_web.1 failed and is not restarted", problem=a_problem())
     control.pushed = ([failed],)
@@ -58,13 +58,13 @@ def test_who_waits_for_a_failure_is_told_what_the_task_said_last_and_what_to_do(
 
 
 def cut_after_a_while() -> Iterator[Services]:
-    """A connection on which nothing is said for longer than a lost one is tried again, and that is lost then."""
+    """Yield one snapshot, stay silent for longer than the reconnect timeout, then lose the connection."""
     yield Services(items=(a_service(converged=False, health="progressing", updated=0),))
     time.sleep(2 * lasting.LOST_SECONDS)
     raise Unavailable("api.no_daemon", "no daemon answers")
 
 
-def test_a_long_silence_before_the_restart_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_time_before_a_disconnect_does_not_count_toward_the_reconnect_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lasting, "LOST_SECONDS", 0.2)
     control = MemoryDaemon()
     control.pushed = ([a_service()],)
@@ -74,13 +74,13 @@ def test_a_long_silence_before_the_restart_does_not_count(monkeypatch: pytest.Mo
     assert not streams
 
 
-def test_one_that_stays_away_ends_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rollout_wait_fails_if_the_daemon_stays_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lasting, "LOST_SECONDS", 0.01)
     with pytest.raises(Unavailable, match="no daemon answers"):
         wait_for(Restarting(10**6, Unavailable("api.no_daemon", "no daemon answers")), NoLines(), EXPECTED, Duration(MINUTE))
 
 
-def test_what_is_refused_is_not_asked_again() -> None:
+def test_rollout_wait_does_not_retry_a_refused_request() -> None:
     control = Restarting(3, Refused("api.access.denied", "ann may not"))
     with pytest.raises(Refused):
         wait_for(control, NoLines(), EXPECTED, Duration(MINUTE))

@@ -1,4 +1,4 @@
-"""When a change counts as done. Pure functions on what the daemon pushes."""
+"""Tests of determining a rollout's result from service snapshots."""
 
 from __future__ import annotations
 
@@ -24,39 +24,39 @@ def standing(service: ServiceView, expectation: Expectation = WEB) -> Standing:
     return outcome(verdicts([service], expectation))
 
 
-def test_a_converged_service_is_done() -> None:
+def test_rollout_result_is_converged_for_a_converged_service() -> None:
     assert standing(a_service()) is Standing.CONVERGED
 
 
-def test_a_service_that_is_not_there_yet_is_waited_for() -> None:
+def test_rollout_result_is_waiting_for_a_service_that_does_not_exist_yet() -> None:
     assert outcome(verdicts([], WEB)) is Standing.WAITING
 
 
-def test_a_rollout_under_way_is_waited_for() -> None:
+def test_rollout_result_is_waiting_during_an_update() -> None:
     assert standing(a_service(converged=False, rollout=a_rollout("updating"))) is Standing.WAITING
 
 
 @pytest.mark.parametrize("state", ["paused", "rollback_paused"])
-def test_a_paused_rollout_has_failed_even_if_tasks_run(state: str) -> None:
+def test_paused_rollout_counts_as_failed_even_if_tasks_run(state: str) -> None:
     assert standing(a_service(rollout=a_rollout(state))) is Standing.FAILED
 
 
-def test_a_rolled_back_service_is_no_success_although_it_runs() -> None:
+def test_completed_rollback_counts_as_rolled_back_even_if_tasks_run() -> None:
     assert standing(a_service(rollout=a_rollout("rollback_completed"))) is Standing.ROLLED_BACK
 
 
-def test_a_rollback_to_a_spec_that_does_not_run_either_is_not_waited_for() -> None:
+def test_completed_rollback_ends_the_wait_even_if_the_old_spec_is_unhealthy() -> None:
     service = a_service(converged=False, running=1, rollout=a_rollout("rollback_completed"))
     assert standing(service) is Standing.ROLLED_BACK
 
 
-def test_a_rollback_of_an_earlier_change_says_nothing_about_this_one() -> None:
+def test_rollout_result_ignores_a_rollback_of_an_earlier_change() -> None:
     before = a_service(rollout=a_rollout("rollback_completed"))
     expectation = Expectation(services=("shop_web",), earlier_rollouts=rollouts_of([before]))
     assert standing(before, expectation) is Standing.CONVERGED
 
 
-def test_a_second_rollback_counts_although_there_was_one_before() -> None:
+def test_rollout_result_detects_a_new_rollback_after_an_earlier_one() -> None:
     before = a_service(rollout=a_rollout("rollback_completed", started_at="2026-05-01T09:00:00.000Z"))
     expectation = Expectation(services=("shop_web",), earlier_rollouts=rollouts_of([before]))
     assert standing(a_service(rollout=a_rollout("rollback_completed")), expectation) is Standing.ROLLED_BACK
@@ -65,13 +65,13 @@ def test_a_second_rollback_counts_although_there_was_one_before() -> None:
 OURS = Expectation(services=("shop_web",), submissions={"shop_web": 5})
 
 
-def test_what_somebody_else_changes_meanwhile_is_superseded_although_it_runs() -> None:
+def test_rollout_is_superseded_by_a_newer_spec_version_or_a_removal() -> None:
     assert standing(a_service(spec_version=5), OURS) is Standing.CONVERGED
     assert standing(a_service(spec_version=6), OURS) is Standing.SUPERSEDED
     assert outcome(verdicts([], OURS)) is Standing.SUPERSEDED
 
 
-def test_a_change_that_was_turned_back_is_rolled_back_and_not_superseded() -> None:
+def test_rollback_to_an_older_spec_version_does_not_count_as_superseded() -> None:
     assert standing(a_service(spec_version=3, rollout=a_rollout("rollback_completed")), OURS) is Standing.ROLLED_BACK
 
 
@@ -83,39 +83,39 @@ def test_a_change_that_was_turned_back_is_rolled_back_and_not_superseded() -> No
         ([("service.changed", "shop_web", "image: a -> b"), ("service.changed", "shop_db", "scaled")], "image: a -> b"),
     ],
 )
-def test_who_has_changed_a_service_last_is_told_with_what(events: list[tuple[str, str, str]], words: str) -> None:
+def test_latest_change_names_the_user_and_the_change(events: list[tuple[str, str, str]], words: str) -> None:
     seen = [an_event(n, kind=kind, subject=subject, message=message) for n, (kind, subject, message) in enumerate(events)]
     assert latest_change("shop_web", seen) == f"by {seen[0].principal}: {words}"
     assert latest_change("blog_web", seen) == ""
 
 
-def test_a_rollback_that_was_asked_for_is_a_success() -> None:
+def test_requested_rollback_counts_as_converged() -> None:
     expectation = Expectation(services=("shop_web",), rollback=True)
     assert standing(a_service(rollout=a_rollout("rollback_completed")), expectation) is Standing.CONVERGED
 
 
-def test_a_rollback_under_way_is_waited_for() -> None:
+def test_rollout_result_is_waiting_during_a_rollback() -> None:
     service = a_service(converged=False, rollout=a_rollout("rollback_started"))
     assert standing(service) is Standing.WAITING
 
 
-def test_a_frozen_service_has_failed_and_says_why() -> None:
+def test_frozen_service_counts_as_failed_with_its_reason() -> None:
     (verdict,) = verdicts([a_service(frozen="division by zero")], WEB)
     assert (verdict.standing, verdict.reason) == (Standing.FAILED, "frozen: division by zero")
 
 
-def test_a_service_without_a_rollout_fails_by_its_health() -> None:
+def test_service_with_failed_health_counts_as_failed_without_a_rollout() -> None:
     assert standing(a_service(converged=False, health="failed", message="image not found")) is Standing.FAILED
 
 
-def test_a_task_that_was_refused_is_not_waited_for() -> None:
+def test_rejected_task_fails_the_rollout_immediately() -> None:
     refused = RefusalView(reason="shop_web.1 rejected: no such image", at="2026-05-01T11:59:00.000Z")
     service = a_service(converged=False, health="degraded", refused=refused)
     (verdict,) = verdicts([service], WEB)
     assert (verdict.standing, verdict.reason) == (Standing.FAILED, "shop_web.1 rejected: no such image")
 
 
-def test_what_was_refused_before_the_command_gets_one_more_try() -> None:
+def test_rollout_result_ignores_a_task_rejection_from_before_the_command() -> None:
     refused = RefusalView(reason="shop_web.1 rejected: no such image", at="2026-05-01T11:59:00.000Z")
     before = a_service(converged=False, health="degraded", refused=refused)
     expectation = Expectation(services=("shop_web",), earlier_refusals=refusals_of([before]))
@@ -124,13 +124,13 @@ def test_what_was_refused_before_the_command_gets_one_more_try() -> None:
     assert standing(again, expectation) is Standing.FAILED
 
 
-def test_removed_services_are_waited_for_until_they_are_gone() -> None:
+def test_rollout_waits_until_removed_services_are_gone() -> None:
     expectation = Expectation(services=(), gone=("shop_web",))
     assert standing(a_service(), expectation) is Standing.WAITING
     assert outcome(verdicts([], expectation)) is Standing.CONVERGED
 
 
-def test_the_whole_waits_for_all_and_is_then_as_bad_as_the_worst() -> None:
+def test_overall_rollout_result_waits_for_all_services_and_takes_the_worst() -> None:
     both = Expectation(services=("shop_web", "shop_db"))
     paused = a_service(rollout=a_rollout("paused"))
     assert outcome(verdicts([paused, a_service("shop_db", converged=False)], both)) is Standing.WAITING
@@ -139,7 +139,7 @@ def test_the_whole_waits_for_all_and_is_then_as_bad_as_the_worst() -> None:
     assert outcome(verdicts([a_service(), rolled_back], both)) is Standing.ROLLED_BACK
 
 
-def test_progress_has_one_aligned_line_per_service() -> None:
+def test_rollout_progress_has_one_aligned_line_per_service() -> None:
     services = [
         a_service(converged=False, updated=1, rollout=a_rollout("updating"), message="waiting for shop_web.2"),
         a_service("shop_database"),
@@ -148,17 +148,17 @@ def test_progress_has_one_aligned_line_per_service() -> None:
     assert list(lines.values()) == [
         "shop_web       [###-------] 1/3 up to date, 3 running  updating  waiting for shop_web.2",
         "shop_database  [##########] 3/3 up to date, 3 running  converged",
-        "shop_new       not there yet",
+        "shop_new       not created yet",
     ]
 
 
-def test_a_service_scaled_to_nothing_shows_a_full_bar() -> None:
+def test_progress_bar_is_full_for_a_service_scaled_to_zero() -> None:
     service = a_service(replicas=0, running=0, updated=0)
     (line,) = progress_lines(verdicts([service], WEB), [service]).values()
     assert line == "shop_web  [##########] 0/0 up to date, 0 running  converged"
 
 
-def test_the_progress_of_a_job_is_what_has_completed() -> None:
+def test_progress_of_a_job_counts_completed_runs() -> None:
     job = a_service(converged=False, replicas=4, completed=1, running=2, iteration=1, message="1 of 4 runs have completed")
     (line,) = progress_lines(verdicts([job], WEB), [job]).values()
     assert line == "shop_web  [##--------] 1/4 completed, 2 running  1 of 4 runs have completed"

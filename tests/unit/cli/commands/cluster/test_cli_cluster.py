@@ -1,4 +1,4 @@
-"""The cluster group: what is asked of which daemon, and what people are told."""
+"""Tests of the `stackd cluster` commands: their requests and their output."""
 
 from __future__ import annotations
 
@@ -46,29 +46,29 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(settling, "LOOK_SECONDS", 0.0)
 
 
-def test_init_prints_how_others_join_by_the_one_port_that_people_see(stackd: Stackd) -> None:
+def test_cluster_init_prints_the_join_command_with_the_base_port(stackd: Stackd) -> None:
     ended = stackd("cluster", "init", "--advertise-addr", "10.0.0.1")
     assert "Cluster initialized: this node (n0de5m1q0x8c2z7b4n6a9s1d3) is now a manager.\n" in ended.out
     assert f"    {JOIN}\n" in ended.out
     assert stackd.control.requests[0] == InitRequest(advertise="10.0.0.1")
 
 
-def test_init_says_what_a_new_cluster_keeps_from_deployers_and_how_to_allow_it(stackd: Stackd) -> None:
+def test_cluster_init_explains_host_access_restrictions(stackd: Stackd) -> None:
     assert "deployers" not in stackd("cluster", "init").out
     bound = msgspec.structs.replace(stackd.control.info.cluster, allowed=("/mnt", "/srv"))
     stackd.control.info = msgspec.structs.replace(stackd.control.info, cluster=bound)
     said = stackd("cluster", "init").out
-    assert "Stacks of deployers and git sources may use /mnt, /srv of hosts; admins may use everything.\n" in said
+    assert "Host access for stacks from deployers and git sources: /mnt, /srv. Admins have full host access.\n" in said
     assert "`stackd cluster update --allow-add host`" in said
 
 
-def test_update_changes_what_stacks_may_use(stackd: Stackd) -> None:
+def test_cluster_update_adds_and_removes_allowed_host_paths(stackd: Stackd) -> None:
     ended = stackd("cluster", "update", "--allow-rm", "host", "--allow-add", "/srv", "--allow-add", "/dev/dri")
-    assert "Stacks may use:  everything of hosts" in ended.out
+    assert "Host access:   everything\n" in ended.out
     assert stackd.control.requests[0] == ClusterRequest(allow=("/srv", "/dev/dri"), disallow=("host",))
 
 
-def test_init_takes_a_root_that_people_bring(stackd: Stackd, tmp_path: Path) -> None:
+def test_cluster_init_accepts_an_external_root_certificate(stackd: Stackd, tmp_path: Path) -> None:
     (tmp_path / "root.pem").write_bytes(b"root")
     (tmp_path / "root.key").write_bytes(b"key")
     root = ("--ca-cert", str(tmp_path / "root.pem"))
@@ -77,7 +77,7 @@ def test_init_takes_a_root_that_people_bring(stackd: Stackd, tmp_path: Path) -> 
     assert stackd("cluster", "init", "--ca-key", str(tmp_path / "root.key")).code == 64
 
 
-def test_what_is_about_this_machine_is_not_asked_of_another_one(stackd: Stackd) -> None:
+def test_local_only_cluster_commands_reject_a_remote_daemon(stackd: Stackd) -> None:
     for command in (("init",), ("join", "--token", "T", "10.0.0.1"), ("leave",), ("unlock",)):
         stackd.environment = {"STACKD_CONTEXT": "shop"}
         assert stackd("cluster", *command).code == 64
@@ -86,15 +86,15 @@ def test_what_is_about_this_machine_is_not_asked_of_another_one(stackd: Stackd) 
     assert stackd.control.requests == []
 
 
-def test_join_says_how_far_it_is_and_as_what_the_node_joined(stackd: Stackd) -> None:
+def test_cluster_join_prints_progress_and_the_node_role(stackd: Stackd) -> None:
     stackd.control.here = a_local_node("worker")
     ended = stackd("cluster", "join", "--token", "STKN-1-t", "--availability", "drain", "10.0.0.1")
     assert ended.out == "This node (n0de5m1q0x8c2z7b4n6a9s1d3) joined the cluster as a worker.\n"
-    assert ended.err == "asking 10.0.0.1 for a place in its cluster\nworker: ready\n"
+    assert ended.err == "joining the cluster at 10.0.0.1\nworker: ready\n"
     assert stackd.control.requests[0] == JoinClusterRequest(token="STKN-1-t", manager="10.0.0.1", availability="drain")
 
 
-def test_join_shows_what_the_daemon_is_at_and_what_it_is_refused_with(stackd: Stackd) -> None:
+def test_cluster_join_prints_the_daemon_progress_and_then_its_error(stackd: Stackd) -> None:
     sights = [a_local_node("idle", doing="asking at 10.0.0.1:2379"), a_local_node("worker", doing="it has a place")]
     seen = threading.Event()
 
@@ -112,36 +112,36 @@ def test_join_shows_what_the_daemon_is_at_and_what_it_is_refused_with(stackd: St
     ended = stackd("cluster", "join", "--token", "STKN-1-t", "10.0.0.1", "-o", "json")
     assert (ended.code, ended.out) == (1, "")
     assert ended.err.splitlines()[:3] == [
-        "asking 10.0.0.1 for a place in its cluster",
+        "joining the cluster at 10.0.0.1",
         "asking at 10.0.0.1:2379",
         "worker: it has a place",
     ]
     assert json.loads(ended.err.splitlines()[-1])["code"] == "daemon.changing"
 
 
-def test_join_waits_for_what_the_node_waits_for(stackd: Stackd) -> None:
+def test_cluster_join_times_out_while_the_node_is_not_ready(stackd: Stackd) -> None:
     stackd.control.here = a_local_node("worker", message="no manager answers")
     ended = stackd("cluster", "join", "--token", "STKN-1-t", "--timeout", "1ms", "10.0.0.1")
     assert ended.code == 4
     assert "worker: no manager answers\n" in ended.err
 
 
-def test_a_join_token_is_shown_with_its_command_or_alone(stackd: Stackd) -> None:
+def test_join_token_prints_the_join_command_or_only_the_token(stackd: Stackd) -> None:
     assert f"    {JOIN}\n" in stackd("cluster", "join-token", "worker").out
     assert stackd("cluster", "join-token", "-q", "manager").out == "STKN-1-manager\n"
     assert json.loads(stackd("cluster", "join-token", "worker", "-o", "json").out)["token"] == "STKN-1-worker"
     assert ROTATE_TOKEN not in dict(stackd.control.asked)
-    assert stackd("cluster", "join-token", "--rotate", "worker").out.startswith("The join token of workers is a new one.\n")
+    assert stackd("cluster", "join-token", "--rotate", "worker").out.startswith("Rotated the worker join token.\n")
     assert ROTATE_TOKEN in dict(stackd.control.asked)
 
 
-def test_leaving_can_be_forced(stackd: Stackd) -> None:
+def test_cluster_leave_passes_the_force_flag(stackd: Stackd) -> None:
     assert stackd("cluster", "leave").out == "Node left the cluster.\n"
     stackd("cluster", "leave", "--force")
     assert stackd.control.requests == [LeaveClusterRequest(), LeaveClusterRequest(force=True)]
 
 
-def test_info_shows_this_node_and_the_cluster(stackd: Stackd) -> None:
+def test_cluster_info_shows_the_local_node_and_the_cluster(stackd: Stackd) -> None:
     page = stackd("cluster", "info").out
     for line in ("This node:       manager", "Leader:          east", "Nodes:           2, 2 ready", "Autolock:        off"):
         assert f"{line}\n" in page
@@ -149,29 +149,29 @@ def test_info_shows_this_node_and_the_cluster(stackd: Stackd) -> None:
     assert (document["kind"], document["node"]["state"], document["cluster"]["leader"]) == ("ClusterInfo", "manager", "east")
 
 
-def test_info_on_a_worker_shows_what_it_knows_of_itself(stackd: Stackd) -> None:
+def test_cluster_info_on_a_worker_shows_only_the_local_node(stackd: Stackd) -> None:
     stackd.control.here = a_local_node("worker")
     stackd.control.cluster_failure = Refused("daemon.not_a_manager", "this node is a worker")
     ended = stackd("cluster", "info")
     assert ended.code == 0
-    assert "Knows managers:  10.0.0.1:2377\n" in ended.out
+    assert "Known managers:  10.0.0.1:2377\n" in ended.out
     assert "Leader" not in ended.out
 
 
-def test_info_while_nobody_leads_shows_this_node_and_says_so(stackd: Stackd) -> None:
+def test_cluster_info_without_a_leader_shows_the_node_and_fails(stackd: Stackd) -> None:
     stackd.control.cluster_failure = Unavailable("manager.no_leader", "no manager leads at the moment")
     ended = stackd("cluster", "info")
     assert ended.code == 1
     assert ended.out.startswith("This node:       manager\n")
-    assert ended.err.startswith("error[manager.no_leader]: no manager leads at the moment\n  hint: if it stays so, bring back")
+    assert ended.err.startswith("error[manager.no_leader]: no manager leads at the moment\n  hint: if this persists, restore")
 
 
-def test_info_elsewhere_passes_refusals_on(stackd: Stackd) -> None:
+def test_cluster_info_exits_with_3_when_access_is_denied(stackd: Stackd) -> None:
     stackd.control.cluster_failure = Refused("api.access.denied", "ann may not")
     assert stackd("cluster", "info").code == 3
 
 
-def test_settings_go_where_they_belong(stackd: Stackd) -> None:
+def test_cluster_update_sends_each_setting_in_the_right_request(stackd: Stackd) -> None:
     pools = ("--default-addr-pool", "10.64.0.0/12", "--default-addr-pool-mask-length", "22")
     ended = stackd("cluster", "update", "--history", "3", *pools, "--cert-expiry", "720h", "--autolock")
     assert stackd.control.requests == [
@@ -184,21 +184,23 @@ def test_settings_go_where_they_belong(stackd: Stackd) -> None:
     assert "stackd-unlock-1-new" not in ended.out
 
 
-def test_autolock_is_left_alone_unless_named(stackd: Stackd) -> None:
+def test_cluster_update_changes_autolock_only_when_specified(stackd: Stackd) -> None:
     stackd("cluster", "update", "--rebalance", "1")
     assert stackd.control.requests == [ClusterRequest(rebalance=1), CLUSTER_INFO]
     stackd("cluster", "update", "--no-autolock")
     assert AutolockRequest(on=False) in stackd.control.requests
 
 
-def test_the_unlock_key_is_read_from_stdin_and_is_no_argument(stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cluster_unlock_reads_the_key_from_stdin_and_rejects_it_as_an_argument(
+    stackd: Stackd, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("stackd-unlock-1-x\n"))
     assert stackd("cluster", "unlock").out == "Unlocked: this node is a manager.\n"
     assert stackd.control.requests == [UnlockRequest(key="stackd-unlock-1-x")]
     assert stackd("cluster", "unlock", "stackd-unlock-1-x").code == 64
 
 
-def test_the_unlock_key_is_shown_and_rotated(stackd: Stackd) -> None:
+def test_unlock_key_prints_and_rotates_the_key(stackd: Stackd) -> None:
     assert "error[cli.autolock.off]" in stackd("cluster", "unlock-key").err
     assert not any(isinstance(request, AutolockRequest) for request in stackd.control.requests)
     stackd.control.key = "stackd-unlock-1-old"
@@ -207,33 +209,33 @@ def test_the_unlock_key_is_shown_and_rotated(stackd: Stackd) -> None:
     assert stackd.control.requests[-1] == AutolockRequest(on=True, rotate=True)
 
 
-def test_a_rotation_of_the_root_names_the_nodes_that_are_behind(stackd: Stackd) -> None:
+def test_ca_rotate_lists_the_nodes_that_it_is_waiting_for(stackd: Stackd) -> None:
     stackd.control.node_list = (a_node(),)
     stackd.control.rotations = [a_rotation("n0de5m1q0x8c2z7b4n6a9s1d3", "unknown"), a_rotation(), None]
     ended = stackd("cluster", "ca", "rotate")
     assert ended.out == "Every node uses the new root certificate (r00t).\n"
-    assert ended.err == "2 nodes still to move: east, unknown\nending\nevery node has moved\n"
+    assert ended.err == "waiting for 2 nodes: east, unknown\nfinishing\nall nodes use the new root\n"
     assert RotateRootRequest() in stackd.control.requests
 
 
-def test_a_rotation_of_the_root_says_whose_contexts_have_to_be_issued_anew(stackd: Stackd) -> None:
+def test_ca_rotate_lists_the_users_whose_contexts_must_be_reissued(stackd: Stackd) -> None:
     stackd.control.user_list = [
         UserView(name=name, role=role, created_at=None) for name, role in (("ann", "admin"), ("bob", "viewer"))
     ]
     ended = stackd("cluster", "ca", "rotate", "--detach")
-    assert "issue them anew for ann (admin), bob (viewer): `stackd cluster ca user NAME --role ROLE`" in ended.err
+    assert "reissue them for ann (admin), bob (viewer): `stackd cluster ca user NAME --role ROLE`" in ended.err
 
 
-def test_the_authority_is_shown_with_what_holds_a_rotation_up(stackd: Stackd) -> None:
+def test_ca_info_shows_the_root_digest_and_pending_nodes(stackd: Stackd) -> None:
     stackd.control.info = a_cluster(rotation=a_rotation("n0de"))
     page = stackd("cluster", "ca", "info").out
     assert "Root digest:   r00t\n" in page
-    assert "Still behind:  1 node: n0de\n" in page
+    assert "Pending:       1 node: n0de\n" in page
     stackd.control.info = a_cluster(root_digest="")
-    assert stackd("cluster", "ca", "info").out == "The cluster has no certificates.\n"
+    assert stackd("cluster", "ca", "info").out == "The cluster has no CA.\n"
 
 
-def test_a_persons_key_is_made_here_and_only_a_request_is_sent(stackd: Stackd) -> None:
+def test_ca_user_generates_the_key_locally_and_sends_only_a_csr(stackd: Stackd) -> None:
     ended = stackd("cluster", "ca", "user", "ann", "--role", "deployer", "--expiry", "24h")
     (request,) = stackd.control.requests
     assert isinstance(request, IssueUserRequest)
@@ -244,7 +246,7 @@ def test_a_persons_key_is_made_here_and_only_a_request_is_sent(stackd: Stackd) -
     assert context["key"].startswith("-----BEGIN PRIVATE KEY-----")
 
 
-def test_a_context_is_written_for_its_owner_alone_and_never_over_a_file(stackd: Stackd, tmp_path: Path) -> None:
+def test_ca_user_writes_the_context_with_mode_0600_and_never_overwrites(stackd: Stackd, tmp_path: Path) -> None:
     path = tmp_path / "new" / "ann.json"
     asked = ("cluster", "ca", "user", "ann", "--role", "viewer", "--out", str(path))
     assert stackd(*asked).out == f"{path}\n"
@@ -252,10 +254,10 @@ def test_a_context_is_written_for_its_owner_alone_and_never_over_a_file(stackd: 
     before = len(stackd.control.requests)
     ended = stackd(*asked)
     assert "error[cli.context.not_written]" in ended.err
-    assert len(stackd.control.requests) == before, "nobody was let in for a context that can't be handed over"
+    assert len(stackd.control.requests) == before, "no certificate is issued if the context can't be written"
 
 
-def test_people_are_listed_and_shut_out(stackd: Stackd) -> None:
+def test_ca_users_lists_users_and_ca_user_rm_revokes_one(stackd: Stackd) -> None:
     stackd.control.user_list = (UserView(name="ann", role="viewer", created_at="2026-05-01T11:55:00.000Z"),)
     assert stackd("cluster", "ca", "users").out == "NAME   ROLE     CREATED\nann    viewer   5 minutes ago\n"
     assert stackd("cluster", "ca", "user", "ann", "--rm").out == "ann\n"
@@ -264,7 +266,7 @@ def test_people_are_listed_and_shut_out(stackd: Stackd) -> None:
     assert stackd("cluster", "ca", "user", "ann", "--rm", "--role", "viewer").code == 64
 
 
-def test_a_backup_is_written_whole_and_never_over_a_file(stackd: Stackd, tmp_path: Path) -> None:
+def test_cluster_backup_writes_a_private_file_and_never_overwrites(stackd: Stackd, tmp_path: Path) -> None:
     stackd.control.pieces = (b"one", b"two")
     path = tmp_path / "shop.backup"
     assert stackd("cluster", "backup", str(path)).out == f"{path} (6B)\n"
@@ -273,19 +275,19 @@ def test_a_backup_is_written_whole_and_never_over_a_file(stackd: Stackd, tmp_pat
     assert "error[raft.backup.exists]" in stackd("cluster", "backup", str(path)).err
 
 
-def test_going_on_alone_is_asked_for(stackd: Stackd, tmp_path: Path) -> None:
+def test_cluster_force_new_requires_confirmation(stackd: Stackd, tmp_path: Path) -> None:
     ended = stackd("cluster", "force-new", "--data-dir", str(tmp_path))
     assert ended.code == 3
     assert "error[cli.confirm]" in ended.err
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_audit_is_asked_for_of_the_daemon(stackd: Stackd) -> None:
+def test_events_audit_flag_is_sent_to_the_daemon(stackd: Stackd) -> None:
     stackd("events", "--audit")
     assert stackd.control.requests == [EventsRequest(audit=True)]
 
 
-def test_every_command_of_the_group_ends_its_help_with_an_example(stackd: Stackd) -> None:
+def test_every_cluster_subcommand_has_an_example_in_its_help(stackd: Stackd) -> None:
     listed = stackd("cluster", "--help").out.partition("Commands:\n")[2].partition("\n\n")[0]
     names = [line.split()[0] for line in listed.splitlines() if line[2] != " "]
     assert {"init", "join", "join-token", "leave", "unlock", "unlock-key", "backup", "restore", "force-new"} <= set(names)

@@ -1,4 +1,4 @@
-"""The node group: how nodes are named, changed and waited for."""
+"""Tests of the `stackd node` commands: looking up nodes, updating them and waiting for the change."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def updates(stackd: Stackd) -> list[UpdateNodeRequest]:
     return [request for request in stackd.control.requests if isinstance(request, UpdateNodeRequest)]
 
 
-def test_the_star_marks_the_node_that_was_asked_whoever_leads(stackd: Stackd) -> None:
+def test_node_ls_marks_the_connected_node_rather_than_the_leader(stackd: Stackd) -> None:
     stackd.control.answering = WEST.id
     _, east, west = stackd("node", "ls").out.splitlines()
     assert "*" not in east
@@ -41,18 +41,18 @@ def test_the_star_marks_the_node_that_was_asked_whoever_leads(stackd: Stackd) ->
     assert [item["self"] for item in items] == [False, True]
 
 
-def test_what_is_wrong_with_nodes_is_said_below_their_list(stackd: Stackd) -> None:
+def test_node_ls_prints_node_problems_below_the_table(stackd: Stackd) -> None:
     reason = "no answer from its Docker engine"
     stackd.control.node_list = (EAST, a_node(id=WEST.id, hostname="west", state="down", message=reason))
     assert stackd("node", "ls").out.endswith(f"\n\nwest: {reason}\n")
 
 
 @pytest.mark.parametrize("name", ["east", "n0de5m1q", "n0de5m1q0x8c2z7b4n6a9s1d3", "self"])
-def test_a_node_is_named_by_hostname_by_id_by_its_beginning_or_as_the_one_that_answers(stackd: Stackd, name: str) -> None:
+def test_node_inspect_accepts_a_hostname_id_id_prefix_or_self(stackd: Stackd, name: str) -> None:
     assert "Hostname:         east\n" in stackd("node", "inspect", name).out
 
 
-def test_a_node_nobody_knows_and_one_that_could_be_two_are_refused(stackd: Stackd) -> None:
+def test_node_inspect_rejects_unknown_and_ambiguous_names(stackd: Stackd) -> None:
     assert "error[node.unknown]" in stackd("node", "inspect", "north").err
     stackd.control.node_list = (EAST, a_node(id="x" * 25))
     ended = stackd("node", "inspect", "east")
@@ -60,7 +60,7 @@ def test_a_node_nobody_knows_and_one_that_could_be_two_are_refused(stackd: Stack
     assert "error[node.ambiguous]" in ended.err
 
 
-def test_a_node_is_shown_on_one_page(stackd: Stackd) -> None:
+def test_node_inspect_prints_the_node_details(stackd: Stackd) -> None:
     stackd.control.node_list = (a_node(certificate_role="worker", certificate_until="2026-07-30T12:00:00.000Z"),)
     page = stackd("node", "inspect").out
     for line in (
@@ -68,18 +68,18 @@ def test_a_node_is_shown_on_one_page(stackd: Stackd) -> None:
         "Role:             worker, becoming manager",
         "Manager status:   Leader",
         "Labels:           disk=ssd",
-        "Certificate:      good for 3 months",
+        "Certificate:      valid for 3 months",
     ):
         assert f"{line}\n" in page
 
 
-def test_the_tasks_of_a_node_are_asked_for_by_its_id(stackd: Stackd) -> None:
+def test_node_ps_requests_tasks_by_node_id(stackd: Stackd) -> None:
     stackd.control.task_list = (a_task(),)
     assert "shop_web.1" in stackd("node", "ps", "west", "--no-history").out
     assert ListRequest(node=WEST.id, history=False) in stackd.control.requests
 
 
-def test_draining_waits_until_nothing_runs_there(stackd: Stackd) -> None:
+def test_node_drain_waits_until_no_tasks_are_running(stackd: Stackd) -> None:
     tasks = [a_task(), a_task(2, state="shutdown")]
     stackd.control.task_list = tasks
 
@@ -93,32 +93,32 @@ def test_draining_waits_until_nothing_runs_there(stackd: Stackd) -> None:
     assert updates(stackd) == [UpdateNodeRequest(name=WEST.id, availability=Availability.DRAIN)]
 
 
-def test_waiting_ends_in_time_and_what_was_asked_for_goes_on(stackd: Stackd) -> None:
+def test_node_drain_timeout_exits_with_4_and_says_that_the_change_continues(stackd: Stackd) -> None:
     stackd.control.task_list = (a_task(),)
     ended = stackd("node", "update", "--availability", "drain", "west", "--timeout", "1ms")
     assert ended.code == 4
-    assert "hint: it goes on; `stackd node ls` shows it, and" in ended.err
+    assert "hint: the change continues; run `stackd node ls`, or" in ended.err
 
 
-def test_labels_are_added_and_removed(stackd: Stackd) -> None:
+def test_node_update_adds_and_removes_labels(stackd: Stackd) -> None:
     assert (
         stackd("node", "update", "--label-add", "disk=ssd", "--label-add", "gpu", "--label-rm", "old", "west").out == "west\n"
     )
     assert updates(stackd) == [UpdateNodeRequest(name=WEST.id, labels={"disk": "ssd", "gpu": ""}, labels_removed=("old",))]
 
 
-def test_an_update_of_nothing_is_an_error_of_usage(stackd: Stackd) -> None:
+def test_node_update_without_options_is_a_usage_error(stackd: Stackd) -> None:
     assert stackd("node", "update", "west").code == 64
 
 
-def test_promoting_waits_until_the_node_takes_part(stackd: Stackd) -> None:
+def test_node_promote_waits_until_the_node_is_a_reachable_manager(stackd: Stackd) -> None:
     stackd.control.looks = [(EAST, WEST), (EAST, JOINING), (EAST, JOINED)]
     ended = stackd("node", "promote", "west")
     assert (ended.out, ended.err) == ("west is a manager\n", "west: becoming a manager\nwest: manager\n")
     assert updates(stackd) == [UpdateNodeRequest(name=WEST.id, role=Role.MANAGER)]
 
 
-def test_several_nodes_are_demoted_one_after_the_other(stackd: Stackd) -> None:
+def test_node_demote_handles_several_nodes_sequentially(stackd: Stackd) -> None:
     east = a_node(role="worker", manager_status="", certificate_role="worker")
     stackd.control.node_list = (east, WEST)
     assert stackd("node", "demote", "east", "west").out == "east is a worker\nwest is a worker\n"
@@ -126,13 +126,13 @@ def test_several_nodes_are_demoted_one_after_the_other(stackd: Stackd) -> None:
     assert NODES in stackd.control.requests[places[0] : places[1]]
 
 
-def test_a_demoted_node_that_is_away_need_not_have_heard(stackd: Stackd) -> None:
+def test_node_demote_does_not_wait_for_the_certificate_of_a_down_node(stackd: Stackd) -> None:
     gone = a_node(role="worker", manager_status="", certificate_role="manager", state="down")
     stackd.control.node_list = (gone,)
     assert stackd("node", "demote", "east", "--timeout", "1s").code == 0
 
 
-def test_the_node_that_answers_may_demote_itself_and_is_waited_for(stackd: Stackd) -> None:
+def test_node_demote_self_waits_until_the_local_node_is_a_worker(stackd: Stackd) -> None:
     control = stackd.control
     control.answering = EAST.id
     here = [a_local_node("manager", message="changing its role"), a_local_node("worker")]
@@ -149,7 +149,7 @@ def test_the_node_that_answers_may_demote_itself_and_is_waited_for(stackd: Stack
     assert here == []
 
 
-def test_a_refusal_is_no_success_for_another_node(stackd: Stackd) -> None:
+def test_node_drain_fails_if_access_is_denied_while_waiting(stackd: Stackd) -> None:
     def refuse(_request: ListRequest) -> object:
         raise Refused("api.access.denied", "not allowed any more")
 
@@ -157,7 +157,7 @@ def test_a_refusal_is_no_success_for_another_node(stackd: Stackd) -> None:
     assert stackd("node", "update", "--availability", "drain", "west").code == 3
 
 
-def test_a_quorum_at_risk_is_refused_in_the_managers_words(stackd: Stackd) -> None:
+def test_node_demote_prints_the_quorum_error_from_the_manager(stackd: Stackd) -> None:
     def refuse(_request: UpdateNodeRequest) -> object:
         raise Refused("node.demote.quorum", "they could not agree on anything", hint="bring the others back first")
 
@@ -167,7 +167,7 @@ def test_a_quorum_at_risk_is_refused_in_the_managers_words(stackd: Stackd) -> No
     assert ended.err == "error[node.demote.quorum]: they could not agree on anything\n  hint: bring the others back first\n"
 
 
-def test_a_manager_that_does_not_answer_is_asked_again(stackd: Stackd) -> None:
+def test_node_promote_retries_polling_while_there_is_no_leader(stackd: Stackd) -> None:
     answers = [Unavailable("manager.no_leader", "nobody leads"), None]
     nodes = stackd.control.answers[NODES]
 
@@ -183,6 +183,6 @@ def test_a_manager_that_does_not_answer_is_asked_again(stackd: Stackd) -> None:
     assert not [one for one in answers if one]
 
 
-def test_nodes_are_removed_by_id(stackd: Stackd) -> None:
+def test_node_rm_sends_the_node_id(stackd: Stackd) -> None:
     assert stackd("node", "rm", "--force", "west").out == "west\n"
     assert stackd.control.requests[-1] == RemoveNodeRequest(name=WEST.id, force=True)

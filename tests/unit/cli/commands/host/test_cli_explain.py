@@ -1,4 +1,4 @@
-"""What `stackd explain` says of error codes."""
+"""Tests of `stackd explain`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.support.fakes.cli_runner import Stackd
 
 
 @pytest.mark.parametrize("typed", ["spec.port.bad", "error[spec.port.bad]:", "spec.port.bad:"])
-def test_a_code_is_explained_as_it_was_copied(stackd: Stackd, typed: str) -> None:
+def test_explain_accepts_a_code_copied_from_an_error_message(stackd: Stackd, typed: str) -> None:
     assert stackd("explain", typed).out.splitlines() == [
         "spec.port.bad",
         "  when: a port is invalid, or two port ranges differ in length",
@@ -18,14 +18,14 @@ def test_a_code_is_explained_as_it_was_copied(stackd: Stackd, typed: str) -> Non
     ]
 
 
-def test_the_beginning_of_a_code_shows_all_that_begin_so(stackd: Stackd) -> None:
+def test_explain_lists_all_codes_with_a_given_prefix(stackd: Stackd) -> None:
     codes = [one["code"] for one in json.loads(stackd("explain", "spec.port", "-o", "json").out)["items"]]
     assert "spec.port.bad" in codes
     assert all(code.startswith("spec.port.") for code in codes)
     assert len(json.loads(stackd("explain", "-o", "json").out)["items"]) > len(codes)
 
 
-def test_a_mistyped_code_leads_to_the_right_one(stackd: Stackd) -> None:
+def test_explain_suggests_a_correction_for_a_misspelled_code(stackd: Stackd) -> None:
     ended = stackd("explain", "spec.pot.bad")
     assert ended.code == 1
     assert 'did you mean "spec.port.bad"?' in ended.err

@@ -1,4 +1,4 @@
-"""The unit, the file with its options, and what systemctl is asked for, by a stand-in that notes each call."""
+"""Tests of `stackd service-unit`: the unit file, the environment file and the calls to a fake `systemctl`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SHIPPED = Path(__file__).parents[5] / "packaging" / "stackd.service"
 
 
 class Host:
-    """The home of a user whose `systemctl` writes its arguments down, and says `words` and fails where it has some."""
+    """A home directory with a fake `systemctl` that records its arguments and can be made to fail with a message."""
 
     def __init__(self, folder: Path) -> None:
         self.unit = folder / ".config/systemd/user/stackd.service"
@@ -33,7 +33,7 @@ class Host:
         self._program.chmod(0o755)
 
     def calls(self) -> list[str]:
-        """What was asked for since the last look."""
+        """Return the `systemctl` calls made since this method was last called."""
         lines = self._calls.read_text().splitlines() if self._calls.exists() else []
         self._calls.unlink(missing_ok=True)
         return lines
@@ -47,13 +47,13 @@ def host(tmp_path: Path, stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> Hos
     return host
 
 
-def test_the_unit_for_hands_is_the_one_that_the_command_writes() -> None:
+def test_packaged_unit_file_matches_the_generated_one() -> None:
     assert SHIPPED.read_text() == unitfile.unit_text(unitfile.ON_THE_PATH), (
         "change both: the text is in cli/commands/host/unit_file.py"
     )
 
 
-def test_the_unit_names_the_program_that_runs_by_its_whole_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_unit_file_refers_to_stackd_by_its_absolute_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.chdir(tmp_path)
     assert unitfile.program("bin/stackd", "/opt/python") == (f"{tmp_path}/bin/stackd",)
     assert unitfile.program("/lib/stackd/cli/__main__.py", "/opt/python") == ("/opt/python", "-P", "-m", "stackd.cli")
@@ -63,11 +63,11 @@ def test_the_unit_names_the_program_that_runs_by_its_whole_path(monkeypatch: pyt
 @pytest.mark.parametrize(
     "options", [("--log-level", "debug"), ("--data-dir", '/srv/a "b" $c\\d `e'), ("--data-dir", "it's"), ()]
 )
-def test_options_come_out_of_their_file_as_they_went_in(options: tuple[str, ...]) -> None:
+def test_daemon_options_round_trip_through_the_environment_file(options: tuple[str, ...]) -> None:
     assert unitfile.options_in(unitfile.with_options("", options)) == options
 
 
-def test_new_options_replace_the_old_ones_and_nothing_else() -> None:
+def test_with_options_replaces_only_the_stackd_options_line() -> None:
     before = '# proxies\nHTTPS_PROXY=http://proxy:3128\nSTACKD_OPTIONS="--log-level \\\n  debug"\nMORE_STACKD_OPTIONS=x'
     after = unitfile.with_options(before, ("--metrics-addr", "10.0.0.1:9323"))
     assert after == (
@@ -75,10 +75,10 @@ def test_new_options_replace_the_old_ones_and_nothing_else() -> None:
     )
 
 
-def test_installing_starts_the_service_and_says_which_daemon_answers(stackd: Stackd, host: Host) -> None:
+def test_service_unit_install_starts_the_service_and_prints_the_daemon_pid(stackd: Stackd, host: Host) -> None:
     ended = stackd("service-unit", "install", "--user", "--metrics-addr", "127.0.0.1:9323")
     assert ended.code == 0, ended.err
-    assert "runs as a service (pid " in ended.out
+    assert "is running as a service (pid " in ended.out
     assert "WantedBy=default.target" in host.unit.read_text()
     assert host.options.read_text() == 'STACKD_OPTIONS="--metrics-addr 127.0.0.1:9323"\n'
     assert host.calls() == [
@@ -90,7 +90,7 @@ def test_installing_starts_the_service_and_says_which_daemon_answers(stackd: Sta
     ]
 
 
-def test_installing_again_restarts_only_what_has_changed_and_keeps_the_options(stackd: Stackd, host: Host) -> None:
+def test_service_unit_reinstall_keeps_options_and_restarts_only_on_a_change(stackd: Stackd, host: Host) -> None:
     stackd("service-unit", "install", "--user", "--log-level", "debug")
     host.calls()
     assert stackd("service-unit", "install", "--user").code == 0
@@ -103,41 +103,41 @@ def test_installing_again_restarts_only_what_has_changed_and_keeps_the_options(s
     assert host.unit.with_name("stackd.service~").read_text() == "[Service]\nExecStart=/bin/mine\n"
 
 
-def test_a_daemon_that_was_started_by_hand_is_not_taken_for_the_service(stackd: Stackd, host: Host) -> None:
+def test_service_unit_install_refuses_while_a_manually_started_daemon_runs(stackd: Stackd, host: Host) -> None:
     host.unknown = "is-active"
     host.says("")
     ended = stackd("service-unit", "install", "--user")
     assert ended.code == 3
-    assert "error[cli.unit.second]: a daemon that is no service runs on " in ended.err
+    assert "error[cli.unit.second]: a daemon is already running on " in ended.err
     assert "stackd down --keep-tasks" in ended.err
     assert not host.unit.exists()
 
 
 @pytest.mark.parametrize("wrong", [["--log-level", "loud"], ["--nothing"], ["--data-dir", "here"], ["word"]])
-def test_what_the_daemon_would_not_take_is_refused_before_anything_is_written(
+def test_service_unit_install_rejects_invalid_daemon_options_before_writing_files(
     stackd: Stackd, host: Host, wrong: list[str]
 ) -> None:
     assert stackd("service-unit", "install", "--user", *wrong).code == 64
     assert (host.unit.exists(), host.options.exists(), host.calls()) == (False, False, [])
 
 
-def test_without_systemd_nothing_is_written_and_the_hint_says_what_to_do(stackd: Stackd, host: Host) -> None:
+def test_service_unit_install_without_systemd_writes_nothing_and_gives_a_hint(stackd: Stackd, host: Host) -> None:
     host.says("System has not been booted with systemd")
     ended = stackd("service-unit", "install", "--user")
     assert ended.code == 1
     assert "error[cli.unit.no_systemd]" in ended.err
-    assert "let it run `stackd daemon`" in ended.err
+    assert "configure it to run `stackd daemon`" in ended.err
     assert not host.unit.exists()
 
 
-def test_a_service_whose_daemon_never_answers_is_an_error_that_names_its_log(
+def test_service_unit_install_points_to_the_journal_if_the_daemon_does_not_respond(
     stackd: Stackd, host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(serviceunit, "START_SECONDS", 0.0)
     stackd.control.answers[VERSION] = _nobody
     ended = stackd("service-unit", "install", "--user", "--data-dir", "/srv/elsewhere")
     assert ended.code == 1
-    assert "no daemon answers on /srv/elsewhere" in ended.err
+    assert "the daemon on /srv/elsewhere is not responding" in ended.err
     assert "journalctl --user --unit stackd.service" in ended.err
 
 
@@ -147,14 +147,16 @@ def _nobody(_request: Empty) -> VersionResponse:
     raise Unavailable("api.no_daemon", "no daemon answers")
 
 
-def test_a_dry_run_prints_the_unit_and_changes_nothing(stackd: Stackd, host: Host) -> None:
+def test_service_unit_dry_run_prints_the_unit_and_changes_nothing(stackd: Stackd, host: Host) -> None:
     ended = stackd("service-unit", "install", "--dry-run", "--root", str(host.unit.parents[4]))
     assert (ended.code, ended.err) == (0, "")
     assert "WantedBy=multi-user.target" in ended.out
     assert host.calls() == []
 
 
-def test_the_tree_of_another_host_gets_the_unit_and_nothing_is_started(stackd: Stackd, host: Host, tmp_path: Path) -> None:
+def test_service_unit_install_with_root_enables_the_unit_without_starting_it(
+    stackd: Stackd, host: Host, tmp_path: Path
+) -> None:
     root = tmp_path / "image"
     root.mkdir()
     assert stackd("service-unit", "install", "--root", str(root), "--log-level", "debug").code == 0
@@ -163,11 +165,11 @@ def test_the_tree_of_another_host_gets_the_unit_and_nothing_is_started(stackd: S
     assert host.calls() == [f"--root {root} --version", f"--root {root} enable stackd.service"]
 
 
-def test_removing_ends_the_service_and_may_be_repeated(stackd: Stackd, host: Host) -> None:
+def test_service_unit_remove_stops_the_service_and_is_idempotent(stackd: Stackd, host: Host) -> None:
     stackd("service-unit", "install", "--user")
     host.calls()
-    assert stackd("service-unit", "remove", "--user").out == f"{host.unit} is removed.\n"
+    assert stackd("service-unit", "remove", "--user").out == f"Removed {host.unit}.\n"
     assert host.calls() == ["--user show-environment", "--user disable --now stackd.service", "--user daemon-reload"]
     assert not host.unit.exists()
-    assert stackd("service-unit", "remove", "--user").out == f"There is no {host.unit}.\n"
+    assert stackd("service-unit", "remove", "--user").out == f"{host.unit} does not exist.\n"
     assert host.calls() == []

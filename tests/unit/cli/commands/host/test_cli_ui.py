@@ -1,4 +1,4 @@
-"""Invitations to the page."""
+"""Tests of `stackd ui invite`."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from tests.support.fakes.cli_runner import Stackd
 URL = "https://stackd.example.com/#c0de"
 
 
-def test_an_invitation_is_a_link_for_a_user(stackd: Stackd) -> None:
+def test_ui_invite_prints_a_sign_in_link_for_the_user(stackd: Stackd) -> None:
     stackd.control.answers[INVITE] = lambda _: Invitation(url=URL, role="viewer")
     shown = stackd("ui", "invite", "ann", "--for", "30m").out
-    assert shown == f"{URL}\nIt works once, within an hour, and shows the page as ann (viewer).\n"
+    assert shown == f"{URL}\nThe link works once, expires in an hour, and signs in as ann (viewer).\n"
     assert stackd.control.requests == [InviteRequest(user="ann", stay_seconds=1800.0)]
     assert json.loads(stackd("ui", "invite", "ann", "-o", "json").out)["url"] == URL
     assert stackd("ui", "invite", "ann", "--for", "0").code == 64

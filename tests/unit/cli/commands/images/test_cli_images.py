@@ -1,4 +1,4 @@
-"""`stackd image`: what is asked of this machine's daemon, and how its images are shown."""
+"""Tests of the `stackd image` commands: their requests and their output."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ WEB = ImageView(
 )
 
 
-def test_images_are_listed_with_the_tasks_that_use_them(stackd: Stackd) -> None:
+def test_image_ls_shows_the_tasks_that_use_each_image(stackd: Stackd) -> None:
     stackd.control.answers[LIST_IMAGES] = lambda _: Images(items=(WEB,))
     assert stackd("image", "ls").out == (
         "NAME           ID             PLATFORM      SIZE   LAST USED       USED BY\n"
@@ -48,7 +48,7 @@ def test_images_are_listed_with_the_tasks_that_use_them(stackd: Stackd) -> None:
     assert json.loads(stackd("image", "ls", "-o", "json").out)["items"][0]["size_bytes"] == 5 << 20
 
 
-def test_an_archive_is_handed_over_open(stackd: Stackd, tmp_path: Path) -> None:
+def test_image_load_passes_the_open_archive_to_the_daemon(stackd: Stackd, tmp_path: Path) -> None:
     archive = tmp_path / "web.tar"
     archive.write_bytes(b"an archive")
     read = []
@@ -64,7 +64,7 @@ def test_an_archive_is_handed_over_open(stackd: Stackd, tmp_path: Path) -> None:
     assert stackd("image", "load", str(tmp_path / "missing")).code == 64
 
 
-def test_removing_and_pruning_say_what_is_gone(stackd: Stackd) -> None:
+def test_image_rm_and_prune_print_the_removed_images(stackd: Stackd) -> None:
     stackd.control.answers[REMOVE_IMAGE] = lambda _: WEB
     stackd.control.answers[PRUNE_IMAGES] = lambda _: PrunedImages(images=("shop/web:1.3",), freed_bytes=1 << 20)
     assert stackd("image", "rm", "4f5e6d").out == "shop/web:1.4\n"
@@ -73,16 +73,16 @@ def test_removing_and_pruning_say_what_is_gone(stackd: Stackd) -> None:
     assert stackd.control.requests == [RemoveImageRequest(image="4f5e6d"), PruneImagesRequest(loaded=True)]
     unused = msgspec.structs.replace(WEB, used_by=(), loaded=True)
     stackd.control.answers[LIST_IMAGES] = lambda _: Images(items=(unused, msgspec.structs.replace(unused, ended=("x",)), WEB))
-    assert stackd("image", "prune").err.endswith("loaded from archives: shop/web:1.4; --all removes them, too.\n")
+    assert stackd("image", "prune").err.endswith("loaded from archives: shop/web:1.4. Use --all to remove them.\n")
 
 
 @pytest.mark.parametrize("command", [("ls",), ("rm", "x"), ("prune",)])
-def test_they_are_the_images_of_this_machine(stackd: Stackd, command: tuple[str, ...]) -> None:
+def test_local_image_commands_reject_a_remote_daemon(stackd: Stackd, command: tuple[str, ...]) -> None:
     assert stackd("image", *command, "--host", "tcp://10.0.0.1").code == 64
 
 
-def test_an_archive_is_sent_in_pieces_from_where_it_broke_off(stackd: Stackd, tmp_path: Path) -> None:
-    data = bytes(range(256)) * 10_000  # two and a half pieces
+def test_image_push_resumes_a_partial_upload_in_chunks(stackd: Stackd, tmp_path: Path) -> None:
+    data = bytes(range(256)) * 10_000  # two and a half chunks
     (tmp_path / "web.tar").write_bytes(data)
     arrived = bytearray(data[:1000])
 

@@ -1,4 +1,4 @@
-"""`stackd registry`: logins of the cluster."""
+"""Tests of the `stackd registry` commands."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def piped(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(text.encode())))
 
 
-def test_a_password_comes_from_stdin_and_is_shown_nowhere(
+def test_registry_login_reads_the_password_from_stdin_and_never_prints_it(
     stackd: Stackd, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     (tmp_path / "ca.pem").write_text("a certificate")
@@ -40,7 +40,7 @@ def test_a_password_comes_from_stdin_and_is_shown_nowhere(
     assert stackd.control.requests == [LoginRequest(login=wanted)]
 
 
-def test_a_token_needs_no_name_and_a_certificate_nothing_else(
+def test_registry_login_accepts_a_token_or_a_ca_without_a_username(
     stackd: Stackd, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     piped(monkeypatch, "t0k3n\n")
@@ -54,12 +54,12 @@ def test_a_token_needs_no_name_and_a_certificate_nothing_else(
 
 
 @pytest.mark.parametrize("options", [(), ("-u", "ann", "--token")])
-def test_a_login_that_says_too_little_or_too_much_is_an_error_of_usage(stackd: Stackd, options: tuple[str, ...]) -> None:
+def test_registry_login_with_missing_or_conflicting_options_is_a_usage_error(stackd: Stackd, options: tuple[str, ...]) -> None:
     assert stackd("registry", "login", "shop.test", *options).code == 64
     assert stackd.control.requests == []
 
 
-def test_logins_are_listed_and_forgotten(stackd: Stackd) -> None:
+def test_registry_ls_lists_logins_and_logout_removes_one(stackd: Stackd) -> None:
     assert stackd("registry", "ls").out == (
         "REGISTRY         USER   CREDENTIALS   CHANGED\nshop.test:5000   ann    password      5 minutes ago\n"
     )

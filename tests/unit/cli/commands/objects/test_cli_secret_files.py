@@ -1,4 +1,4 @@
-"""`stackd secret keygen|encrypt|edit`, on files of a working tree."""
+"""Tests of `stackd secret keygen|encrypt|edit` on local files."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PLAIN = "db:\n  password: hunter2  # of the shop\n  port: 5432\n"
 
 @pytest.fixture
 def keeper(stackd: Stackd, tmp_path: Path) -> Stackd:
-    """A cluster that has a key; the user has none."""
+    """Return a CLI runner for a cluster that has an age key, and a user who has none."""
     keys = FileKeys(items=(FileKeyView(recipient=age.recipient_of(CLUSTER), created_at="2026-05-01T11:00:00.000Z"),))
     stackd.control.answers[FILE_KEYS] = stackd.control.answers[ADD_FILE_KEY] = lambda _: keys
     stackd.control.answers[OPEN_FILE_KEY] = lambda asked: OpenedFileKey(key=age.decrypt(asked.messages, [CLUSTER]) or b"")
@@ -31,7 +31,7 @@ def keeper(stackd: Stackd, tmp_path: Path) -> Stackd:
 
 
 def an_editor(tmp_path: Path, script: str) -> str:
-    """A program that edits the file that it is given."""
+    """Create a fake editor that records the file's mode and path, then runs `script` on it."""
     path = tmp_path / "editor"
     path.write_text(f'#!/bin/sh\nls -l "$1" > {tmp_path}/seen; echo "$1" >> {tmp_path}/seen\n{script}\n')
     path.chmod(0o755)
@@ -45,7 +45,7 @@ def opened(path: Path, identity: str = CLUSTER) -> str:
     return file.open(key).content.decode()
 
 
-def test_the_key_is_printed_alone_and_made_only_if_there_is_none(keeper: Stackd) -> None:
+def test_secret_keygen_prints_the_public_key_and_creates_one_only_if_missing(keeper: Stackd) -> None:
     key = age.recipient_of(CLUSTER)
     assert keeper("secret", "keygen").out == f"{key}\n"
     assert keeper("secret", "keygen", "--new").out == f"{key}\n"
@@ -56,14 +56,14 @@ def test_the_key_is_printed_alone_and_made_only_if_there_is_none(keeper: Stackd)
     assert keeper("secret", "keygen", "--show", "--new").code == 64
 
 
-def test_a_cluster_without_a_key_says_how_to_make_one(keeper: Stackd) -> None:
+def test_secret_keygen_show_without_a_key_fails_with_a_hint(keeper: Stackd) -> None:
     keeper.control.answers[FILE_KEYS] = lambda _: FileKeys(items=())
     ended = keeper("secret", "keygen", "--show")
     assert (ended.code, ended.out) == (3, "")
-    assert "`stackd secret keygen` makes one" in ended.err
+    assert "run `stackd secret keygen` to create one" in ended.err
 
 
-def test_own_keys_are_imported(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_keygen_imports_private_keys_from_a_file(keeper: Stackd, tmp_path: Path) -> None:
     keys = tmp_path / "keys.txt"
     keys.write_text(f"# created: today\n# public key: {age.recipient_of(MINE)}\n{MINE}\n")
     assert keeper("secret", "keygen", "--import", str(keys)).code == 0
@@ -73,7 +73,7 @@ def test_own_keys_are_imported(keeper: Stackd, tmp_path: Path) -> None:
     assert (ended.code, "no age private key" in ended.err) == (1, True)
 
 
-def test_a_file_is_encrypted_in_place_for_the_cluster_and_whom_else_one_names(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_encrypt_encrypts_in_place_for_the_cluster_and_extra_recipients(keeper: Stackd, tmp_path: Path) -> None:
     file = tmp_path / "db.yaml"
     file.write_text(PLAIN)
     file.chmod(0o640)
@@ -85,7 +85,7 @@ def test_a_file_is_encrypted_in_place_for_the_cluster_and_whom_else_one_names(ke
     assert [one.name for one in tmp_path.iterdir()] == ["db.yaml"]
 
 
-def test_a_file_that_cannot_be_encrypted_stays_as_it_is(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_encrypt_leaves_the_file_unchanged_on_error(keeper: Stackd, tmp_path: Path) -> None:
     file = tmp_path / "db.yaml"
     file.write_text("- a\n- b\n")
     ended = keeper("secret", "encrypt", str(file))
@@ -94,7 +94,7 @@ def test_a_file_that_cannot_be_encrypted_stays_as_it_is(keeper: Stackd, tmp_path
     assert file.read_text() == "- a\n- b\n"
 
 
-def test_the_repository_says_for_whom_and_what(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_encrypt_takes_recipients_and_rules_from_sops_yaml(keeper: Stackd, tmp_path: Path) -> None:
     (tmp_path / ".sops.yaml").write_text(
         f"""keys: [&me {age.recipient_of(MINE)}]
 creation_rules:
@@ -117,7 +117,7 @@ creation_rules:
     assert (ended.code, "uses pgp keys" in ended.err) == (1, True)
 
 
-def test_an_encrypted_file_is_encrypted_anew_for_others_alone(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_encrypt_reencrypts_only_when_the_recipients_change(keeper: Stackd, tmp_path: Path) -> None:
     file = tmp_path / "db.yaml"
     file.write_text(PLAIN)
     keeper("secret", "encrypt", str(file))
@@ -127,14 +127,14 @@ def test_an_encrypted_file_is_encrypted_anew_for_others_alone(keeper: Stackd, tm
     assert keeper("secret", "encrypt", str(file), "--for", age.recipient_of(MINE)).code == 0
     assert opened(file, MINE) == opened(file) == PLAIN
     keeper("secret", "encrypt", str(file))
-    assert opened(file, MINE) == PLAIN, "whoever could open it still can"
+    assert opened(file, MINE) == PLAIN, "existing recipients are kept"
     (tmp_path / ".sops.yaml").write_text(f"creation_rules: [{{age: {age.recipient_of(CLUSTER)}}}]")
     keeper("secret", "encrypt", str(file))
     assert EncryptedFile(file.read_bytes(), "db.yaml").data_key([MINE]) is None
     assert opened(file) == PLAIN
 
 
-def test_an_edited_file_keeps_what_did_not_change(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_edit_keeps_the_ciphertext_of_unchanged_values(keeper: Stackd, tmp_path: Path) -> None:
     file = tmp_path / "db.yaml"
     file.write_text(PLAIN)
     keeper("secret", "encrypt", str(file))
@@ -151,7 +151,7 @@ def test_an_edited_file_keeps_what_did_not_change(keeper: Stackd, tmp_path: Path
     assert not Path(path).parent.exists()
 
 
-def test_a_key_of_ones_own_needs_no_cluster(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_edit_with_a_local_age_key_needs_no_cluster(keeper: Stackd, tmp_path: Path) -> None:
     file = tmp_path / "db.env"
     file.write_text("A=1\n")
     keeper("secret", "encrypt", str(file), "--for", age.recipient_of(MINE))
@@ -161,7 +161,7 @@ def test_a_key_of_ones_own_needs_no_cluster(keeper: Stackd, tmp_path: Path) -> N
     assert opened(file) == "A=1\nB=2\n"
 
 
-def test_nothing_is_written_if_nothing_was_changed_or_the_editor_fails(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_edit_writes_nothing_without_changes_or_if_the_editor_fails(keeper: Stackd, tmp_path: Path) -> None:
     file = tmp_path / "db.yaml"
     file.write_text(PLAIN)
     keeper("secret", "encrypt", str(file))
@@ -172,10 +172,10 @@ def test_nothing_is_written_if_nothing_was_changed_or_the_editor_fails(keeper: S
         assert ended.code == code, ended.err
         assert file.read_bytes() == before
     keeper.environment["EDITOR"] = "/no/such/editor"
-    assert "can't be started" in keeper("secret", "edit", str(file)).err
+    assert "cannot start editor" in keeper("secret", "edit", str(file)).err
 
 
-def test_a_file_that_is_not_there_is_begun(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_edit_creates_a_missing_file(keeper: Stackd, tmp_path: Path) -> None:
     file = tmp_path / "new.yaml"
     keeper.environment["EDITOR"] = an_editor(tmp_path, 'echo "a: 1" > "$1"')
     assert keeper("secret", "edit", str(file)).code == 0

@@ -1,4 +1,4 @@
-"""Changes of one service by hand: what is sent, and that the command waits for the outcome."""
+"""Tests of manual service changes (`scale`, `update`, `rollback`, `pause`, `rm`): their requests and exit codes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def shop(stackd: Stackd) -> Stackd:
     return stackd
 
 
-def test_scale_sends_each_target_and_waits(shop: Stackd) -> None:
+def test_service_scale_sends_each_target_and_waits(shop: Stackd) -> None:
     ended = shop("service", "scale", "shop_web=5", "shop_db=1", "--override")
     assert (ended.code, ended.out) == (0, "shop_web converged\nshop_db converged\n")
     concerned = ListRequest(names=("shop_web", "shop_db"))
@@ -29,45 +29,45 @@ def test_scale_sends_each_target_and_waits(shop: Stackd) -> None:
 
 
 @pytest.mark.parametrize("target", ["shop_web", "shop_web=", "=3", "shop_web=many", "shop_web=-1"])
-def test_a_bad_scale_target_is_wrong_usage(shop: Stackd, target: str) -> None:
+def test_service_scale_with_a_malformed_target_is_a_usage_error(shop: Stackd, target: str) -> None:
     assert shop("service", "scale", "--", target).code == 64
     assert shop.control.requests == []
 
 
-def test_update_sends_only_what_was_given(shop: Stackd) -> None:
+def test_service_update_sends_only_the_specified_fields(shop: Stackd) -> None:
     shop("service", "update", "shop_web", "--image", "nginx:1.26", "--env-add", "A=1", "--env-rm", "B", "--detach")
     assert shop.control.requests[1] == UpdateRequest(name="shop_web", image="nginx:1.26", env_add=("A=1",), env_remove=("B",))
 
 
-def test_an_update_of_nothing_is_wrong_usage(shop: Stackd) -> None:
+def test_service_update_without_valid_changes_is_a_usage_error(shop: Stackd) -> None:
     assert shop("service", "update", "shop_web").code == 64
     assert shop("service", "update", "shop_web", "--env-add", "novalue").code == 64
 
 
-def test_an_update_that_fails_ends_with_5(shop: Stackd) -> None:
+def test_service_update_exits_with_5_if_the_rollout_pauses(shop: Stackd) -> None:
     shop.control.pushed = ([a_service(rollout=a_rollout("paused"))],)
     assert shop("service", "update", "shop_web", "--force").code == 5
 
 
-def test_a_rollback_that_succeeds_ends_with_0(shop: Stackd) -> None:
+def test_service_rollback_exits_with_0_on_success(shop: Stackd) -> None:
     shop.control.pushed = ([a_service(rollout=a_rollout("rollback_completed"))],)
     ended = shop("service", "rollback", "shop_web")
     assert (ended.code, ended.out) == (0, "shop_web converged\n")
     assert shop.control.requests[1] == NameRequest(name="shop_web")
 
 
-def test_removing_names_what_was_removed(shop: Stackd) -> None:
+def test_service_rm_and_stack_rm_print_the_removed_names(shop: Stackd) -> None:
     assert shop("service", "rm", "shop_web", "shop_db").out == "shop_web\nshop_db\n"
     assert shop("stack", "rm", "shop").out == "shop\n"
 
 
-def test_an_unknown_service_is_an_error(shop: Stackd) -> None:
+def test_service_scale_fails_for_an_unknown_service(shop: Stackd) -> None:
     ended = shop("service", "scale", "shop_nothing=1")
     assert ended.code == 1
     assert ended.err == 'error[service.unknown]: no service named "shop_nothing"\n'
 
 
-def test_pause_and_resume_say_what_has_become_of_the_rollout(shop: Stackd) -> None:
+def test_service_pause_and_resume_print_the_rollout_status(shop: Stackd) -> None:
     shop.control.service_list = (a_service(rollout=a_rollout("paused", message="update paused: by ann")),)
     ended = shop("service", "pause", "shop_web")
     assert (ended.code, ended.out) == (0, "shop_web: update paused: by ann\n")
@@ -75,6 +75,6 @@ def test_pause_and_resume_say_what_has_become_of_the_rollout(shop: Stackd) -> No
     assert shop.control.requests == [PauseRequest(name="shop_web"), PauseRequest(name="shop_web", resume=True)]
 
 
-def test_the_help_says_what_each_way_of_stopping_stops(shop: Stackd) -> None:
+def test_help_of_service_pause_and_source_suspend_refer_to_each_other(shop: Stackd) -> None:
     assert "source suspend" in shop("service", "pause", "--help").out
     assert "service pause" in shop("source", "suspend", "--help").out

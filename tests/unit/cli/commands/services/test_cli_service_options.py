@@ -1,4 +1,4 @@
-"""`stackd service create` and `update` with Docker's options: what is sent, and the stack file that it amounts to."""
+"""Tests of Docker's options in `stackd service create` and `update`: the requests, and the generated stack file."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ SPEC: dict[str, Any] = {
 
 
 def created(stackd: Stackd, *options: str) -> Any:
-    """The service of the stack that is deployed."""
+    """Run `service create` with the given options, and return the service spec that it deploys."""
     stackd.control.apply_response = ApplyResponse(revision="r1", changed=True, services=("web",))
     stackd.control.service_list = (a_service("web"),)
     ended = stackd("service", "create", "--detach", "--name", "web", *options)
@@ -46,7 +46,7 @@ def created(stackd: Stackd, *options: str) -> Any:
     return service
 
 
-def test_a_service_is_made_as_the_options_say(stackd: Stackd) -> None:
+def test_service_create_builds_the_spec_from_its_options(stackd: Stackd) -> None:
     stackd.environment["HERE"] = "yes"
     options = "--replicas 2 -e A=1 -e HERE -e GONE -p 8080:80 --limit-cpu 0.5 --update-delay 10s --tty=true --read-only=false"
     service = created(stackd, *options.split(), "nginx:1", "sh", "-c", "echo $HOME")
@@ -80,7 +80,9 @@ def test_a_service_is_made_as_the_options_say(stackd: Stackd) -> None:
         (("--stop-grace-period", "1m"), "container.stop_grace_ns", 60 * 10**9),
     ],
 )
-def test_each_option_comes_to_the_task(stackd: Stackd, options: tuple[str, ...], key: str, value: object) -> None:
+def test_service_create_maps_each_option_to_its_task_spec_field(
+    stackd: Stackd, options: tuple[str, ...], key: str, value: object
+) -> None:
     current: Any = created(stackd, *options, "nginx").task
     for part in key.split("."):
         current = current[int(part)] if part.isdecimal() else getattr(current, part)
@@ -100,12 +102,12 @@ def test_each_option_comes_to_the_task(stackd: Stackd, options: tuple[str, ...],
         ("--limit-memory", "much"),
     ],
 )
-def test_what_makes_no_sense_is_wrong_usage(stackd: Stackd, options: tuple[str, ...]) -> None:
+def test_service_create_with_an_invalid_option_is_a_usage_error(stackd: Stackd, options: tuple[str, ...]) -> None:
     assert stackd("service", "create", *options, "nginx").code == 64
     assert stackd.control.requests == []
 
 
-def test_the_stack_file_that_it_amounts_to_is_printed(stackd: Stackd) -> None:
+def test_service_create_print_stack_prints_the_file_without_deploying(stackd: Stackd) -> None:
     ended = stackd("service", "create", "--print-stack", "-p", "8080:80", "registry.example.org/shop/web:1", "echo", "$HOME")
     assert ended.out == (
         "name: web\nservices:\n  web:\n    image: registry.example.org/shop/web:1\n    command:\n      - echo\n"
@@ -114,7 +116,7 @@ def test_the_stack_file_that_it_amounts_to_is_printed(stackd: Stackd) -> None:
     assert stackd.control.requests == []
 
 
-def test_the_rest_of_a_spec_is_changed_as_dockers_clients_do(stackd: Stackd) -> None:
+def test_service_update_sends_docker_options_through_the_docker_api(stackd: Stackd) -> None:
     stackd.control.service_list = (a_service("web"),)
     job = {**SPEC, "Mode": {"ReplicatedJob": {"TotalCompletions": 4, "MaxConcurrent": 4}}}
     networks = [{"Id": "n1", "Name": "front"}]
@@ -139,7 +141,7 @@ def test_the_rest_of_a_spec_is_changed_as_dockers_clients_do(stackd: Stackd) -> 
     assert (refused.code, refused.err) == (3, "error[service.refused]: no\n")
 
 
-def test_an_update_adds_replaces_and_removes() -> None:
+def test_apply_options_adds_replaces_and_removes_entries() -> None:
     said = {
         "env_add": ("A=9", "C=3"),
         "env_rm": ("B",),

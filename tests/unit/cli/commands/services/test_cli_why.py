@@ -1,4 +1,4 @@
-"""`stackd why`, as people and as programs read it."""
+"""Tests of the text and JSON output of `stackd why`."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ FOUND = WhyView(
 )
 
 
-def test_nodes_come_with_what_would_help_and_steps_with_their_reasons(stackd: Stackd) -> None:
+def test_why_shows_rejected_nodes_with_fixes_and_the_task_history(stackd: Stackd) -> None:
     stackd.control.answers[WHY] = lambda asked: FOUND if asked.name == "shop_web" else None
     assert stackd("why", "shop_web").out == (
         "problem: shop_web.1 failed 3 times: task: non-zero exit (1) (about a minute ago)\n"
@@ -68,7 +68,7 @@ def test_nodes_come_with_what_would_help_and_steps_with_their_reasons(stackd: St
     )
 
 
-def test_json_has_all_of_it(stackd: Stackd) -> None:
+def test_why_json_includes_all_rejection_reasons(stackd: Stackd) -> None:
     stackd.control.answers[WHY] = lambda _: FOUND
     document = json.loads(stackd("why", "shop_web", "-o", "json").out)
     assert document["kind"] == "Why"

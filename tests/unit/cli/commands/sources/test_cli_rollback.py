@@ -1,4 +1,4 @@
-"""`stackd diff` and `stackd rollback`."""
+"""Tests of `stackd diff` and `stackd rollback`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def pushed(stackd: Stackd, snapshots: Sequence[object]) -> None:
     stackd.control.pushed = [snapshots]
 
 
-def test_a_difference_is_a_line_for_each_change(stackd: Stackd) -> None:
+def test_diff_prints_one_line_per_change(stackd: Stackd) -> None:
     before, after = a_revision(), a_revision(commit=NEWER)
     stackd.control.answers[DIFF] = lambda _: DiffView(before=before, after=after, changes=before.changes)
     assert stackd("diff", "8c0d", "3f2a").out == (
@@ -32,24 +32,24 @@ def test_a_difference_is_a_line_for_each_change(stackd: Stackd) -> None:
     assert len(json.loads(stackd("diff", "8c0d", "-o", "json").out)["changes"]) == 2
 
 
-def test_going_back_says_how_long_it_holds_and_waits_for_the_services(stackd: Stackd) -> None:
+def test_rollback_reports_the_source_hold_and_waits_for_convergence(stackd: Stackd) -> None:
     stackd.control.answers[GO_BACK] = lambda _: gone_back("shop_web", submissions=(7,))
     pushed(stackd, (a_service(spec_version=7),))
     done = stackd("rollback", "8c0d")
     assert done.code == 0, done.err
-    assert "Back at 8c0d2e1f9a7b. Source main stays there until it has a newer commit than 3f2a91c0aa7b.\n" in done.err
+    assert "Rolled back to 8c0d2e1f9a7b. Source main is held there until it has a newer commit than 3f2a91c0aa7b.\n" in done.err
     assert "Converged: 1 service" in done.out
     assert GoBackRequest(revision="8c0d") in stackd.control.requests
 
 
-def test_going_back_isnt_done_if_somebody_changes_the_service_meanwhile(stackd: Stackd) -> None:
+def test_rollback_fails_if_another_change_supersedes_it(stackd: Stackd) -> None:
     stackd.control.answers[GO_BACK] = lambda _: gone_back("shop_web", submissions=(7,))
     pushed(stackd, (a_service(spec_version=8),))
     assert stackd("rollback").code != 0
     assert stackd("rollback", "--detach").code == 0
 
 
-def test_history_says_who_went_back_from_where(stackd: Stackd) -> None:
+def test_history_shows_the_commit_that_a_rollback_reverted(stackd: Stackd) -> None:
     stackd.control.revision_list = (a_revision(back_from=NEWER),)
-    assert "(back from 3f2a91c0aa7b) shop: web 1.26" in stackd("history").out
-    assert f"Back from: {NEWER}" in " ".join(stackd("history", "8c0d").out.split())
+    assert "(rollback of 3f2a91c0aa7b) shop: web 1.26" in stackd("history").out
+    assert f"Rollback of: {NEWER}" in " ".join(stackd("history", "8c0d").out.split())

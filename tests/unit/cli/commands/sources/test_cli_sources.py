@@ -1,4 +1,4 @@
-"""`stackd source`: what the cluster follows."""
+"""Tests of `stackd source`, `stackd approve` and `stackd sync --wait`."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def with_sources(stackd: Stackd, *sources: object) -> None:
     }
 
 
-def test_sources_are_listed_with_where_they_lead_and_how_they_fare(stackd: Stackd) -> None:
+def test_source_ls_and_inspect_show_location_and_state(stackd: Stackd) -> None:
     with_sources(stackd, a_source(), a_source(name="site", path="", ref="", standing="suspended", suspended=SUSPENDED))
     assert stackd("source", "ls").out == (
         "NAME   KIND   LOCATION                                      REVISION       STATE       LAST LOOK\n"
@@ -53,11 +53,11 @@ def test_sources_are_listed_with_where_they_lead_and_how_they_fare(stackd: Stack
     )
     assert stackd("source", "ls", "-o", "name").out == "main\nsite\n"
     page = stackd("source", "inspect", "site").out
-    assert "Suspended:         5 minutes ago by local-user:ann, until 2026-05-01T14:00:00.000Z: moving\n" in page
+    assert "Suspended:     5 minutes ago by local-user:ann, until 2026-05-01T14:00:00.000Z: moving\n" in page
     assert stackd("source", "inspect", "nothing").code == 1
 
 
-def test_adding_one_reads_keys_from_files_and_shows_the_first_look(stackd: Stackd, tmp_path: Path) -> None:
+def test_source_add_reads_credentials_from_files_and_syncs(stackd: Stackd, tmp_path: Path) -> None:
     with_sources(stackd, a_source(credentials=("token",)))
     (tmp_path / "token").write_text("t0k3n\n")
     url = "https://git.example.org/ops.git"
@@ -65,11 +65,11 @@ def test_adding_one_reads_keys_from_files_and_shows_the_first_look(stackd: Stack
     assert done.code == 0, done.err
     wanted = PutSourceRequest(name="main", new=True, git=url, path="stacks", credentials=Credentials(token="t0k3n"))
     assert stackd.control.requests[:2] == [wanted, SyncRequest(source="main")]
-    assert "Credentials:       token\n" in done.out
+    assert "Credentials:   token\n" in done.out
     assert "t0k3n" not in done.out + done.err
 
 
-def test_a_first_look_that_fails_is_an_error_though_the_source_is_stored(stackd: Stackd) -> None:
+def test_source_add_fails_if_the_first_sync_fails_but_keeps_the_source(stackd: Stackd) -> None:
     def fail(_: object) -> None:
         raise StackdError("source.git.failed", "permission denied")
 
@@ -77,11 +77,11 @@ def test_a_first_look_that_fails_is_an_error_though_the_source_is_stored(stackd:
     stackd.control.answers[SYNC] = fail
     done = stackd("source", "add", "main", "--git", "https://git.example.org/ops.git")
     assert done.code == 1
-    assert "source main is stored, but can't be deployed yet: permission denied" in done.err
+    assert "source main was saved, but cannot be deployed yet: permission denied" in done.err
     assert stackd("source", "add", "main", "--git", "https://git.example.org/ops.git", "--detach").code == 0
 
 
-def test_a_change_asks_for_what_was_typed(stackd: Stackd) -> None:
+def test_source_update_suspend_and_rm_send_the_given_options(stackd: Stackd) -> None:
     with_sources(stackd, a_source())
     assert stackd("source", "update", "main", "--no-credentials", "--ref", "live", "--detach").code == 0
     assert stackd("source", "suspend", "main", "--until", "2h", "--reason", "moving").code == 0
@@ -93,7 +93,7 @@ def test_a_change_asks_for_what_was_typed(stackd: Stackd) -> None:
     ]
 
 
-def test_a_source_may_have_a_list_of_its_own_for_hosts(stackd: Stackd) -> None:
+def test_source_update_sets_and_resets_allowed_host_paths(stackd: Stackd) -> None:
     with_sources(stackd, a_source())
     assert stackd("source", "update", "main", "--allow", "/srv/", "--allow", "env:TAG", "--detach").code == 0
     assert stackd("source", "update", "main", "--no-allow", "--detach").code == 0
@@ -105,7 +105,7 @@ def test_a_source_may_have_a_list_of_its_own_for_hosts(stackd: Stackd) -> None:
     ]
 
 
-def test_options_that_say_nothing_or_dont_belong_together_are_refused(stackd: Stackd) -> None:
+def test_source_commands_reject_missing_or_conflicting_options(stackd: Stackd) -> None:
     with_sources(stackd, a_source())
     for arguments in (
         ("source", "update", "main"),
@@ -117,7 +117,7 @@ def test_options_that_say_nothing_or_dont_belong_together_are_refused(stackd: St
     assert stackd.control.requests == []
 
 
-def test_no_cluster_is_founded_if_the_node_follows_something_else_already(stackd: Stackd) -> None:
+def test_cluster_init_with_git_is_refused_if_the_main_source_exists(stackd: Stackd) -> None:
     with_sources(stackd, a_source())
     stackd.control.here = a_local_node("alone")
     done = stackd("cluster", "init", "--git", "https://git.example.org/other.git")
@@ -126,19 +126,19 @@ def test_no_cluster_is_founded_if_the_node_follows_something_else_already(stackd
     assert not [one for one in stackd.control.requests if isinstance(one, InitRequest | PutSourceRequest)]
 
 
-def test_a_cluster_can_follow_git_from_its_first_minute(stackd: Stackd) -> None:
+def test_cluster_init_with_git_adds_the_main_source(stackd: Stackd) -> None:
     with_sources(stackd, a_source())
     assert stackd("cluster", "init", "--git", "ext::sh").code != 0
-    assert stackd.control.requests == [], "nothing is founded with a repository that can't be followed"
+    assert stackd.control.requests == [], "an invalid repository must not create a cluster"
     done = stackd("cluster", "init", "--git", "https://git.example.org/ops.git", "--path", "stacks")
     assert done.code == 0, done.err
     asked = [one for one in stackd.control.requests if isinstance(one, PutSourceRequest)]
     assert asked == [PutSourceRequest(name="main", new=True, git="https://git.example.org/ops.git", path="stacks")]
-    assert "It follows https://git.example.org/ops.git as the source main" in done.out
+    assert "Added https://git.example.org/ops.git as the source main" in done.out
     assert msgspec.json.decode(stackd("source", "inspect", "main", "-o", "json").out)["items"][0]["name"] == "main"
 
 
-def test_a_pipeline_can_wait_until_everything_runs_as_the_source_says(stackd: Stackd) -> None:
+def test_sync_wait_waits_for_the_services_of_the_source_and_reports_failures(stackd: Stackd) -> None:
     running, other = a_service(spec_version=7), a_service("blog_web", stack="blog", converged=False)
     stackd.control.service_list = (running, other)
     stackd.control.pushed = [(msgspec.structs.replace(running, converged=False),), (running,)]
@@ -157,10 +157,10 @@ def test_a_pipeline_can_wait_until_everything_runs_as_the_source_says(stackd: St
     stackd.control.state = a_status(sources=(a_source(waits=(wait,)),))
     stackd.control.pushed = [(running,)]
     done = stackd("sync", "main", "--wait")
-    assert (done.code, "source main: blog waits" in done.err) == (3, True)
+    assert (done.code, "source main: blog is waiting to be deployed" in done.err) == (3, True)
 
 
-def test_what_is_approved_is_the_commit_that_was_shown(stackd: Stackd) -> None:
+def test_approve_sends_the_exact_pending_commit(stackd: Stackd) -> None:
     with_sources(stackd, a_source(awaits="3f2a91c0aa7b4c5d", standing="awaiting-approval"), a_source(name="other"))
     stackd.control.answers[APPROVE_SOURCE] = lambda _: a_source()
     assert stackd("approve", "main", "8c0d").code == 3
@@ -174,7 +174,7 @@ def test_what_is_approved_is_the_commit_that_was_shown(stackd: Stackd) -> None:
     ]
 
 
-def test_what_waits_is_shown_with_its_reason_and_its_beginning(stackd: Stackd) -> None:
+def test_source_inspect_shows_why_and_since_when_stacks_are_waiting(stackd: Stackd) -> None:
     waits = (
         WaitView(stack="shop", reason="approval", since="2026-01-01T00:00:00.000Z", until=None),
         WaitView(stack="blog", reason="window", since="2026-01-01T00:00:00.000Z", until="2026-01-01T22:00:00.000Z"),
@@ -185,37 +185,37 @@ def test_what_waits_is_shown_with_its_reason_and_its_beginning(stackd: Stackd) -
     assert "blog for its window at 2026-01-01T22:00:00.000Z (since " in page
 
 
-def test_a_window_is_opened_only_by_saying_now(stackd: Stackd) -> None:
+def test_approve_bypasses_a_deployment_window_only_with_now(stackd: Stackd) -> None:
     wait = WaitView(stack="blog", reason="window", since=None, until=None)
     with_sources(stackd, a_source(standing="waiting", waits=(wait,), seen="3f2a91c0aa7b4c5d"))
     stackd.control.answers[APPROVE_SOURCE] = lambda _: a_source()
     refused = stackd("approve")
-    assert (refused.code, "--now deploys at once" in refused.err) == (1, True)
+    assert (refused.code, "use --now to deploy" in refused.err) == (1, True)
     assert stackd("approve", "--now", "--detach").code == 0
     assert ApproveSourceRequest(name="main", commit="3f2a91c0aa7b4c5d", at_once=True) in stackd.control.requests
 
 
-def test_who_may_sign_is_read_from_a_file_that_names_somebody(stackd: Stackd, tmp_path: Path) -> None:
+def test_source_update_reads_signers_from_a_file_and_rejects_an_empty_one(stackd: Stackd, tmp_path: Path) -> None:
     with_sources(stackd, a_source())
     stackd.control.answers[PUT_SOURCE] = lambda _: a_source(needs_signature=True)
     signers = tmp_path / "signers"
     signers.write_text("\n")
     assert stackd("source", "update", "main", "--signers", str(signers)).code == 64
     signers.write_text("ann@example.org ssh-ed25519 AAAAC3Nza\n")
-    assert "needed" in stackd("source", "update", "main", "--detach", "--signers", str(signers)).out
+    assert "Signatures:    required" in stackd("source", "update", "main", "--detach", "--signers", str(signers)).out
     assert PutSourceRequest(name="main", signers=signers.read_text()) in stackd.control.requests
     assert stackd("source", "update", "main", "--detach", "--no-signers").code == 0
     assert PutSourceRequest(name="main", signers="") in stackd.control.requests
 
 
-def test_a_source_may_go_back_by_itself_and_says_so(stackd: Stackd) -> None:
+def test_source_on_failure_revert_is_shown_and_can_be_set(stackd: Stackd) -> None:
     with_sources(stackd, a_source(reverts=True))
-    assert "goes back to the last commit that had converged" in stackd("source", "inspect", "main").out
+    assert "revert to the last converged commit" in stackd("source", "inspect", "main").out
     stackd("source", "update", "main", "--on-failure", "revert", "--detach")
     assert stackd.control.requests[-1] == PutSourceRequest(name="main", reverts=True)
 
 
-def test_a_test_message_fails_if_somebody_cannot_be_told(stackd: Stackd) -> None:
+def test_source_notify_exits_with_1_if_a_notification_fails(stackd: Stackd) -> None:
     broken = ToldView(name="pager", error='there is no secret "pager"', error_code="news.secret", hint="make one")
     stackd.control.answers[TRY_NEWS] = lambda _: TryNewsView(items=(ToldView(name="chat"), broken))
     ended = stackd("source", "notify", "main")

@@ -1,4 +1,4 @@
-"""`apply` waits and tells the truth: each way a rollout ends has its own exit code."""
+"""Tests of `stackd apply`: confirmation, waiting, and the exit code for each rollout result."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SHOP = "name: shop\nservices:\n  web:\n    image: nginx:1.25\n"
 
 @pytest.fixture
 def shop(stackd: Stackd, tmp_path: Path) -> str:
-    """A stack file, and a cluster that takes it and converges at once."""
+    """Write a stack file, and set up the fake daemon to accept it and converge immediately."""
     path = tmp_path / "shop.yaml"
     path.write_text(SHOP)
     stackd.control.planned = a_plan(a_service_plan(action="create"))
@@ -41,20 +41,20 @@ def applied(stackd: Stackd) -> list[ApplyRequest]:
     return [request for request in stackd.control.requests if isinstance(request, ApplyRequest)]
 
 
-def test_apply_waits_until_everything_has_converged(stackd: Stackd, shop: str) -> None:
+def test_apply_waits_until_all_services_converge(stackd: Stackd, shop: str) -> None:
     stackd.control.pushed = ([], [a_service(converged=False, updated=0, running=0)], [a_service()])
     ended = stackd("apply", "-f", shop)
     assert ended.code == 0
     assert ended.out.startswith("Converged: 1 service in ")
     assert ended.err.splitlines() == [
         "Plan: 1 to create.",
-        "shop_web  not there yet",
+        "shop_web  not created yet",
         "shop_web  [----------] 0/3 up to date, 0 running",
         "shop_web  [##########] 3/3 up to date, 3 running  converged",
     ]
 
 
-def test_the_stack_and_its_file_are_sent(stackd: Stackd, shop: str) -> None:
+def test_apply_sends_the_stack_and_its_file_path(stackd: Stackd, shop: str) -> None:
     stackd("apply", "-f", shop)
     (request,) = applied(stackd)
     assert [stack.name for stack in request.stacks] == ["shop"]
@@ -62,13 +62,13 @@ def test_the_stack_and_its_file_are_sent(stackd: Stackd, shop: str) -> None:
     assert request.base_version == 0
 
 
-def test_lines_that_do_not_change_are_not_repeated(stackd: Stackd, shop: str) -> None:
+def test_apply_does_not_repeat_unchanged_progress_lines(stackd: Stackd, shop: str) -> None:
     waiting = a_service(converged=False, updated=1)
     stackd.control.pushed = ([waiting], [waiting, a_service("other")], [a_service()])
     assert stackd("apply", "-f", shop).err.count("1/3 up to date") == 1
 
 
-def test_a_paused_rollout_ends_with_5(stackd: Stackd, shop: str) -> None:
+def test_apply_exits_with_5_if_the_rollout_pauses(stackd: Stackd, shop: str) -> None:
     stackd.control.pushed = ([a_service(rollout=a_rollout("paused", message="1 of 3 tasks failed"))],)
     ended = stackd("apply", "-f", shop)
     assert ended.code == 5
@@ -76,12 +76,12 @@ def test_a_paused_rollout_ends_with_5(stackd: Stackd, shop: str) -> None:
     assert "stackd service ps shop_web" in ended.err
 
 
-def test_a_rolled_back_rollout_ends_with_6(stackd: Stackd, shop: str) -> None:
+def test_apply_exits_with_6_if_the_rollout_is_rolled_back(stackd: Stackd, shop: str) -> None:
     stackd.control.pushed = ([a_service(rollout=a_rollout("rollback_completed"))],)
     assert stackd("apply", "-f", shop).code == 6
 
 
-def test_a_release_that_somebody_else_replaces_ends_with_7_and_says_by_whom(stackd: Stackd, shop: str) -> None:
+def test_superseded_apply_exits_with_7_and_names_the_other_user(stackd: Stackd, shop: str) -> None:
     stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
     stackd.control.pushed = ([a_service(spec_version=5, converged=False)], [a_service(spec_version=6, revision="r3")])
     change = an_event(
@@ -92,37 +92,37 @@ def test_a_release_that_somebody_else_replaces_ends_with_7_and_says_by_whom(stac
     assert (ended.code, ended.out) == (7, "")
     error = json.loads(ended.err.splitlines()[-1])
     assert error["code"] == "rollout.superseded"
-    assert error["message"].endswith("shop_web: changed again before it had converged by local-user:bob: image: app:1 -> app:2")
+    assert error["message"].endswith("shop_web: changed again before it converged by local-user:bob: image: app:1 -> app:2")
 
 
-def test_removals_that_are_held_back_are_said_also_where_nobody_asked_for_them(stackd: Stackd, shop: str) -> None:
-    assert "Held back" not in stackd("apply", "-f", shop).err
+def test_apply_mentions_unrelated_removals_that_are_held_back(stackd: Stackd, shop: str) -> None:
+    assert "held back" not in stackd("apply", "-f", shop).err
     stackd.control.state = a_status(held_back=("blog",))
-    assert "Held back: the removal of blog; `stackd status` says why." in stackd("apply", "-f", shop).err
+    assert "Removal held back: blog; run `stackd status` for details." in stackd("apply", "-f", shop).err
 
 
-def test_the_timeout_ends_with_4_and_says_that_the_rollout_goes_on(stackd: Stackd, shop: str) -> None:
+def test_apply_timeout_exits_with_4_and_says_that_the_rollout_continues(stackd: Stackd, shop: str) -> None:
     stackd.control.pushed = ([a_service(converged=False)],)
     stackd.control.silent = True
     ended = stackd("apply", "-f", shop, "--timeout", "50ms")
     assert ended.code == 4
-    assert "the rollout goes on" in ended.err
+    assert "the rollout continues" in ended.err
 
 
-def test_a_daemon_that_goes_away_is_an_error(stackd: Stackd, shop: str) -> None:
+def test_apply_fails_if_the_daemon_closes_the_watch(stackd: Stackd, shop: str) -> None:
     stackd.control.pushed = ([a_service(converged=False)],)
     ended = stackd("apply", "-f", shop)
     assert ended.code == 1
     assert "cli.watch.ended" in ended.err
 
 
-def test_detached_apply_returns_at_once(stackd: Stackd, shop: str) -> None:
+def test_apply_detach_returns_without_waiting(stackd: Stackd, shop: str) -> None:
     stackd.control.pushed = ()
     ended = stackd("apply", "-f", shop, "--detach")
-    assert (ended.code, ended.out) == (0, "Revision r2: 1 service under way.\n")
+    assert (ended.code, ended.out) == (0, "Revision r2: deploying 1 service.\n")
 
 
-def test_an_unchanged_stack_is_still_waited_for(stackd: Stackd, shop: str) -> None:
+def test_apply_waits_for_convergence_even_without_changes(stackd: Stackd, shop: str) -> None:
     stackd.control.apply_response = ApplyResponse(revision="", changed=False, services=("shop_web",))
     stackd.control.pushed = ([a_service(rollout=a_rollout("paused"))],)
     ended = stackd("apply", "-f", shop)
@@ -130,7 +130,7 @@ def test_an_unchanged_stack_is_still_waited_for(stackd: Stackd, shop: str) -> No
     assert "No changes" in ended.err
 
 
-def test_the_result_as_json(stackd: Stackd, shop: str) -> None:
+def test_apply_prints_its_result_as_json(stackd: Stackd, shop: str) -> None:
     ended = stackd("apply", "-f", shop, "-o", "json")
     assert json.loads(ended.out) == {
         "apiVersion": "stackd/v1",
@@ -142,7 +142,7 @@ def test_the_result_as_json(stackd: Stackd, shop: str) -> None:
     }
 
 
-def test_removals_are_refused_where_nobody_can_be_asked(stackd: Stackd, shop: str) -> None:
+def test_non_interactive_apply_refuses_removals_without_yes(stackd: Stackd, shop: str) -> None:
     stackd.control.planned = a_plan(a_service_plan("shop_cron", "remove"))
     ended = stackd("apply", "-f", shop)
     assert ended.code == 3
@@ -151,7 +151,7 @@ def test_removals_are_refused_where_nobody_can_be_asked(stackd: Stackd, shop: st
     assert not applied(stackd)
 
 
-def test_yes_goes_ahead_and_waits_until_removed_services_are_gone(stackd: Stackd, shop: str) -> None:
+def test_apply_yes_removes_services_and_waits_until_they_are_gone(stackd: Stackd, shop: str) -> None:
     stackd.control.planned = a_plan(a_service_plan("shop_cron", "remove"))
     stackd.control.pushed = ([a_service(), a_service("shop_cron")], [a_service()])
     ended = stackd("apply", "-f", shop, "--yes")
@@ -159,19 +159,19 @@ def test_yes_goes_ahead_and_waits_until_removed_services_are_gone(stackd: Stackd
     assert "shop_cron  removed" in ended.err
 
 
-def test_a_person_is_asked_and_may_decline(stackd: Stackd, shop: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interactive_apply_changes_nothing_if_the_user_declines(
+    stackd: Stackd, shop: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     stackd.control.planned = a_plan(a_service_plan("shop_cron", "remove"))
     stackd.interactive = True
     monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
     ended = stackd("apply", "-f", shop)
     assert ended.code == 3
-    assert "Go ahead? [y/N]" in ended.err
+    assert "Continue? [y/N]" in ended.err
     assert not applied(stackd)
 
 
-def test_what_a_person_agreed_to_is_bound_to_the_state_they_saw(
-    stackd: Stackd, shop: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_confirmed_apply_sends_the_base_version_of_its_plan(stackd: Stackd, shop: str, monkeypatch: pytest.MonkeyPatch) -> None:
     stackd.control.planned = a_plan(a_service_plan("shop_cron", "remove"))
     stackd.control.pushed = ([a_service()],)
     stackd.interactive = True
@@ -180,16 +180,16 @@ def test_what_a_person_agreed_to_is_bound_to_the_state_they_saw(
     assert applied(stackd)[0].base_version == 42
 
 
-def test_taking_over_a_stack_needs_a_yes(stackd: Stackd, shop: str) -> None:
+def test_apply_adopt_requires_confirmation(stackd: Stackd, shop: str) -> None:
     stackd.control.stack_list = (a_stack(),)
     ended = stackd("apply", "-f", shop, "--adopt")
     assert ended.code == 3
-    assert "takes stack shop from source main" in ended.err
+    assert "takes over stack shop from source main" in ended.err
     assert stackd("apply", "-f", shop, "--adopt", "--yes").code == 0
     assert applied(stackd)[0].adopt
 
 
-def test_what_the_cluster_would_refuse_is_not_sent(stackd: Stackd, shop: str) -> None:
+def test_apply_is_not_sent_if_its_plan_is_refused(stackd: Stackd, shop: str) -> None:
     stackd.control.planned = a_plan(refused="stack shop belongs to source main", refused_hint="edit shop/stack.yaml")
     ended = stackd("apply", "-f", shop)
     assert ended.code == 3
@@ -205,7 +205,7 @@ shop.yaml:4:12: error[policy.path]: shop_web has an image
 
 
 @pytest.mark.parametrize("command", ["apply", "plan"])
-def test_what_policy_forbids_is_shown_where_it_is_written(stackd: Stackd, shop: str, command: str) -> None:
+def test_policy_violation_is_shown_at_its_position_in_the_stack_file(stackd: Stackd, shop: str, command: str) -> None:
     found = ViolationView(
         code="policy.path", message="shop_web has an image", hint="ask ann", stack="shop", key="services.web.image"
     )
@@ -216,18 +216,18 @@ def test_what_policy_forbids_is_shown_where_it_is_written(stackd: Stackd, shop: 
     assert not applied(stackd)
 
 
-def test_a_refusal_of_the_daemon_ends_with_3(stackd: Stackd, shop: str) -> None:
+def test_apply_exits_with_3_if_the_daemon_refuses(stackd: Stackd, shop: str) -> None:
     stackd.control.failure = Refused("plan.stale", "the cluster has changed since the plan was made")
     assert stackd("apply", "-f", shop).code == 3
 
 
-def test_apply_without_files_is_wrong_usage(stackd: Stackd) -> None:
+def test_apply_without_files_is_a_usage_error(stackd: Stackd) -> None:
     ended = stackd("apply")
     assert ended.code == 64
     assert "stackd apply -f stack.yaml" in ended.err
 
 
-def test_a_broken_file_changes_nothing(stackd: Stackd, tmp_path: Path) -> None:
+def test_apply_sends_nothing_for_an_invalid_stack_file(stackd: Stackd, tmp_path: Path) -> None:
     path = tmp_path / "shop.yaml"
     path.write_text(SHOP + "    replcas: 2\n")
     ended = stackd("apply", "-f", str(path))
@@ -236,11 +236,11 @@ def test_a_broken_file_changes_nothing(stackd: Stackd, tmp_path: Path) -> None:
     assert stackd.control.requests == []
 
 
-def test_a_release_that_gives_way_because_it_failed_ends_with_6(stackd: Stackd, shop: str) -> None:
+def test_apply_on_failure_revert_exits_with_6_after_a_revert(stackd: Stackd, shop: str) -> None:
     stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
     stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
     failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image", source="")
     stackd.control.revision_list = (a_revision(id="r3", commit="good", back_from="bad", source=""), failed)
     ended = stackd("apply", "-f", shop, "--on-failure", "revert")
     assert ended.code == 6
-    assert "went back to what was there before: shop_web: no such image" in ended.err
+    assert "reverted to the previous version: shop_web: no such image" in ended.err

@@ -1,4 +1,4 @@
-"""`new` writes a stack that is right and never replaces one; `schema` prints what is shipped."""
+"""Tests of `stackd new` and `stackd schema`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_a_new_stack_is_valid_and_names_its_schema(stackd: Stackd, folder: Path) -> None:
+def test_new_writes_a_valid_stack_file_that_refers_to_its_schema(stackd: Stackd, folder: Path) -> None:
     ended = stackd("new", "shop")
     assert (ended.code, ended.out) == (0, "shop/stack.yaml\n")
     assert (folder / "shop/stack.yaml").read_text().startswith("# yaml-language-server: $schema=./stack.schema.json\n")
@@ -30,7 +30,7 @@ def test_a_new_stack_is_valid_and_names_its_schema(stackd: Stackd, folder: Path)
     assert stackd("validate", "-f", "shop").out == "1 file, no errors\n"
 
 
-def test_a_new_stack_answers_also_where_there_is_neither_docker_nor_root(stackd: Stackd, folder: Path) -> None:
+def test_starter_stack_serves_http_without_docker_or_root(stackd: Stackd, folder: Path) -> None:
     stackd("new", "shop")
     (web,) = json.loads(stackd("config", "-f", "shop", "-o", "json").out)["services"].values()
     assert "resources" not in web["deploy"]
@@ -47,7 +47,7 @@ def test_a_new_stack_answers_also_where_there_is_neither_docker_nor_root(stackd:
 
 
 def answer(port: int) -> bytes:
-    """What is served at the port, as soon as it is."""
+    """Wait until the port responds to HTTP, and return the response body."""
     deadline = time.monotonic() + 20
     while True:
         try:
@@ -57,36 +57,36 @@ def answer(port: int) -> bytes:
             time.sleep(0.05)
 
 
-def test_a_new_stack_goes_where_it_is_told(stackd: Stackd, folder: Path) -> None:
+def test_new_writes_to_the_given_directory(stackd: Stackd, folder: Path) -> None:
     assert stackd("new", "shop", "--directory", "stacks/front").code == 0
     assert "name: shop\n" in (folder / "stacks/front/stack.yaml").read_text()
 
 
-def test_a_file_that_is_there_is_kept(stackd: Stackd, folder: Path) -> None:
+def test_new_does_not_overwrite_an_existing_file(stackd: Stackd, folder: Path) -> None:
     (folder / "shop").mkdir()
     (folder / "shop/stack.yaml").write_text("mine")
     ended = stackd("new", "shop")
     assert ended.code == 3
-    assert "error[cli.new.exists]: shop/stack.yaml exists already and is kept" in ended.err
+    assert "error[cli.new.exists]: shop/stack.yaml already exists" in ended.err
     assert (folder / "shop/stack.yaml").read_text() == "mine"
     assert not (folder / "shop/stack.schema.json").exists()
 
 
-def test_a_name_that_no_stack_can_have_is_refused(stackd: Stackd, folder: Path) -> None:
+def test_new_rejects_an_invalid_stack_name(stackd: Stackd, folder: Path) -> None:
     ended = stackd("new", "Shop!")
     assert ended.code == 1
     assert "spec.name.bad" in ended.err
     assert list(folder.iterdir()) == []
 
 
-def test_a_place_that_cannot_be_written_is_named(stackd: Stackd, folder: Path) -> None:
+def test_new_reports_an_unwritable_path(stackd: Stackd, folder: Path) -> None:
     (folder / "shop").write_text("a file")
     ended = stackd("new", "shop")
     assert ended.code == 1
-    assert "error[cli.new.unwritable]: can't write shop/stack.yaml" in ended.err
+    assert "error[cli.new.unwritable]: cannot write shop/stack.yaml" in ended.err
 
 
-def test_the_schema_is_printed_as_it_is_shipped(stackd: Stackd, folder: Path) -> None:
+def test_schema_prints_the_bundled_json_schema(stackd: Stackd, folder: Path) -> None:
     ended = stackd("schema")
     assert ended.out == schema_text()
     assert json.loads(ended.out)["$schema"] == "http://json-schema.org/draft-07/schema#"

@@ -1,4 +1,4 @@
-"""The plan: what a person reads, what a merge request shows, what a script decides on."""
+"""Tests of `stackd plan`: text, Markdown and JSON output, and exit codes."""
 
 from __future__ import annotations
 
@@ -80,14 +80,14 @@ Plan: 1 to create, 1 to update, 1 to remove, 1 unchanged.
 """
 
 
-def test_a_plan_shows_changes_with_their_lines_and_what_they_do(stackd: Stackd, shop: str) -> None:
+def test_plan_shows_changes_with_line_numbers_and_rollout_steps(stackd: Stackd, shop: str) -> None:
     stackd.control.planned = a_rolling_plan()
     ended = stackd("plan", "-f", shop)
     assert ended.code == 0
     assert ended.out == GOLDEN
 
 
-def test_only_the_first_steps_are_shown_unless_all_are_asked_for(stackd: Stackd, shop: str) -> None:
+def test_plan_shows_all_steps_only_in_wide_output(stackd: Stackd, shop: str) -> None:
     steps = tuple(
         PlanStepView(at_seconds=float(second), action="running", task=f"shop_web.{second}", node="east", reason="")
         for second in range(20)
@@ -99,7 +99,7 @@ def test_only_the_first_steps_are_shown_unless_all_are_asked_for(stackd: Stackd,
     assert "more steps" not in wide
 
 
-def test_exit_code_2_tells_changes_only_when_asked(stackd: Stackd, shop: str) -> None:
+def test_plan_exits_with_2_for_changes_only_with_the_exit_code_option(stackd: Stackd, shop: str) -> None:
     stackd.control.planned = a_rolling_plan()
     assert stackd("plan", "-f", shop, "--exit-code").code == 2
     assert stackd("plan", "-f", shop).code == 0
@@ -107,12 +107,12 @@ def test_exit_code_2_tells_changes_only_when_asked(stackd: Stackd, shop: str) ->
     assert stackd("plan", "-f", shop, "--exit-code").code == 0
 
 
-def test_nothing_to_do_is_one_line(stackd: Stackd, shop: str) -> None:
+def test_plan_without_changes_prints_one_line(stackd: Stackd, shop: str) -> None:
     stackd.control.planned = a_plan(a_service_plan(action="unchanged"))
     assert stackd("plan", "-f", shop).out == "No changes: 1 unchanged.\n"
 
 
-def test_json_has_the_fields_of_the_file_and_their_places(stackd: Stackd, shop: str) -> None:
+def test_plan_json_has_stack_file_keys_and_positions(stackd: Stackd, shop: str) -> None:
     stackd.control.planned = a_rolling_plan()
     document = json.loads(stackd("plan", "-f", shop, "-o", "json").out)
     assert document["kind"] == "Plan"
@@ -120,14 +120,14 @@ def test_json_has_the_fields_of_the_file_and_their_places(stackd: Stackd, shop: 
     assert (change["field"], change["file"], change["line"], change["column"]) == ("image", "shop.yaml", 4, 12)
 
 
-def test_markdown_begins_with_the_summary(stackd: Stackd, shop: str) -> None:
+def test_plan_markdown_starts_with_the_summary(stackd: Stackd, shop: str) -> None:
     stackd.control.planned = a_rolling_plan()
     lines = stackd("plan", "-f", shop, "-o", "markdown").out.splitlines()
     assert lines[0] == "**Plan: 1 to create, 1 to update, 1 to remove, 1 unchanged.**"
     assert "#### ~ update shop_web" in lines
 
 
-def test_a_plan_that_does_not_fit_ends_with_3(stackd: Stackd, shop: str) -> None:
+def test_plan_exits_with_3_if_tasks_cannot_be_scheduled(stackd: Stackd, shop: str) -> None:
     stackd.control.planned = a_plan(a_service_plan(blocked="no suitable node (insufficient memory on 1 node)"))
     ended = stackd("plan", "-f", shop)
     assert ended.code == 3
@@ -135,15 +135,15 @@ def test_a_plan_that_does_not_fit_ends_with_3(stackd: Stackd, shop: str) -> None
     assert "error[plan.blocked]: shop_web: no suitable node" in ended.err
 
 
-def test_a_plan_that_would_be_refused_ends_with_3(stackd: Stackd, shop: str) -> None:
+def test_plan_exits_with_3_if_the_change_would_be_refused(stackd: Stackd, shop: str) -> None:
     stackd.control.planned = a_plan(refused="stack shop belongs to source main", refused_hint="edit shop/stack.yaml")
     ended = stackd("plan", "-f", shop)
     assert (ended.code, ended.out) == (3, "Refused: stack shop belongs to source main\n")
     assert "hint: edit shop/stack.yaml" in ended.err
 
 
-def test_what_a_repositorys_stack_mounts_is_planned_as_nodes_will_get_it(stackd: Stackd, shop: str) -> None:
-    """And not as a folder of whoever asks, which stacks from git may not bind."""
+def test_plan_treats_read_only_mounts_of_a_git_stack_as_repository_content(stackd: Stackd, shop: str) -> None:
+    """The mount must not be planned as a local directory, because stacks from git may not bind-mount those."""
     Path("html").mkdir()
     Path("html/index.html").write_text("hello")
     Path(shop).write_text(f"{SHOP}    volumes: ['./html:/www:ro', './data:/data']\n")

@@ -1,4 +1,4 @@
-"""Compose's own file is taken as people save it, or it is said why not."""
+"""Tests that `stackd import compose` reuses the original Compose file, or explains why it can't."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ FILE = "services:\r\n  web:  # für alle\r\n    image: a\r\n    volumes: ['./htm
 
 
 def taken(folder: Path, files: str = "compose.yaml", environment: dict[str, str] | None = None, **labels: str) -> FoundStack:
-    """What comes of the project `shop` in `folder`, of which `web` runs."""
+    """Import the Compose project `shop` in `folder`, which has one running service, `web`."""
     own = {"project": "shop", "service": "web", "project.working_dir": str(folder), "project.config_files": files, **labels}
     config = {"Image": "a", "Labels": {f"com.docker.compose.{name}": value for name, value in own.items()}}
     container = {"Id": "1" * 64, "Name": "/shop-web-1", "Image": "i", "State": {"Running": True}, "Config": config}
@@ -25,7 +25,7 @@ def taken(folder: Path, files: str = "compose.yaml", environment: dict[str, str]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_file_of_windows_is_copied_as_well(tmp_path: Path, encoding: str) -> None:
+def test_import_copies_a_compose_file_with_windows_encodings_and_line_endings(tmp_path: Path, encoding: str) -> None:
     (tmp_path / "compose.yaml").write_bytes(FILE.encode(encoding))
     assert taken(tmp_path).text.decode() == FILE.replace("./html", f"{tmp_path}/html")
 
@@ -35,13 +35,15 @@ def test_a_file_of_windows_is_copied_as_well(tmp_path: Path, encoding: str) -> N
     [
         (None, "compose.yaml", "compose.yaml"),
         ("services: {web: {build: .}}", "compose.yaml", "image"),
-        ("services: {other: {image: a}}", "compose.yaml", "web runs, and isn't in it"),
+        ("services: {other: {image: a}}", "compose.yaml", "does not define the running service web"),
         ("services: {web: {image: a}}", "compose.yaml,more.yaml", "the project has 2 files"),
         ("services: {web: {image: a, env_file: ../secret.env}}", "compose.yaml", "secret.env"),
         ("services: [", "compose.yaml", ""),
     ],
 )
-def test_otherwise_the_file_is_written_anew_and_the_reason_told(tmp_path: Path, text: str | None, files: str, why: str) -> None:
+def test_import_generates_a_new_file_and_gives_the_reason_if_the_original_is_unusable(
+    tmp_path: Path, text: str | None, files: str, why: str
+) -> None:
     folder = tmp_path / "shop"
     folder.mkdir()
     (tmp_path / "secret.env").write_text("A=b\n")

@@ -1,4 +1,4 @@
-"""What becomes of the services of a swarm: who comes beside, who has to wait, and what can't be moved."""
+"""Tests of migrating stateless and stateful services from Swarm and back, and of the cases that are refused."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def a_service(name: str, *nodes: str, **fields: Any) -> SwarmServiceView:
 
 
 class Nodes:
-    """Two hosts: the first one manages the swarm. Notes the steps that they are asked for."""
+    """A fake cluster of two Swarm hosts, the first being the Swarm manager. It records the requested migration steps."""
 
     def __init__(self, *, ports: bool = True, manages: bool = True) -> None:
         tasks = [a_task("shop_web"), a_task("shop_proxy"), a_task("shop_files")], [a_task("shop_db", volumes=("shop_data",))]
@@ -63,7 +63,7 @@ def files(text: str = FILE) -> list[StackFile]:
     return [StackFile("shop.yaml", load_stack(text.encode(), Surroundings("shop.yaml", "shop", DictFiles({}), {})))]
 
 
-def test_who_keeps_data_is_replaced_and_others_are_followed() -> None:
+def test_swarm_migration_replaces_stateful_services_and_overlaps_stateless_ones() -> None:
     move = SwarmMove(Nodes().daemon, files())
     fates = {(one.service, one.node): one.fate for one in move.containers}
     assert fates == {
@@ -75,38 +75,38 @@ def test_who_keeps_data_is_replaced_and_others_are_followed() -> None:
     assert [(one.volume, one.service, one.slot, one.node_id) for one in move.homes] == [("shop_data", "shop_db", 1, "n2")]
 
 
-def test_published_ports_are_waited_for_where_nobody_can_lead_past_them() -> None:
+def test_swarm_migration_stops_services_with_ports_first_if_ports_cannot_be_redirected() -> None:
     move = SwarmMove(Nodes(ports=False).daemon, files())
     assert {one.service for one in move.containers if one.fate == "followed"} == {"shop_proxy"}
 
 
-def test_a_swarm_that_nobody_manages_here_is_left_alone() -> None:
-    with pytest.raises(Refused, match="no node here manages the swarm"):
+def test_swarm_migration_is_refused_without_a_swarm_manager_in_the_cluster() -> None:
+    with pytest.raises(Refused, match="no node in this cluster is a manager of the swarm"):
         SwarmMove(Nodes(manages=False).daemon, files())
 
 
-def test_all_hosts_of_a_service_have_to_be_here() -> None:
+def test_swarm_migration_is_refused_if_a_service_runs_on_a_host_outside_the_cluster() -> None:
     nodes = Nodes()
     nodes.views[0] = replace(nodes.views[0], services=(a_service("shop_web", "s1", "s9"),))
-    with pytest.raises(Refused, match="shop_web also runs on hosts that are no nodes"):
+    with pytest.raises(Refused, match="shop_web also runs on hosts that are not in this cluster"):
         SwarmMove(nodes.daemon, files())
 
 
-def test_clients_of_a_host_s_own_port_are_not_left_alone() -> None:
+def test_swarm_migration_does_not_finish_if_a_host_mode_port_would_be_lost() -> None:
     nodes = Nodes()
     with pytest.raises(Refused, match="shop_web has no task on w1"):
         SwarmMove(nodes.daemon, files()).finish()
     assert nodes.steps == []
 
 
-def test_a_deployment_that_is_refused_leaves_nothing_behind() -> None:
+def test_swarm_migration_is_undone_if_the_deployment_is_refused() -> None:
     nodes = Nodes()
     with pytest.raises(Refused), SwarmMove(nodes.daemon, files()).agreed():
         raise Refused("x", "no")
     assert [step for step, _ in nodes.steps] == ["take", "forget"]
 
 
-def test_a_move_that_was_broken_off_can_be_taken_back() -> None:
+def test_interrupted_swarm_migration_can_be_released() -> None:
     nodes = Nodes()
     assert SwarmReturn(nodes.daemon, "shop").services == ()
     nodes.views[1] = replace(nodes.views[1], beside=("shop_web",))
@@ -117,7 +117,7 @@ def test_a_move_that_was_broken_off_can_be_taken_back() -> None:
     assert nodes.steps == [("forget", ())]
 
 
-def test_a_service_comes_back_when_its_last_task_here_is_gone() -> None:
+def test_release_restarts_a_swarm_service_after_its_last_stackd_task_stops() -> None:
     nodes = Nodes()
     silent = tuple(a_service(name, "s1", silent=True) for name in ("shop_db", "shop_web"))
     nodes.views = [SwarmView(node="w1", node_id="n1", swarm_node="s1", manages=True, services=silent)]

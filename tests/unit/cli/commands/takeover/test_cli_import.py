@@ -1,4 +1,4 @@
-"""`import` says what to do where Docker can't be asked, and writes nothing then."""
+"""Tests that `stackd import` gives a hint and writes nothing if Docker can't be queried."""
 
 from __future__ import annotations
 
@@ -11,29 +11,29 @@ from tests.support.fakes.cli_runner import Stackd
 
 @pytest.fixture
 def docker(stackd: Stackd, tmp_path: Path) -> Path:
-    """Where a `docker` command would lie."""
+    """Return the path for a fake `docker` command, in an otherwise empty $PATH."""
     stackd.environment["PATH"] = str(tmp_path / "bin")
     (tmp_path / "bin").mkdir()
     return tmp_path / "bin" / "docker"
 
 
-def test_without_a_docker_command_it_says_where_to_type_it(stackd: Stackd, docker: Path, tmp_path: Path) -> None:
+def test_import_fails_without_a_docker_command(stackd: Stackd, docker: Path, tmp_path: Path) -> None:
     ended = stackd("import", "swarm", "--to", str(tmp_path / "stacks"))
     assert ended.code == 1
     assert "error[cli.docker.missing]" in ended.err
     assert not (tmp_path / "stacks").exists()
 
 
-def test_docker_refuses_in_its_own_words(stackd: Stackd, docker: Path, tmp_path: Path) -> None:
+def test_import_shows_the_docker_error_message_with_a_hint(stackd: Stackd, docker: Path, tmp_path: Path) -> None:
     docker.write_text("#!/bin/sh\necho 'This node is not a swarm manager.' >&2\nexit 1\n")
     docker.chmod(0o755)
     ended = stackd("import", "swarm", "--to", str(tmp_path / "stacks"))
     assert ended.code == 1
     assert "error[cli.docker.failed]: This node is not a swarm manager." in ended.err
-    assert "type this on a manager" in ended.err
+    assert "run this on a Swarm manager" in ended.err
 
 
-def test_an_engine_with_nothing_to_import_is_no_error(stackd: Stackd, docker: Path, tmp_path: Path) -> None:
+def test_import_succeeds_when_there_is_nothing_to_import(stackd: Stackd, docker: Path, tmp_path: Path) -> None:
     docker.write_text("#!/bin/sh\nexit 0\n")
     docker.chmod(0o755)
     ended = stackd("import", "compose", "--to", str(tmp_path / "stacks"))

@@ -1,4 +1,4 @@
-"""How `--in-place` tells what becomes of each container."""
+"""Tests of the takeover plan that `--in-place` prints."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def a_container(
     )
 
 
-def test_each_container_has_a_line_that_says_what_becomes_of_it() -> None:
+def test_in_place_plan_describes_the_outcome_for_each_container() -> None:
     containers = [
         a_container("adopted"),
         a_container("replaced", "shop_db", differences=("privileged", "user")),
@@ -31,10 +31,10 @@ def test_each_container_has_a_line_that_says_what_becomes_of_it() -> None:
         a_container("left", slot=0),
     ]
     assert list(in_place_lines(containers, NOW)) == [
-        "= shop_web.1  takes over shop_web-there, which has run for 12 days; no restart",
+        "= shop_web.1  takes over shop_web-there, running for 12 days; no restart",
         "! shop_db.1   replaces shop_db-there, which is stopped first: privileged, user differ",
         "! shop_agent  replaces shop_agent-there on w1, which is stopped first: two tasks can't share data or ports",
-        "= shop_api.1  starts beside shop_api-there on w2, and gets its clients; no request is lost",
-        "? shop_web    no task needs shop_web-there: it goes on without stackd",
+        "= shop_api.1  starts alongside shop_api-there on w2 and takes over its traffic; no requests are lost",
+        "? shop_web    no task needs shop_web-there: it keeps running, unmanaged by stackd",
     ]
     assert replaced(containers) == ["shop_db-there", "shop_agent-there"]

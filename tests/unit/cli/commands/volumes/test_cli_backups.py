@@ -1,4 +1,4 @@
-"""`stackd backup target` and the commands of `stackd volume` that use it."""
+"""Tests of `stackd backup target`, and of the `stackd volume` commands that use backup targets."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def _answers(stackd: Stackd) -> None:
     }
 
 
-def test_a_password_is_piped_in_or_stands_in_a_file_and_is_shown_nowhere(
+def test_backup_target_add_reads_the_password_from_stdin_or_a_file_and_never_prints_it(
     stackd: Stackd, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"s3 cret\n")))
@@ -79,12 +79,12 @@ def test_a_password_is_piped_in_or_stands_in_a_file_and_is_shown_nowhere(
     assert "s3 cret" not in repr(stackd.control.requests)
 
 
-def test_a_bucket_without_its_keys_is_an_error_of_usage(stackd: Stackd) -> None:
+def test_backup_target_add_for_s3_without_credentials_is_a_usage_error(stackd: Stackd) -> None:
     assert stackd("backup", "target", "add", "offsite", "s3:https://s3.test/b").code == 64
     assert stackd.control.requests == []
 
 
-def test_targets_are_listed_and_forgotten(stackd: Stackd) -> None:
+def test_backup_target_ls_lists_targets_and_rm_removes_one(stackd: Stackd) -> None:
     assert stackd("backup", "target", "ls").out == (
         "NAME   LOCATION   CREDENTIALS   CHANGED\nnas    /mnt/nas   password      5 minutes ago\n"
     )
@@ -92,17 +92,17 @@ def test_targets_are_listed_and_forgotten(stackd: Stackd) -> None:
     assert stackd.control.requests[-1] == TargetRequest(name="nas")
 
 
-def test_a_backup_says_what_came_of_it_and_how_long_the_service_was_held(stackd: Stackd) -> None:
+def test_volume_backup_prints_the_snapshot_and_the_pause_duration(stackd: Stackd) -> None:
     done = stackd("volume", "backup", "shop_data", "--to", "nas", "--stop")
-    assert done.out == "shop_data: snapshot 5f3a2b1c in nas (384MiB, 6MiB new, held for 1.8s)\n"
+    assert done.out == "shop_data: snapshot 5f3a2b1c in nas (384MiB, 6MiB new, paused for 1.8s)\n"
     assert stackd.control.requests == [BackupRequest(volume="shop_data", to="nas", stops=True)]
     assert json.loads(stackd("volume", "backup", "shop_data", "-o", "json").out)["held_seconds"] == 1.84
     assert stackd("volume", "backup", "shop_data", "--stop", "--before", "sync").code == 64
 
 
-def test_a_restore_says_where_the_content_before_it_is(stackd: Stackd) -> None:
+def test_volume_restore_says_where_the_previous_content_is_kept(stackd: Stackd) -> None:
     assert stackd("volume", "snapshots", "shop_data", "-o", "name").out == "5f3a2b1c\n"
     done = stackd("volume", "restore", "shop_data", "--to", "west", "--snapshot", "5f3a")
     assert done.out == "shop_data on east: snapshot 5f3a2b1c, made 5 minutes ago\n"
-    assert "`stackd volume rm shop_data.before-5f3a2b1c` deletes it" in done.err
+    assert "`stackd volume rm shop_data.before-5f3a2b1c` to delete it" in done.err
     assert RestoreRequest(volume="shop_data", to="west", snapshot="5f3a") in stackd.control.requests

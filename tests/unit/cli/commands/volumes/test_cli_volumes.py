@@ -1,4 +1,4 @@
-"""`stackd volume`: where data is, and who decides what becomes of it."""
+"""Tests of `stackd volume ls|inspect|release|rm`, and of the volume warning when draining a node."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def a_copy(node: str = "east", **fields: object) -> VolumeView:
     return VolumeView(node=node, node_id=node * 5, **given)
 
 
-def test_volumes_are_listed_with_their_nodes_and_whose_data_they_have(stackd: Stackd) -> None:
+def test_volume_ls_shows_each_copy_with_its_node_and_tasks(stackd: Stackd) -> None:
     stackd.control.volume_list = (a_copy(node_state="down"), a_copy("west", state="stale", used_by=()))
     assert stackd("volume", "ls").out == (
         "NAME        NODE          STATE     USED BY     WRITTEN SINCE   LAST BACKUP\n"
@@ -29,13 +29,13 @@ def test_volumes_are_listed_with_their_nodes_and_whose_data_they_have(stackd: St
     ]
 
 
-def test_an_unknown_volume_is_an_error(stackd: Stackd) -> None:
+def test_volume_inspect_fails_for_an_unknown_volume(stackd: Stackd) -> None:
     ended = stackd("volume", "inspect", "nothing")
     assert ended.code == 1
     assert "no volume named" in ended.err
 
 
-def test_releasing_and_removing_ask_for_what_was_typed(stackd: Stackd) -> None:
+def test_volume_release_and_rm_send_the_given_options(stackd: Stackd) -> None:
     assert stackd("volume", "release", "shop_data", "--to", "west").code == 0
     assert stackd("volume", "rm", "shop_data", "--node", "east").code == 0
     assert stackd.control.requests[-2:] == [
@@ -44,7 +44,7 @@ def test_releasing_and_removing_ask_for_what_was_typed(stackd: Stackd) -> None:
     ]
 
 
-def test_a_drain_says_beforehand_what_stops_with_the_node(stackd: Stackd) -> None:
+def test_node_drain_warns_about_tasks_with_volumes_on_the_node(stackd: Stackd) -> None:
     west, away = a_node(id="west" * 5, hostname="west"), a_node(id="away" * 5, hostname="away", state="down")
     stackd.control.node_list = (a_node(id="east" * 5, hostname="east"), away, west)
     other, theirs = a_copy(name="shop_mail", used_by=("shop_mail.1", "shop_mail.2")), a_copy("west", used_by=("shop_db.2",))
@@ -52,7 +52,7 @@ def test_a_drain_says_beforehand_what_stops_with_the_node(stackd: Stackd) -> Non
     ended = stackd("node", "update", "--availability", "drain", "east", "--detach")
     assert ended.code == 0
     assert ended.err == (
-        "These stop until east takes tasks again, unless you move their data first:\n"
+        "These tasks will stop until east is active again, unless you move their volumes first:\n"
         "  shop_db.1: `stackd volume move shop_data --to west`\n"
         "  shop_mail.1, shop_mail.2: `stackd volume move shop_mail --to west`\n"
     )
