@@ -1,1 +1,3 @@
-"""The page that people keep open, served on their own machine: `stackd ui`."""
+"""The web dashboard: its HTTP server, sessions and static files. It is served by `stackd ui`, or by a manager with
+`--ui-addr`.
+"""

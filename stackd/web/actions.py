@@ -1,4 +1,4 @@
-"""What a person can do from the page: each is a call that a command makes as well."""
+"""The actions available in the dashboard. Each maps to an RPC that the CLI also uses."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from stackd.engine.state.values import Availability
 
 
 class About(msgspec.Struct, frozen=True, kw_only=True):
-    """What is to be done something with."""
+    """Parameters of a dashboard action: the target service, source, commit or node, and a numeric value."""
 
     service: str = ""
     source: str = ""
@@ -50,4 +50,4 @@ DEEDS: Mapping[str, Callable[[About], tuple[Unary[Any, Any], Any]]] = {
     "drain": lambda about: (UPDATE_NODE, UpdateNodeRequest(name=about.node, availability=Availability.DRAIN)),
     "activate": lambda about: (UPDATE_NODE, UpdateNodeRequest(name=about.node, availability=Availability.ACTIVE)),
 }
-"""By the name that the page has for it: the call, and what is asked with it."""
+"""For each dashboard action name, a function that builds the RPC method and request."""

@@ -1,4 +1,4 @@
-"""The cluster as the person at the page reaches it. Rights are the cluster's business: each call is made as that person."""
+"""Async cluster client for the dashboard. Every call is made as the signed-in user, so the cluster enforces permissions."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from stackd.api.transport.client import Incoming
 from stackd.base.errors import StackdError
 
 ITEMS_WAITING = 50
-"""Who takes a stream more slowly gets it more slowly: nothing is lost."""
+"""Maximum number of buffered stream items. A slow consumer applies backpressure, so no items are dropped."""
 
 
 class Cluster(Protocol):
     async def call(self, method: Unary[Q, A], request: Q) -> A:
-        """Raises the StackdError that the cluster answers with, or Unavailable."""
+        """Make a unary call. Raises the StackdError returned by the cluster, or Unavailable."""
         ...
 
     def stream(self, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
-        """The same for a call with many answers."""
+        """Make a streaming call and yield its responses. Raises the same errors as `call`."""
         ...
 
 
 class Daemon(Protocol):
-    """`stackd.api.transport.client.Client` is the real one."""
+    """A blocking daemon client. Implemented by `stackd.api.transport.client.Client`."""
 
     def call(self, method: Unary[Q, A], request: Q) -> A: ...
     def stream(self, method: Streaming[Q, A], request: Q) -> Incoming[A]: ...
@@ -37,7 +37,7 @@ Connect = Callable[[], AbstractContextManager[Daemon]]
 
 
 class FromHere:
-    """As the commands of this machine do: `connect` opens a connection whose calls block, so each has a thread."""
+    """Adapts the CLI's blocking client to the async Cluster interface, by running each call in a thread."""
 
     def __init__(self, connect: Connect) -> None:
         self._connect = connect
@@ -62,14 +62,14 @@ class FromHere:
 
 
 class _End:
-    """Behind the last item."""
+    """Queue sentinel that marks the end of a stream, with its error if it failed."""
 
     def __init__(self, error: StackdError | None = None) -> None:
         self.error = error
 
 
 class _Reader:
-    """Reads a stream in a thread, for a loop."""
+    """Reads a blocking stream in a thread and passes its items to the event loop through a queue."""
 
     def __init__(self, connect: Connect, method: Streaming[Any, Any], request: Any) -> None:
         self.queue: asyncio.Queue[Any] = asyncio.Queue(ITEMS_WAITING)
@@ -83,7 +83,7 @@ class _Reader:
         try:
             with connect() as daemon:
                 self._stream = daemon.stream(method, request)
-                if self._has_ended:  # before there was anything to close
+                if self._has_ended:  # closed before the stream was opened
                     self._stream.close()
                 for item in self._stream:
                     self._put(item)
@@ -96,10 +96,10 @@ class _Reader:
             try:
                 asyncio.run_coroutine_threadsafe(self.queue.put(item), self._loop).result()
             except (RuntimeError, asyncio.CancelledError):
-                self._has_ended = True  # the loop is over
+                self._has_ended = True  # the event loop has stopped
 
     def end(self) -> None:
-        """Nobody takes anything more; what waits for room in the queue gets it."""
+        """Close the stream and drain the queue, which unblocks the reader thread if it is waiting for space."""
         self._has_ended = True
         if self._stream is not None:
             self._stream.close()

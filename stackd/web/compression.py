@@ -1,4 +1,4 @@
-"""Answers in fewer bytes, for browsers that take them so: a phone has all of a large cluster in a few packets."""
+"""Gzip compression of dashboard responses, so that a large cluster loads quickly on a mobile connection."""
 
 from __future__ import annotations
 
@@ -12,16 +12,18 @@ from dataclasses import replace
 from stackd.http.messages import Head, Response
 
 LEVEL = 7
-"""For a thousand tasks: 5 % less than the default level in about the same time. The next one takes twice as long."""
+"""Gzip level. For 1,000 tasks, the output is 5% smaller than at the default level in about the same time; level 8 takes twice
+as long.
+"""
 
 SMALL_BYTES = 512
-"""Nothing is gained below this."""
+"""Responses smaller than this aren't compressed, because it would save nothing."""
 
 _GZIP = 16 + zlib.MAX_WBITS
 
 
 def packed(head: Head, response: Response) -> Response:
-    """The answer as the request's browser takes it. What comes piece by piece is sent on with each piece."""
+    """Compress a response if the request accepts gzip. A streaming body is flushed after every chunk."""
     if "gzip" not in head.headers.get("accept-encoding", ""):
         return response
     headers = {**response.headers, "Content-Encoding": "gzip", "Vary": "Accept-Encoding"}
@@ -32,7 +34,7 @@ def packed(head: Head, response: Response) -> Response:
     return replace(response, body=_squeezed(response.body), headers=headers)
 
 
-@functools.lru_cache(maxsize=64)  # the page's files, which are the same for everybody
+@functools.lru_cache(maxsize=64)  # the static files are the same for every user
 def _squeezed(body: bytes) -> bytes:
     return gzip.compress(body, LEVEL, mtime=0)
 

@@ -1,4 +1,4 @@
-"""Lines of logs for one view of the page, of several services together, for as long as it is open."""
+"""Streams the merged logs of several services to the dashboard's log view."""
 
 from __future__ import annotations
 
@@ -12,26 +12,26 @@ from stackd.base.errors import StackdError
 from stackd.web.cluster_client import Cluster
 
 TAIL = 200
-"""Past lines of each task."""
+"""Number of past log lines to fetch per task."""
 
 ALIVE_SECONDS = 15.0
-"""Something is sent at least this often, so that a page notices when nobody is there any more."""
+"""Maximum interval between messages, so that the dashboard can detect a lost connection."""
 
 Block = Sequence[LogLineView]
 
 
 async def follow_lines(cluster: Cluster, services: Sequence[str]) -> AsyncGenerator[Block]:
-    """The lines in blocks; an empty one where nothing is written for a while."""
+    """Yield batches of log lines from the given services, and an empty batch as a keepalive when they are idle."""
     queue: asyncio.Queue[Block] = asyncio.Queue(1)
 
     async def read(name: str) -> None:
-        """Until the service has gone; who opens it then tries again."""
+        """Queue the log lines of one service until its stream ends. Reopening the log view retries."""
         with suppress(StackdError):
             async with aclosing(cluster.stream(LOGS, LogsRequest(name=name, follow=True, tail=TAIL, blocks=True))) as blocks:
                 async for lines in blocks:
                     await queue.put(lines if isinstance(lines, tuple) else (lines,))
 
-    readers = [asyncio.create_task(read(name), name=f"lines of {name}") for name in services]
+    readers = [asyncio.create_task(read(name), name=f"logs of {name}") for name in services]
     try:
         while True:
             try:

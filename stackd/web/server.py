@@ -1,4 +1,4 @@
-"""The listener of the page: its files, what is new, lines of logs, and what people do from there."""
+"""The dashboard's HTTP server: static files, state updates, logs and user actions."""
 
 from __future__ import annotations
 
@@ -36,22 +36,24 @@ HEADERS = {
     "Cross-Origin-Resource-Policy": "same-origin",
     "Cache-Control": "no-store",
 }
-"""No code of the page parses HTML, so it is forbidden altogether: a line of a log can't become more than text."""
+"""Security headers for every response. The dashboard never parses HTML, so the CSP forbids it: a log line can't inject
+markup.
+"""
 
 BODY_BYTES = 4096
 SERVICES_MAX = 20
-"""Of which logs are followed together."""
+"""Maximum number of services in one log stream."""
 
 LIFE_SECONDS = 12 * 3600.0
-"""A page that was forgotten doesn't stay open for ever."""
+"""Lifetime of a local dashboard, so that a forgotten one doesn't stay open indefinitely."""
 
 
 _RETRY = b"retry: 500\n"
-"""How many milliseconds a page waits before it asks again for a stream that was broken off; browsers wait three seconds."""
+"""Server-Sent Events reconnection delay, in milliseconds. The browser default is three seconds."""
 
 
 class Site:
-    """What a listener answers: everybody gets the door, and the rest who is let in."""
+    """HTTP handler for the dashboard. The sign-in page is public; all other routes require a session."""
 
     def __init__(self, signin: SignIn) -> None:
         self._signin = signin
@@ -79,14 +81,14 @@ class Site:
 
     async def _door(self, request: Request) -> Response:
         self._signin.check_host(request.head)
-        return _answer(self._files["door.html"], "text/html; charset=utf-8")
+        return _answer(self._files["signin.html"], "text/html; charset=utf-8")
 
     async def _door_script(self, request: Request) -> Response:
         self._signin.check_host(request.head)
-        return _answer(self._files["door.js"], "text/javascript")
+        return _answer(self._files["signin.js"], "text/javascript")
 
     async def _door_icon(self, request: Request) -> Response:
-        """Browsers ask for it by themselves."""
+        """Serve /favicon.ico, which browsers request automatically."""
         return _answer(self._files["icons/idle.svg"], "image/svg+xml")
 
     async def _enter(self, request: Request) -> Response:
@@ -98,7 +100,7 @@ class Site:
         self._signin.admit(request.head, home)
         path = "/".join(filter(None, (folder, name))) or "index.html"
         if path not in self._files:
-            raise HttpError(404, "the page has no such file")
+            raise HttpError(404, "file not found")
         kind = mimetypes.guess_type(path)[0] or "text/plain"
         return _answer(self._files[path], f"{kind}; charset=utf-8" if kind.startswith("text/") else kind)
 
@@ -123,31 +125,31 @@ class Site:
                 yield _event(msgspec.json.encode(block))
 
     async def _why(self, request: Request, home: str) -> Response:
-        """What `stackd why` says."""
+        """Return the result of `stackd why` for a service or task, as JSON."""
         guest = self._signin.admit(request.head, home)
         return await _answered(guest, WHY, WhyRequest(name=request.head.parameters.get("name", "")))
 
     async def _do(self, request: Request, home: str, deed: str) -> Response:
         guest = self._signin.admit_change(request.head, home)
         if deed not in DEEDS:
-            raise HttpError(404, "there is no such action")
+            raise HttpError(404, "unknown action")
         try:
             about = msgspec.json.decode(await request.body(BODY_BYTES), type=About)
         except msgspec.MsgspecError as exc:
-            raise HttpError(400, f"that can't be read: {exc}") from None
+            raise HttpError(400, f"invalid request body: {exc}") from None
         return await _answered(guest, *DEEDS[deed](about))
 
 
 async def _who(guest: Guest) -> dict[str, str]:
     try:
         me = await guest.cluster.call(WHO, Empty())
-    except StackdError:  # an older manager doesn't know the call; it still decides who may do what
+    except StackdError:  # an older manager doesn't have this call, but still enforces permissions
         return {"name": "", "role": "admin", "csrf": guest.csrf}
     return {"name": me.name, "role": me.role, "csrf": guest.csrf}
 
 
 async def _answered(guest: Guest, method: Unary[Any, Any], request: object) -> Response:
-    """What the cluster answers, or why it refuses."""
+    """Call the cluster as the session's user. Return the JSON response, or the error with status 409."""
     try:
         return _answer(msgspec.json.encode(await guest.cluster.call(method, request)), "application/json")
     except StackdError as error:
@@ -157,10 +159,12 @@ async def _answered(guest: Guest, method: Unary[Any, Any], request: object) -> R
 
 @asynccontextmanager
 async def serve_page(connect: Connect, port: int = 0, stay_seconds: float = LIFE_SECONDS) -> AsyncIterator[str]:
-    """Serve the page on this machine inside the block, for the person whom `connect` connects to the cluster; yields the link
-    that opens it. Raises Refused("api.listen.failed")."""
+    """Serve the dashboard on localhost inside the block, and yield its sign-in link. Requests use the credentials of `connect`.
+
+    Raises Refused("api.listen.failed").
+    """
     address = ""
-    place = Place(origins=lambda: (f"http://{address}",), ask="`stackd ui` gives another one")
+    place = Place(origins=lambda: (f"http://{address}",), ask="run `stackd ui` to get a new link")
     signin = SignIn(place, time.monotonic)
     async with serve_tcp(LOOPBACK, port, Site(signin)) as bound:
         address = f"{LOOPBACK}:{bound}"
@@ -168,7 +172,7 @@ async def serve_page(connect: Connect, port: int = 0, stay_seconds: float = LIFE
 
 
 def page_files() -> dict[str, bytes]:
-    """All files of the page by their path: a request can name no other."""
+    """Load the dashboard's static files, by relative path. Only these files can be served."""
     root = files("stackd.web") / "page"
     found: dict[str, bytes] = {}
     for one in root.iterdir():
@@ -184,5 +188,5 @@ def _answer(body: bytes, kind: str, status: int = 200) -> Response:
 
 
 def _event(message: bytes) -> bytes:
-    """JSON as Server-Sent Events have it."""
+    """Encode a JSON message as a Server-Sent Event."""
     return b"data: " + message + b"\n\n"

@@ -1,10 +1,10 @@
-"""Who may see the page: whoever has a link, once, and from then on the browser that used it.
+"""Dashboard authentication: a one-time code in a link is exchanged for a session cookie.
 
-The code in a link works once, and is traded for a cookie. Other pages can make a browser send requests here, but can't set the
-header that changes need, and a name that leads here isn't the address that has to be asked for.
+Other sites can make a browser send requests here, but can't set the CSRF header that changes require. The Host header is
+checked to prevent DNS rebinding.
 
-On a person's own machine others can reach a loopback port, and read command lines. Cookies don't know ports there: a path that
-nobody can guess keeps other servers of that machine from getting this one.
+On a shared host, other users can reach a loopback port and read command lines. Cookies aren't scoped by port, so the dashboard
+is served under a random path, which keeps other local servers from receiving its cookie.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from stackd.http.messages import Head, HttpError
 from stackd.web.cluster_client import Cluster
 
 CODE_SECONDS = 300.0
-"""How long the link of `stackd ui` works."""
+"""Validity period of the sign-in link from `stackd ui`."""
 
 GUESTS_MAX = 1000
-"""Links and browsers that are known at once; the oldest make room."""
+"""Maximum number of sessions, and of unused sign-in links. The oldest are evicted first."""
 
 
 def _secret() -> str:
@@ -30,8 +30,10 @@ def _secret() -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Place:
-    """Where people find the page. `origins` are its addresses as browsers name them, the first for links. `home` is the path
-    below which it lies, "" for one that nobody can guess; `ask` says how to get in."""
+    """The address of a dashboard. `origins` returns its valid browser origins; the first is used in links.
+
+    `base_path` is the URL path prefix, or "" for a random one. `sign_in_hint` tells the user how to get a link.
+    """
 
     origins: Callable[[], Collection[str]]
     ask: str
@@ -44,7 +46,7 @@ class Place:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Guest:
-    """A browser that was let in, or a link that lets one in. `seconds` is how long it may stay."""
+    """A browser session, or an unused sign-in link. `seconds` is the session's lifetime."""
 
     cluster: Cluster
     seconds: float
@@ -53,7 +55,7 @@ class Guest:
 
 
 class SignIn:
-    """The guests of one listener, kept in memory only. `seconds` is a clock."""
+    """The in-memory sessions and sign-in links of one dashboard listener. `seconds` is the clock function."""
 
     def __init__(self, place: Place, seconds: Callable[[], float]) -> None:
         self.home = place.home or _secret()
@@ -63,25 +65,25 @@ class SignIn:
         self._guests: dict[str, Guest] = {}
 
     def invite(self, cluster: Cluster, stay_seconds: float, code_seconds: float = CODE_SECONDS) -> str:
-        """A link that lets one browser in, which then sees `cluster`."""
+        """Return a one-time sign-in link for a session that uses `cluster`."""
         code = _secret()
         self._keep(self._invited, code, Guest(cluster=cluster, seconds=stay_seconds, until=self._seconds() + code_seconds))
         return f"{self._place.first}/#{code}"
 
     def check_host(self, head: Head) -> None:
-        """Raises HttpError for a request that was made for another name than ours."""
+        """Raise HttpError if the request's Host header isn't one of the dashboard's addresses."""
         names = {origin.partition("://")[2] for origin in self._place.origins()}
         if head.headers.get("host") not in names:
-            raise HttpError(403, f"this page is at {self._place.first}/ and under no other name")
+            raise HttpError(403, f"invalid Host header: the dashboard is only available at {self._place.first}/")
 
     def enter(self, head: Head, code: str) -> dict[str, str]:
-        """The headers that let a browser in, for the code of a link. Raises HttpError."""
+        """Exchange a sign-in code for a session, and return the Set-Cookie header. Raises HttpError."""
         self.check_host(head)
         self._check_origin(head)
         found = _entry(self._invited, code)
         invited = self._invited.pop(found) if found else None
         if invited is None or self._seconds() > invited.until:
-            raise HttpError(403, f"this link was used already, or is too old: {self._place.ask}")
+            raise HttpError(403, f"this link has expired or was already used: {self._place.ask}")
         key = _secret()
         self._keep(
             self._guests,
@@ -92,21 +94,21 @@ class SignIn:
         return {"Set-Cookie": f"{self._cookie}={key}; {rules}{'; Secure' if self._is_secure else ''}"}
 
     def admit(self, head: Head, home: str) -> Guest:
-        """Who asks. Raises HttpError unless it is a browser that was let in."""
+        """Return the session of a request. Raises HttpError if it has no valid session."""
         self.check_host(head)
         cookies = (one.strip().partition("=") for one in head.headers.get("cookie", "").split(";"))
         given = next((value for name, _, value in cookies if name == self._cookie), "")
         key = _entry(self._guests, given)
         if not _is(home, self.home) or not key or self._seconds() > self._guests[key].until:
-            raise HttpError(403, f"this page needs a link: {self._place.ask}")
+            raise HttpError(403, f"not signed in: {self._place.ask}")
         return self._guests[key]
 
     def admit_change(self, head: Head, home: str) -> Guest:
-        """The same for a request that changes something: it has to come from the page itself."""
+        """Return the session of a state-changing request, after also checking its Origin and CSRF token. Raises HttpError."""
         guest = self.admit(head, home)
         self._check_origin(head)
         if not _is(head.headers.get("x-stackd-csrf", ""), guest.csrf):
-            raise HttpError(403, "this request doesn't come from the page")
+            raise HttpError(403, "invalid CSRF token")
         return guest
 
     @property
@@ -115,7 +117,7 @@ class SignIn:
 
     @property
     def _cookie(self) -> str:
-        """Browsers take the second name only over TLS and for the whole host, so no other server can set it."""
+        """Return the session cookie's name. Over HTTPS it has the `__Host-` prefix, so that no other server can set it."""
         return "__Host-stackd" if self._is_secure else "stackd"
 
     @property
@@ -124,7 +126,7 @@ class SignIn:
 
     def _check_origin(self, head: Head) -> None:
         if head.headers.get("origin") not in self._place.origins():
-            raise HttpError(403, "this request doesn't come from the page")
+            raise HttpError(403, "cross-origin request rejected")
 
     def _keep(self, guests: dict[str, Guest], key: str, guest: Guest) -> None:
         for old in [old for old, other in guests.items() if other.until < self._seconds()]:
@@ -135,7 +137,7 @@ class SignIn:
 
 
 def _entry(guests: dict[str, Guest], given: str) -> str:
-    """The key that was given, "" if there is none like it."""
+    """Return the key that equals `given`, comparing in constant time, or "" if there is none."""
     return next((key for key in guests if _is(given, key)), "")
 
 

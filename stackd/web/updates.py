@@ -1,4 +1,4 @@
-"""What the page is told of the cluster, for as long as it is open: everything, then what is new, and when nobody answers."""
+"""Streams the cluster state to the dashboard: a full snapshot, then deltas and connection errors."""
 
 from __future__ import annotations
 
@@ -25,15 +25,17 @@ from stackd.base.errors import Refused, StackdError
 from stackd.web.cluster_client import Cluster
 
 AGAIN_SECONDS = 1.0
-"""Between two tries to reach a cluster that doesn't answer."""
+"""Delay between attempts to reconnect to the cluster."""
 
 EARLIER_SECONDS = 2.0
-"""Between two looks at a manager that has to be asked for everything."""
+"""Poll interval for an older manager that can't stream dashboard updates."""
 
 
 async def follow_picture(cluster: Cluster) -> AsyncGenerator[bytes]:
-    """JSON objects as `api.control.dashboard` has them; one with "lost" says why the cluster doesn't answer. Ends when the person may see
-    it no longer."""
+    """Yield dashboard updates as JSON, in the format of `api.control.dashboard`, until the user loses access.
+
+    A message with a "lost" field gives the reason why the cluster is unreachable.
+    """
     while True:
         try:
             async with aclosing(_told(cluster)) as told:
@@ -63,7 +65,7 @@ async def _told(cluster: Cluster) -> AsyncGenerator[bytes]:
 
 
 async def _asked_for(cluster: Cluster) -> AsyncGenerator[bytes]:
-    """The same of a manager of an earlier version, which keeps no picture."""
+    """Yield dashboard updates by polling, for an older manager that doesn't have the `Control.Picture` call."""
     seen: Picture = {}
     while True:
         status = await cluster.call(STATUS, Empty())

@@ -1,4 +1,4 @@
-"""The page in a real browser, on a cluster that is only a state: what it looks like and how it behaves."""
+"""Tests of the dashboard's layout and behaviour in Chromium, against a simulated cluster."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ VIEWS = {
     "": "Stacks",
     "nodes": "3 nodes",
     "history": "Result",
-    "events": "By people and sources",
-    "stack/shop": "Where it runs",
+    "events": "Users and sources",
+    "stack/shop": "Placement",
 }
 CARDS = """[...document.querySelectorAll('article.problem')].map(card => ({
     what: card.querySelector('h3').textContent, buttons: [...card.querySelectorAll('button')].map(one => one.textContent)}))"""
 
 
 def a_day(cluster: ToyCluster) -> None:
-    """Something of everything: healthy, failing, waiting for a node, rolled back, changed by hand, under way; a bad commit."""
+    """Populate the cluster with healthy, failing, pending, rolled-back and manually scaled services, and an invalid commit."""
     safe = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.ROLLBACK))
     cluster.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x", ref="main"), principal=SYSTEM))
     stacks = {
@@ -60,16 +60,16 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
 
 
 def said(browser: Browser) -> list[str]:
-    """What the console has, but for loading that the host's other tests break off."""
+    """Return the browser's console messages, except network-change errors caused by other tests on this host."""
     return [one for one in browser.said if "ERR_NETWORK_CHANGED" not in one]
 
 
-def test_all_views_in_all_widths_light_and_dark_without_a_complaint(browser: Browser) -> None:
+def test_dashboard_views_render_without_errors_at_all_widths_in_light_and_dark_mode(browser: Browser) -> None:
     cluster = a_cluster_of_today(3)
     a_day(cluster)
     with on_stage(cluster, lines=[f"line with {MARKUP}"]) as stage:
         browser.said.clear()
-        shown = browser.open(stage.link(), "Needs you")
+        shown = browser.open(stage.link(), "Needs attention")
         assert f'unknown key "{MARKUP}"' in shown
         buttons = {one["what"]: one["buttons"] for one in browser.run(CARDS)}  # type: ignore[attr-defined]
         (new,) = (names for what, names in buttons.items() if what.startswith("bad_loop.1 failed"))
@@ -94,11 +94,11 @@ def test_all_views_in_all_widths_light_and_dark_without_a_complaint(browser: Bro
         assert {url.partition("/")[0] for url in browser.asked_for} == {f"127.0.0.1:{stage.port}"}
 
 
-def test_everything_is_found_by_keyboard_and_the_focus_stays_while_news_arrive(browser: Browser) -> None:
+def test_dashboard_search_works_by_keyboard_and_updates_keep_the_focus(browser: Browser) -> None:
     cluster = a_cluster_of_today(3)
     a_day(cluster)
     with on_stage(cluster) as stage:
-        browser.open(stage.link(), "Needs you")
+        browser.open(stage.link(), "Needs attention")
         browser.press("k", control=True)
         browser.write("blog_a")
         browser.press("Enter")
@@ -112,15 +112,15 @@ def test_everything_is_found_by_keyboard_and_the_focus_stays_while_news_arrive(b
         assert browser.run("document.activeElement.className") == "home"
 
         browser.run("[...document.querySelectorAll('button')].find(one => one.textContent == 'Why?').click()")
-        browser.wait_for("The same as stackd why blog_app")
+        browser.wait_for("CLI equivalent: stackd why blog_app")
         browser.press("Escape")
 
 
-def test_a_server_that_is_gone_is_told_and_one_that_is_back_heals_everything(browser: Browser) -> None:
+def test_dashboard_shows_a_lost_connection_and_recovers_when_the_server_returns(browser: Browser) -> None:
     cluster = a_cluster_of_today(3)
     a_day(cluster)
     with on_stage(cluster) as stage:
-        browser.open(stage.link(), "Needs you")
+        browser.open(stage.link(), "Needs attention")
         stage.stop()
         browser.wait_for("No connection")
         cluster.deploy(("new", a_spec("v1"), settings()), stack="late")
@@ -130,17 +130,17 @@ def test_a_server_that_is_gone_is_told_and_one_that_is_back_heals_everything(bro
         browser.wait_for("live")
 
 
-def test_who_may_not_change_anything_is_told_so(browser: Browser) -> None:
+def test_dashboard_disables_actions_for_a_viewer(browser: Browser) -> None:
     cluster = a_cluster_of_today(3)
     cluster.run(wanted=settings(2))
     cluster.rounds(10)
     with on_stage(cluster, role=UserRole.VIEWER) as stage:
         browser.open(stage.link(), "Stacks")
         browser.run("location.hash = '#/stack/shop/shop_web'")
-        browser.wait_for("Where it runs")
+        browser.wait_for("Placement")
         title = browser.run("[...document.querySelectorAll('button')].find(one => one.textContent == 'Scale…').title")
-        assert title == "Needs the role deployer; you are viewer"
+        assert title == "Requires the deployer role; your role is viewer"
         scale = "fetch('do/scale', {method: 'POST', headers: %s, body: '{\"service\": \"shop_web\", \"value\": 5}'})"
         asked = f"{scale}.then(async answer => [answer.status, await answer.text()])"
-        assert browser.run(asked % "{}")[0] == 403  # type: ignore[index]  # without the header of the page
+        assert browser.run(asked % "{}")[0] == 403  # type: ignore[index]  # no CSRF header
         assert stage.cluster.service().settings.replicas == 2

@@ -1,4 +1,4 @@
-"""The page on a manager's own address: who is invited sees it, over TLS, as far as their role reaches."""
+"""Tests of the dashboard served by a manager (`--ui-addr`): invitations, TLS and role checks."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ HERE = "127.0.0.1"
 
 
 class Phone:
-    """A browser that trusts the cluster's authority, or one that comes through a proxy."""
+    """An HTTP client that acts as a browser, either trusting the cluster CA or connecting through a proxy."""
 
     def __init__(self, port: int, roots: bytes, host: str = "") -> None:
         self._context = ssl.create_default_context(cadata=roots.decode()) if roots else None
@@ -96,7 +96,7 @@ async def invited(page: PagePort, user: str) -> Invitation:
     return await page.invite(InviteRequest(user=user, stay_seconds=60), ANN)
 
 
-def test_an_invitation_lets_one_phone_in_as_a_user_whose_role_holds() -> None:
+def test_dashboard_invitation_signs_in_one_browser_with_the_role_of_its_user() -> None:
     async def story(manager: LiveManager, page: PagePort, port: int, issuer: Issuer) -> None:
         phone, other = Phone(port, issuer.roots), Phone(port, issuer.roots)
         assert (await phone.ask("GET", "/page/"))[0] == 403
@@ -129,7 +129,7 @@ def test_an_invitation_lets_one_phone_in_as_a_user_whose_role_holds() -> None:
     on_a_manager(f"0.0.0.0:{free_port()}", story)
 
 
-def test_behind_a_proxy_the_page_answers_under_the_name_that_people_know() -> None:
+def test_dashboard_behind_a_proxy_accepts_only_its_public_host_name() -> None:
     async def story(manager: LiveManager, page: PagePort, port: int, issuer: Issuer) -> None:
         phone = Phone(port, b"", host="stackd.example.com")
         assert await phone.enter(await invited(page, "ann")) == 200
@@ -140,7 +140,7 @@ def test_behind_a_proxy_the_page_answers_under_the_name_that_people_know() -> No
     on_a_manager(f"{HERE}:{free_port()}", story, url="https://stackd.example.com/")
 
 
-def test_nobody_is_invited_who_is_no_user_or_where_there_is_no_page() -> None:
+def test_dashboard_invite_fails_for_an_unknown_user_or_without_ui_addr() -> None:
     async def story(manager: LiveManager, page: PagePort, port: int, issuer: Issuer) -> None:
         if port:
             with pytest.raises(NotFound, match='user "eve" not found'):

@@ -1,4 +1,4 @@
-"""The page on a cluster that is only a state: the real engine, records and server, and nodes that do what a test says."""
+"""Serves the dashboard for a simulated cluster. The engine, views and HTTP server are real; the test controls the nodes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ STAY = 3600.0
 
 
 def a_cluster_of_today(nodes: int) -> ToyCluster:
-    """Things happen now, and not when tests usually do."""
+    """Build a simulated cluster whose clock starts ten minutes ago, so that relative times look realistic."""
     cluster = ToyCluster(nodes=0, checked=False)
     cluster.now = Instant(time.time_ns() - 600 * SECOND)
     for number in range(1, nodes + 1):
@@ -42,7 +42,7 @@ def a_cluster_of_today(nodes: int) -> ToyCluster:
 
 
 class Stage:
-    """Serves the page of a cluster in a thread of its own. `lines` is what its tasks write."""
+    """Serves a simulated cluster's dashboard from a separate thread. `lines` are the log lines of its tasks."""
 
     def __init__(self, cluster: ToyCluster, role: UserRole = UserRole.ADMIN, lines: Sequence[str] = ()) -> None:
         self.cluster = cluster
@@ -58,7 +58,7 @@ class Stage:
         place = Place(origins=lambda: (f"http://{LOOPBACK}:{self.port}",), ask="ask the test")
         self._signin = SignIn(place, time.monotonic)
 
-    # What a manager's writer has for those who watch.
+    # The parts of the manager's writer interface that watchers use.
 
     @property
     def view(self) -> Any:
@@ -68,7 +68,7 @@ class Stage:
         self._listener = listener
 
     def _announce(self) -> None:
-        """Tell of the entries that the cluster has applied since the last time."""
+        """Notify the listener of the changes applied since the last call."""
         for changes in self.cluster.history:
             if changes.index > self.applied.index:
                 self._listener(changes)
@@ -97,10 +97,10 @@ class Stage:
         self._announce()
         return present.service_view(self.view, self.cluster.service(request.name))
 
-    # What tests do.
+    # Test controls.
 
     def start(self) -> None:
-        self.applied = Watermark(self.cluster.store.index)  # it belongs to the loop that waits for it first
+        self.applied = Watermark(self.cluster.store.index)  # a Watermark is bound to the first event loop that waits on it
         self._ready.clear()
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()))
         self._thread.start()
@@ -116,7 +116,7 @@ class Stage:
 
     async def _run(self) -> None:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
-        pictures = PictureDesk(self, NodeId("node1"), self._status)  # type: ignore[arg-type]  # it needs a view that moves
+        pictures = PictureDesk(self, NodeId("node1"), self._status)  # type: ignore[arg-type]  # only needs a changing view
         calls = Calls(handlers_of(self, pictures, WhyDesk(lambda: self.view)))
         self._reach = _AsSomebody(calls)
         async with serve_tcp(LOOPBACK, self.port, Site(self._signin)) as self.port:
@@ -127,7 +127,7 @@ class Stage:
         return self._signin.invite(self._reach, STAY)
 
     def play(self, change: Callable[[ToyCluster], object]) -> None:
-        """Let something happen, while nobody looks."""
+        """Apply a change to the cluster on the server's event loop, so that no request sees it half done."""
         assert self._loop is not None
 
         async def happen() -> None:
@@ -138,7 +138,7 @@ class Stage:
 
 
 class _AsSomebody:
-    """The cluster as who is on stage reaches it."""
+    """A cluster client that calls the handlers directly, as the local root user."""
 
     def __init__(self, calls: Calls) -> None:
         self._calls = calls
@@ -151,7 +151,7 @@ class _AsSomebody:
 
 
 @contextmanager
-def on_stage(cluster: ToyCluster, **fields: Any):  # type: ignore[no-untyped-def]  # a stage
+def on_stage(cluster: ToyCluster, **fields: Any):  # type: ignore[no-untyped-def]  # yields the server
     stage = Stage(cluster, **fields)
     stage.start()
     try:

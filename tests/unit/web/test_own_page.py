@@ -1,4 +1,6 @@
-"""`stackd ui` from the link to the first picture, beside a daemon that answers on a real socket."""
+"""Tests of the local dashboard (`stackd ui`), from the sign-in link to the first snapshot, with a fake daemon on a real
+socket.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +38,7 @@ class Answers:
 
 
 def ask(url: str, data: bytes | None = None, events: int = 0, **headers: str) -> tuple[int, list[str], str]:
-    """Status, lines and cookie of the answer; of a stream the first line and events."""
+    """Send an HTTP request, and return the status, body lines and cookie. For a stream, read only the first `events` events."""
     request = urllib.request.Request(url, data, {name.replace("_", "-"): value for name, value in headers.items()})
     try:
         with urllib.request.urlopen(request, timeout=10) as answer:
@@ -48,7 +50,7 @@ def ask(url: str, data: bytes | None = None, events: int = 0, **headers: str) ->
         return error.code, error.read().decode().splitlines(), ""
 
 
-def test_a_link_leads_to_the_picture_and_to_deeds(tmp_path: Path) -> None:
+def test_dashboard_sign_in_link_gives_access_to_updates_and_actions(tmp_path: Path) -> None:
     path = tmp_path / "stackd.sock"
 
     async def browse() -> None:

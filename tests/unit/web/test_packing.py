@@ -1,4 +1,4 @@
-"""Answers in fewer bytes, for who takes them so."""
+"""Tests of gzip compression of dashboard responses."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ def asked(encoding: str) -> Head:
     return Head(method="GET", path="/", query="", headers={"accept-encoding": encoding}, raw=b"")
 
 
-def test_only_who_takes_it_gets_it_squeezed() -> None:
+def test_response_is_compressed_only_if_the_client_accepts_gzip() -> None:
     response = Response(200, b"stackd " * 1000, {"Content-Type": "text/css"})
     assert packed(asked("br"), response) is response
     small = packed(asked("br, gzip"), response)
-    assert gzip.decompress(small.body) == response.body  # type: ignore[arg-type]  # it was bytes
+    assert gzip.decompress(small.body) == response.body  # type: ignore[arg-type]  # the body is bytes
     assert small.headers["Content-Encoding"] == "gzip"
     assert "Content-Encoding" not in packed(asked("gzip"), Response(200, b"{}")).headers
 
 
-def test_each_piece_can_be_read_as_soon_as_it_has_come() -> None:
+def test_compressed_stream_is_flushed_after_each_chunk() -> None:
     async def pieces() -> AsyncGenerator[bytes, None]:
         yield b"data: one\n\n"
         yield b"data: two\n\n"

@@ -1,4 +1,4 @@
-"""The page's own files fit together, and the daemon."""
+"""Tests that the dashboard's static files are consistent with each other and with the server."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ PAGE = Path(stackd.web.__file__).parent / "page"
 SCRIPTS = {path.name: path.read_text() for path in (PAGE / "js").glob("*.js")}
 
 
-def test_what_the_page_offers_is_what_can_be_done() -> None:
+def test_dashboard_buttons_match_the_server_actions() -> None:
     table = SCRIPTS["actions.js"].partition("const ACTIONS = {")[2].partition("\n};")[0]
     assert set(re.findall(r"^  (\w+): \{", table, re.MULTILINE)) == set(DEEDS)
 
 
-def test_every_file_that_is_imported_is_there() -> None:
+def test_dashboard_scripts_import_only_existing_files() -> None:
     for text in SCRIPTS.values():
         assert set(re.findall(r"from '\./(.*?)'", text)) <= SCRIPTS.keys()
 
 
-def test_no_file_is_loaded_from_elsewhere_and_no_text_becomes_markup() -> None:
+def test_dashboard_scripts_use_no_external_urls_or_html_injection() -> None:
     for text in SCRIPTS.values():
         assert not re.search(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|https?://(?!www\.w3\.org)", text)
 
 
-def test_the_page_is_small() -> None:
+def test_dashboard_files_fit_in_30_kib_gzipped() -> None:
     files = [path for path in PAGE.rglob("*") if path.is_file()]
     assert sum(len(gzip.compress(path.read_bytes())) for path in files) <= 30 * 1024

@@ -1,4 +1,4 @@
-"""A page reaches the cluster by a client that blocks, and holds up nobody."""
+"""Tests of the dashboard's async adapter for the blocking daemon client, and of its update stream."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def asked(tmp_path: Path, story: Any, handler: Any = None) -> Any:
         return asyncio.run(asyncio.wait_for(story(FromHere(lambda: Client(f"unix://{path}"))), 30))
 
 
-def test_calls_and_streams_give_what_the_daemon_says(tmp_path: Path) -> None:
+def test_threaded_cluster_client_returns_responses_and_stream_errors(tmp_path: Path) -> None:
     async def story(cluster: FromHere) -> None:
         assert (await cluster.call(WHO, Empty())).name == "ann"
         events = cluster.stream(EVENTS, EventsRequest(stack="shop"))
@@ -68,7 +68,7 @@ def test_calls_and_streams_give_what_the_daemon_says(tmp_path: Path) -> None:
     asked(tmp_path, story)
 
 
-def test_a_stream_that_nobody_reads_on_ends(tmp_path: Path) -> None:
+def test_closing_a_dashboard_stream_cancels_it_on_the_daemon(tmp_path: Path) -> None:
     handler = Answers()
 
     async def story(cluster: FromHere) -> None:
@@ -80,14 +80,14 @@ def test_a_stream_that_nobody_reads_on_ends(tmp_path: Path) -> None:
     asked(tmp_path, story, handler)
 
 
-def test_who_may_see_it_no_longer_is_told_so(tmp_path: Path) -> None:
+def test_dashboard_updates_end_with_a_message_when_access_is_revoked(tmp_path: Path) -> None:
     async def story(cluster: FromHere) -> list[Any]:
         return [json.loads(message) async for message in follow_picture(cluster)]
 
     assert asked(tmp_path, story) == [{"whole": True}, {"lost": "ann may not call Picture any more"}]
 
 
-def test_a_manager_that_keeps_no_picture_is_asked_for_everything() -> None:
+def test_dashboard_updates_fall_back_to_polling_for_an_older_manager() -> None:
     daemon = MemoryDaemon()
     daemon.service_list = (a_service(),)
 

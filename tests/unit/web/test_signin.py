@@ -1,4 +1,4 @@
-"""Who may see the page, and change something from it."""
+"""Tests of dashboard sign-in, sessions and CSRF protection."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ STAY = 3600.0
 
 
 class Anns:
-    """The cluster as Ann reaches it."""
+    """A stub cluster client for the user Ann."""
 
     async def call(self, method: Any, request: Any) -> Any: ...
     def stream(self, method: Any, request: Any) -> Any: ...
@@ -26,7 +26,7 @@ ANNS: Cluster = Anns()
 
 
 def asked(address: str = HERE, **headers: str) -> Head:
-    """A request as the page's own browser makes it, unless it is said otherwise."""
+    """Build a same-origin request head. `headers` override the defaults."""
     names = {"host": address.partition("://")[2], "origin": address}
     names |= {name.replace("_", "-"): value for name, value in headers.items()}
     return Head(method="GET", path="/", query="", headers=names, raw=b"")
@@ -57,7 +57,7 @@ def cookie_of(signin: SignIn, address: str = HERE) -> str:
     return signin.enter(asked(address), code_of(signin))["Set-Cookie"].partition(";")[0]
 
 
-def test_the_code_of_the_link_lets_one_browser_in(signin: SignIn) -> None:
+def test_sign_in_code_works_only_once(signin: SignIn) -> None:
     link = signin.invite(ANNS, STAY)
     assert link.startswith(f"{HERE}/#")
     code = link.partition("#")[2]
@@ -68,26 +68,26 @@ def test_the_code_of_the_link_lets_one_browser_in(signin: SignIn) -> None:
         signin.enter(asked(), code)
 
 
-def test_an_old_link_and_a_wrong_code_let_nobody_in(signin: SignIn, clock: Clock) -> None:
+def test_sign_in_rejects_a_wrong_or_expired_code(signin: SignIn, clock: Clock) -> None:
     code = code_of(signin)
     for wrong in ("", "guessed", "é", code[:-1]):
-        with pytest.raises(HttpError, match="used already"):
+        with pytest.raises(HttpError, match="already used"):
             signin.enter(asked(), wrong)
     clock.now = CODE_SECONDS + 1
-    with pytest.raises(HttpError, match="too old"):
+    with pytest.raises(HttpError, match="has expired"):
         signin.enter(asked(), code)
 
 
-def test_a_browser_stays_as_long_as_it_was_invited_for(signin: SignIn, clock: Clock) -> None:
+def test_dashboard_session_expires_after_its_lifetime(signin: SignIn, clock: Clock) -> None:
     cookie = cookie_of(signin)
     clock.now = STAY - 1
     signin.admit(asked(cookie=cookie), signin.home)
     clock.now = STAY + 1
-    with pytest.raises(HttpError, match="needs a link"):
+    with pytest.raises(HttpError, match="not signed in"):
         signin.admit(asked(cookie=cookie), signin.home)
 
 
-def test_without_the_cookie_or_under_another_path_nothing_is_shown(signin: SignIn) -> None:
+def test_dashboard_rejects_a_missing_cookie_or_a_wrong_base_path(signin: SignIn) -> None:
     cookie = cookie_of(signin)
     for head, home in (
         (asked(), signin.home),
@@ -95,38 +95,38 @@ def test_without_the_cookie_or_under_another_path_nothing_is_shown(signin: SignI
         (asked(cookie="stackd="), signin.home),
         (asked(cookie=cookie), "guessed"),
     ):
-        with pytest.raises(HttpError, match="needs a link"):
+        with pytest.raises(HttpError, match="not signed in"):
             signin.admit(head, home)
 
 
-def test_another_name_for_the_same_place_is_refused(signin: SignIn) -> None:
+def test_dashboard_rejects_an_unexpected_host_header(signin: SignIn) -> None:
     cookie = cookie_of(signin)
     for host in ("localhost:8400", "evil.example:8400", "127.0.0.1"):
-        with pytest.raises(HttpError, match="under no other name"):
+        with pytest.raises(HttpError, match="invalid Host header"):
             signin.admit(asked(f"http://{host}", cookie=cookie), signin.home)
 
 
-def test_only_the_page_itself_may_change_something(signin: SignIn) -> None:
+def test_dashboard_action_requires_the_csrf_token_and_the_same_origin(signin: SignIn) -> None:
     cookie = cookie_of(signin)
     csrf = signin.admit(asked(cookie=cookie), signin.home).csrf
     signin.admit_change(asked(cookie=cookie, x_stackd_csrf=csrf), signin.home)
-    for headers in (
-        {"cookie": cookie},
-        {"cookie": cookie, "x_stackd_csrf": "guessed"},
-        {"cookie": cookie, "x_stackd_csrf": csrf, "origin": "http://evil.example"},
+    for headers, message in (
+        ({"cookie": cookie}, "invalid CSRF token"),
+        ({"cookie": cookie, "x_stackd_csrf": "guessed"}, "invalid CSRF token"),
+        ({"cookie": cookie, "x_stackd_csrf": csrf, "origin": "http://evil.example"}, "cross-origin request"),
     ):
-        with pytest.raises(HttpError, match="doesn't come from the page"):
+        with pytest.raises(HttpError, match=message):
             signin.admit_change(asked(**headers), signin.home)
 
 
-def test_what_one_browser_was_given_is_no_use_to_another(signin: SignIn) -> None:
+def test_csrf_token_of_one_session_is_rejected_in_another(signin: SignIn) -> None:
     anns, bens = cookie_of(signin), cookie_of(signin)
     csrf = signin.admit(asked(cookie=anns), signin.home).csrf
-    with pytest.raises(HttpError, match="doesn't come from the page"):
+    with pytest.raises(HttpError, match="invalid CSRF token"):
         signin.admit_change(asked(cookie=bens, x_stackd_csrf=csrf), signin.home)
 
 
-def test_over_tls_the_cookie_belongs_to_the_host_alone(clock: Clock) -> None:
+def test_session_cookie_over_https_is_secure_and_host_only(clock: Clock) -> None:
     signin = SignIn(Place(origins=lambda: (THERE, "https://10.0.0.1:2380"), ask="ask", home="page"), clock)
     assert signin.invite(ANNS, STAY).startswith(f"{THERE}/#")
     cookie = signin.enter(asked(THERE), code_of(signin))["Set-Cookie"]

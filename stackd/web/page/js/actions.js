@@ -1,164 +1,164 @@
-// What people can do from here. Each action first says what will happen and which command does the same.
+// Dashboard actions. Each one opens a confirmation dialog that shows its effect and the equivalent CLI command.
 
 import { h, patch } from './dom.js';
-import { csrf, slotsOf, state } from './store.js';
-import { few, short, tag } from './words.js';
+import { csrf, slotsByService, state } from './store.js';
+import { plural, shortHash, tag } from './format.js';
 
 const RANK = { viewer: 0, deployer: 1, admin: 2 };
 
 const ACTIONS = {
   sync: {
     label: 'Sync',
-    needs: 'deployer',
+    role: 'deployer',
     cli: ({ source }) => `stackd sync ${source}`,
-    title: ({ source }) => `Look at source ${source} now?`,
-    tell: () => ['What is new there is deployed at once. What was changed by hand goes back to what its files say.'],
+    title: ({ source }) => `Sync source ${source} now?`,
+    describe: () => ['New changes are deployed immediately. Manual changes are reverted to match the source.'],
   },
   prune: {
-    label: 'Remove them…',
-    needs: 'deployer',
+    label: 'Remove stacks…',
+    role: 'deployer',
     danger: true,
     cli: ({ source }) => `stackd sync ${source} --approve-prune`,
-    title: ({ source }) => `Remove ${few(state.sources.get(source).held_prune.length, 'stack')}?`,
-    tell: ({ source }) => [
+    title: ({ source }) => `Remove ${plural(state.sources.get(source).held_prune.length, 'stack')}?`,
+    describe: ({ source }) => [
       h(
         'ul',
         {},
         state.sources.get(source).held_prune.map((name) => h('li', {}, name)),
       ),
-      'Their volumes stay.',
+      'Their volumes are kept.',
     ],
   },
   approve: {
     label: 'Approve…',
-    needs: 'deployer',
-    cli: ({ source, commit }) => `stackd approve ${source} ${short(commit ?? '')}`,
-    title: ({ commit }) => `Deploy ${short(commit ?? '')}?`,
-    tell: () => ['What it changes is deployed as soon as its windows allow.'],
+    role: 'deployer',
+    cli: ({ source, commit }) => `stackd approve ${source} ${shortHash(commit ?? '')}`,
+    title: ({ commit }) => `Deploy ${shortHash(commit ?? '')}?`,
+    describe: () => ['The changes are deployed as soon as their deployment windows allow.'],
   },
   follow: {
-    label: 'Follow it again…',
-    needs: 'deployer',
+    label: 'Resume source…',
+    role: 'deployer',
     cli: ({ source }) => `stackd source resume ${source}`,
-    title: ({ source }) => `Follow ${source} again?`,
-    tell: () => ['Its present commit is deployed.'],
+    title: ({ source }) => `Resume syncing ${source}?`,
+    describe: () => ['The latest commit of the source is deployed.'],
   },
   rollback: {
     label: 'Roll back…',
-    needs: 'deployer',
-    isUseless: ({ service }) => state.services.get(service)?.has_previous === false,
+    role: 'deployer',
+    isHidden: ({ service }) => state.services.get(service)?.has_previous === false,
     cli: ({ service }) => `stackd service rollback ${service} --override`,
-    title: ({ service }) => `Roll ${service} back?`,
-    tell: ({ service }) => [`Tasks that run ${tag(state.services.get(service).image)} are replaced by the version before.`, GIT],
+    title: ({ service }) => `Roll back ${service}?`,
+    describe: ({ service }) => [`Tasks that run ${tag(state.services.get(service).image)} are replaced by the previous version.`, DRIFT_NOTE],
   },
   revision: {
-    label: 'Roll back to this',
-    needs: 'deployer',
-    cli: ({ commit }) => `stackd rollback ${short(commit)}`,
-    title: ({ commit }) => `Go back to ${short(commit)}?`,
-    tell: () => ['All stacks of its source become what they were then, until a newer commit comes.'],
+    label: 'Roll back',
+    role: 'deployer',
+    cli: ({ commit }) => `stackd rollback ${shortHash(commit)}`,
+    title: ({ commit }) => `Roll back to ${shortHash(commit)}?`,
+    describe: () => ['All stacks of the source are rolled back to this revision until there is a newer commit.'],
   },
   restart: {
     label: 'Restart…',
-    needs: 'deployer',
+    role: 'deployer',
     cli: ({ service }) => `stackd service update ${service} --force`,
     title: ({ service }) => `Restart ${service}?`,
-    tell: ({ service }) => [
-      `${few(slotsOf.get(service)?.size ?? 0, 'task is', 'tasks are')} replaced in the order of its update settings, with the same settings.`,
+    describe: ({ service }) => [
+      `${plural(slotsByService.get(service)?.size ?? 0, 'task is', 'tasks are')} replaced in a rolling update, without changing the spec.`,
     ],
   },
   scale: {
     label: 'Scale…',
-    needs: 'deployer',
+    role: 'deployer',
     cli: ({ service }, value) => `stackd service scale ${service}=${value} --override`,
-    title: ({ service }) => `How many tasks of ${service}?`,
+    title: ({ service }) => `Scale ${service}`,
     value: ({ service }) => state.services.get(service).replicas,
-    tell: () => [GIT],
+    describe: () => [DRIFT_NOTE],
   },
   pause: {
     label: 'Pause',
-    needs: 'deployer',
+    role: 'deployer',
     cli: ({ service }) => `stackd service pause ${service}`,
     title: ({ service }) => `Pause the update of ${service}?`,
-    tell: () => ['Tasks that are new stay new, the others stay as they are, until somebody goes on with it.'],
+    describe: () => ['Old and new tasks keep running until the update is resumed.'],
   },
   resume: {
-    label: 'Go on',
-    needs: 'deployer',
+    label: 'Resume',
+    role: 'deployer',
     cli: ({ service }) => `stackd service resume ${service}`,
-    title: ({ service }) => `Go on with the update of ${service}?`,
-    tell: () => ['What has failed is tried again.'],
+    title: ({ service }) => `Resume the update of ${service}?`,
+    describe: () => ['Failed tasks are retried.'],
   },
   drain: {
     label: 'Drain…',
-    needs: 'admin',
+    role: 'admin',
     cli: ({ node }) => `stackd node update --availability drain ${node}`,
-    title: ({ node }) => `Move everything away from ${node}?`,
-    tell: ({ node }) => drained(node),
+    title: ({ node }) => `Drain ${node}?`,
+    describe: ({ node }) => describeDrain(node),
   },
   activate: {
-    label: 'Take it back…',
-    needs: 'admin',
+    label: 'Activate…',
+    role: 'admin',
     cli: ({ node }) => `stackd node update --availability active ${node}`,
-    title: ({ node }) => `Let ${node} have tasks again?`,
-    tell: () => ['New tasks may go there. What runs elsewhere stays where it is.'],
+    title: ({ node }) => `Activate ${node}?`,
+    describe: () => ['New tasks can be scheduled on this node. Running tasks are not moved.'],
   },
 };
 
-const GIT = 'If its files say otherwise, the next commit or sync undoes this. Change it there to keep it.';
+const DRIFT_NOTE = 'The next commit or sync reverts this change. To keep it, edit the stack file.';
 
-function drained(node) {
+function describeDrain(node) {
   const names = new Set(
     [...state.tasks.values()].filter((task) => task.node === node && task.state === 'running').map((task) => task.service),
   );
-  const alone = [...names].filter(
+  const singleReplica = [...names].filter(
     (name) => state.services.get(name)?.replicas === 1 && state.services.get(name).mode === 'replicated',
   );
   return [
-    `Tasks of ${few(names.size, 'service')} are stopped here and started on other nodes, if those can take them.`,
-    alone.length > 0 &&
+    `Tasks of ${plural(names.size, 'service')} are stopped on this node and rescheduled on other nodes, where possible.`,
+    singleReplica.length > 0 &&
       h(
         'strong',
         {},
-        ` ${alone.join(' and ')} ${alone.length > 1 ? 'have' : 'has'} one task only and will be away at least for a moment.`,
+        ` ${singleReplica.join(' and ')} ${singleReplica.length > 1 ? 'have' : 'has'} only one replica and will be unavailable at least briefly.`,
       ),
   ];
 }
 
-/** A button for an action; one that this person may not use says why. */
-export function doing(name, about, label = ACTIONS[name].label) {
+/** Return the button for an action. If the user's role is insufficient, it is disabled and its tooltip says why. */
+export function actionButton(name, params, label = ACTIONS[name].label) {
   const action = ACTIONS[name],
-    may = RANK[state.me.role] >= RANK[action.needs];
-  if (action.isUseless?.(about)) return null;
+    allowed = RANK[state.me.role] >= RANK[action.role];
+  if (action.isHidden?.(params)) return null;
   return h(
     'button' + (action.danger ? '.danger' : ''),
     {
       key: name,
       type: 'button',
-      'aria-disabled': may ? null : 'true',
-      title: may ? null : `Needs the role ${action.needs}; you are ${state.me.role}`,
-      onclick: () => may && ask(name, about),
+      'aria-disabled': allowed ? null : 'true',
+      title: allowed ? null : `Requires the ${action.role} role; your role is ${state.me.role}`,
+      onclick: () => allowed && confirmAction(name, params),
     },
     label,
   );
 }
 
-function ask(name, about) {
+function confirmAction(name, params) {
   const action = ACTIONS[name],
     dialog = document.getElementById('dialog');
-  let value = action.value?.(about);
-  const show = (answer) =>
+  let value = action.value?.(params);
+  const show = (error) =>
     patch(
       dialog,
       h(
         'form',
         { key: name, method: 'dialog', onsubmit: send },
-        h('h2', { id: 'dialog-title' }, action.title(about)),
+        h('h2', { id: 'dialog-title' }, action.title(params)),
         action.value &&
           h(
             'label.number',
             {},
-            'Tasks ',
+            'Replicas ',
             h('input', {
               type: 'number',
               min: 0,
@@ -170,11 +170,11 @@ function ask(name, about) {
               },
             }),
           ),
-        h('div.tell', {}, action.tell(about)),
-        h('p.soft', {}, 'The same as ', h('code', {}, action.cli(about, value))),
-        answer && h('p.answer', { role: 'alert' }, answer),
+        h('div.description', {}, action.describe(params)),
+        h('p.muted', {}, 'CLI equivalent: ', h('code', {}, action.cli(params, value))),
+        error && h('p.error-message', { role: 'alert' }, error),
         h(
-          'p.next',
+          'p.actions',
           {},
           h('button' + (action.danger ? '.danger' : '.strong'), { type: 'submit' }, action.label.replace('…', '')),
           h('button', { type: 'button', onclick: () => dialog.close() }, 'Cancel'),
@@ -183,17 +183,17 @@ function ask(name, about) {
     );
   const send = async (event) => {
     event.preventDefault();
-    const answer = await fetch('do/' + name, {
+    const response = await fetch('do/' + name, {
       method: 'POST',
       headers: { 'Content-Type': 'application/json', 'X-Stackd-Csrf': csrf() },
-      body: JSON.stringify(value == null ? about : { ...about, value: Number(value) }),
+      body: JSON.stringify(value == null ? params : { ...params, value: Number(value) }),
     }).catch(() => null);
-    if (answer?.ok) dialog.close();
+    if (response?.ok) dialog.close();
     else
       show(
-        answer
-          ? ((await answer.json().catch(() => ({}))).message ?? 'That was refused.')
-          : 'No answer. Nothing was changed, as far as this page knows.',
+        response
+          ? ((await response.json().catch(() => ({}))).message ?? 'The request was rejected.')
+          : 'No response from the server. The change may not have been applied.',
       );
   };
   show();

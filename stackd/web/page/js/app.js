@@ -1,16 +1,16 @@
-// Draws the view that the address names, again whenever something is new, and keeps the tab's title and icon true.
+// Entry point: renders the view selected by the URL hash on every update, and keeps the tab's title and icon current.
 
 import { h, patch } from './dom.js';
 import { eventsView } from './events.js';
 import { historyView } from './history.js';
 import { nodesView } from './nodes.js';
-import { nowView, verdict } from './now.js';
+import { clusterStatus, overviewView } from './overview.js';
 import { stackView } from './stack.js';
 import { cluster, connect, state } from './store.js';
-import { ago, icon } from './words.js';
+import { ago, icon } from './format.js';
 
 const VIEWS = {
-  '': ['Now', nowView],
+  '': ['Overview', overviewView],
   nodes: ['Nodes', nodesView],
   history: ['History', historyView],
   events: ['Events', eventsView],
@@ -21,55 +21,55 @@ const ui = {
   only: '',
   kind: '',
   find: '',
-  lit: '',
+  highlighted: '',
   pair: null,
   open: new Set(),
   set(values) {
     Object.assign(this, values);
-    draw();
+    scheduleRender();
   },
   toggle(id) {
     this.open.has(id) ? this.open.delete(id) : this.open.add(id);
-    draw();
+    scheduleRender();
   },
 };
 
-const place = () => location.hash.replace(/^#\/?/, '').split('/').map(decodeURIComponent);
-const EVERY = 250; // ms between two drawings of news; what a person does is drawn with the next frame
-let soon = 0,
-  later = 0,
-  drawn = 0;
-let said = '';
+const route = () => location.hash.replace(/^#\/?/, '').split('/').map(decodeURIComponent);
+const RENDER_INTERVAL = 250; // minimum ms between renders for server updates; user input renders on the next frame
+let frameRequest = 0,
+  renderTimer = 0,
+  lastRender = 0;
+let lastStatus = '';
 
-function draw() {
-  soon ||= requestAnimationFrame(render);
+function scheduleRender() {
+  frameRequest ||= requestAnimationFrame(render);
 }
 
-/** However much arrives until then is drawn once, and nothing while nobody looks. */
-function news() {
-  if (document.hidden) head();
-  else later ||= setTimeout(draw, drawn + EVERY - performance.now());
+/** Schedule a throttled render after a server update. In a hidden tab, update only the title and icon. */
+function onUpdate() {
+  if (document.hidden) updateTitle();
+  else renderTimer ||= setTimeout(scheduleRender, lastRender + RENDER_INTERVAL - performance.now());
 }
 
 function render() {
-  soon = later = 0;
-  drawn = performance.now();
-  const [name, ...rest] = place(),
+  frameRequest = renderTimer = 0;
+  lastRender = performance.now();
+  const [name, ...rest] = route(),
     [, view] = VIEWS[name] ?? VIEWS[''];
   patch(document.getElementById('top'), header(name));
   patch(document.getElementById('main'), view(ui, ...rest));
-  head();
+  updateTitle();
 }
 
-/** The tab's title and icon, which are seen from other tabs too; a change is also said to screen readers. */
-function head() {
-  const { look, text } = state.live === 'lost' ? { look: 'idle', text: 'No connection' } : verdict();
-  document.documentElement.dataset.look = look;
-  if (said === text) return;
+/** Update the tab's title and icon, and announce status changes to screen readers. */
+function updateTitle() {
+  const { status, text } = state.live === 'lost' ? { status: 'idle', text: 'No connection' } : clusterStatus();
+  document.documentElement.dataset.status = status;
+  if (lastStatus === text) return;
   document.title = `${text} · stackd`;
-  document.querySelector('link[rel=icon]').href = `icons/${look}.svg`;
-  if (said) document.getElementById('said').textContent = text;
-  said = text;
+  document.querySelector('link[rel=icon]').href = `icons/${status}.svg`;
+  if (lastStatus) document.getElementById('announcement').textContent = text;
+  lastStatus = text;
 }
 
 function header(current) {
@@ -84,7 +84,7 @@ function header(current) {
           h('a', { key: name, href: '#/' + name, 'aria-current': name === current ? 'page' : null }, title),
         ),
     ),
-    h('button.find', { type: 'button', onclick: find, 'aria-keyshortcuts': 'Control+K' }, 'Find ', h('kbd', {}, 'Ctrl K')),
+    h('button.find', { type: 'button', onclick: openSearch, 'aria-keyshortcuts': 'Control+K' }, 'Search ', h('kbd', {}, 'Ctrl K')),
     h(
       'p.live',
       {},
@@ -93,8 +93,8 @@ function header(current) {
         : state.live === 'lost'
           ? [
               icon('bad'),
-              h('strong', { title: state.lost }, state.barred || 'No connection. '),
-              state.heard > 0 && [' This is from ', ago(new Date(state.heard).toISOString())],
+              h('strong', { title: state.lost }, state.authError || 'No connection. '),
+              state.lastUpdate > 0 && [' Last update ', ago(new Date(state.lastUpdate).toISOString())],
             ]
           : [icon('idle'), state.live],
     ),
@@ -102,8 +102,8 @@ function header(current) {
   ];
 }
 
-/** Goes anywhere by name. */
-function find() {
+/** Open the search dialog for stacks, services, nodes and commits. */
+function openSearch() {
   const dialog = document.getElementById('dialog');
   const all = [
     ...[...state.services.values()].map((service) => [service.name, 'service', `#/stack/${service.stack}/${service.name}`]),
@@ -129,7 +129,7 @@ function find() {
             if (found[0]) location.hash = found[0][2];
           },
         },
-        h('h2.unseen', { id: 'dialog-title' }, 'Find'),
+        h('h2.visually-hidden', { id: 'dialog-title' }, 'Search'),
         h('input', {
           type: 'search',
           placeholder: 'Stack, service, node or commit',
@@ -143,7 +143,7 @@ function find() {
           'ul.found',
           {},
           found.map(([name, kind, href]) =>
-            h('li', { key: kind + name }, h('a', { href, onclick: () => dialog.close() }, name, h('span.soft', {}, kind))),
+            h('li', { key: kind + name }, h('a', { href, onclick: () => dialog.close() }, name, h('span.muted', {}, kind))),
           ),
         ),
       ),
@@ -168,8 +168,8 @@ addEventListener('keydown', (event) => {
   )
     return;
   event.preventDefault();
-  find();
+  openSearch();
 });
-document.addEventListener('visibilitychange', () => document.hidden || draw());
+document.addEventListener('visibilitychange', () => document.hidden || scheduleRender());
 
-connect(news);
+connect(onUpdate);

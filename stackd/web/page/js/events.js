@@ -1,32 +1,32 @@
-// What was decided and why, and who did what.
+// The Events view: the cluster's event log, with filters and search.
 
 import { h } from './dom.js';
 import { state } from './store.js';
-import { ago, who } from './words.js';
+import { ago, principalName } from './format.js';
 
-const KINDS = { '': 'All', people: 'By people and sources', bad: 'Failures' };
+const KINDS = { '': 'All', users: 'Users and sources', bad: 'Failures' };
 const BAD = /failed|unplaceable|paused|rolled_back|rollback_started/;
-export const happened = (event) =>
+export const eventLabel = (event) =>
   event.kind
     .replace('.', ' ')
     .replaceAll('_', ' ')
     .replace(/^rollout (?=rollback)/, '');
-export const shorter = (text) => text.replace(/\b([0-9a-f]{7})[0-9a-f]{25,33}\b/g, '$1');
+export const shortenHashes = (text) => text.replace(/\b([0-9a-f]{7})[0-9a-f]{25,33}\b/g, '$1');
 
-const AROUND = 6; // lines in which the same is looked for: a task that crashes again and again makes several kinds in turn
+const DEDUP_WINDOW = 6; // recent rows to search for a duplicate: a crash loop alternates between several event kinds
 
-/** What happened again and again is one line, with a count. The newest first. */
-function folded(events) {
+/** Collapse repeated events into one row with a count. Events are ordered newest first. */
+function collapseRepeats(events) {
   const lines = [];
   for (const event of events) {
     const same = (line) => line.kind === event.kind && line.subject === event.subject && line.message === event.message;
-    const known = lines.slice(-AROUND).find(same);
+    const known = lines.slice(-DEDUP_WINDOW).find(same);
     if (known) known.count += 1;
     else lines.push({ ...event, count: 1 });
   }
   return lines;
 }
-const somebody = (event) => !event.principal.startsWith('system:');
+const isUserAction = (event) => !event.principal.startsWith('system:');
 
 export function eventsView(ui) {
   const text = ui.find.toLowerCase();
@@ -34,7 +34,7 @@ export function eventsView(ui) {
     .reverse()
     .filter(
       (event) =>
-        (ui.kind !== 'people' || somebody(event)) &&
+        (ui.kind !== 'users' || isUserAction(event)) &&
         (ui.kind !== 'bad' || BAD.test(event.kind)) &&
         (!text || `${event.kind} ${event.subject} ${event.message} ${event.principal}`.toLowerCase().includes(text)),
     );
@@ -45,7 +45,7 @@ export function eventsView(ui) {
       { key: 'bar' },
       h(
         'div.choices',
-        { role: 'group', 'aria-label': 'Which events' },
+        { role: 'group', 'aria-label': 'Event filter' },
         Object.entries(KINDS).map(([kind, label]) =>
           h(
             'button',
@@ -65,16 +65,16 @@ export function eventsView(ui) {
     h(
       'ol.rows.events',
       { key: 'list' },
-      folded(events)
+      collapseRepeats(events)
         .map((event) =>
           h(
             'li',
             { key: event.seq, class: BAD.test(event.kind) ? 'bad' : null },
-            h('span.soft', {}, ago(event.at)),
-            h('span.kind', {}, happened(event)),
-            h('b', {}, shorter(event.subject)),
-            h('span', {}, shorter(event.message), event.count > 1 && h('strong', {}, `, ${event.count} times`)),
-            h('span.soft', {}, who(event.principal)),
+            h('span.muted', {}, ago(event.at)),
+            h('span.kind', {}, eventLabel(event)),
+            h('b', {}, shortenHashes(event.subject)),
+            h('span', {}, shortenHashes(event.message), event.count > 1 && h('strong', {}, `, ${event.count} times`)),
+            h('span.muted', {}, principalName(event.principal)),
           ),
         ),
     ),

@@ -1,10 +1,10 @@
-// Which revision did what, how it ended and how long it took; any two side by side.
+// The History view: revisions with their results and durations, and a comparison of any two.
 
-import { doing } from './actions.js';
+import { actionButton } from './actions.js';
 import { h } from './dom.js';
-import { field } from './now.js';
+import { field } from './overview.js';
 import { state } from './store.js';
-import { ago, badge, few, maker, short, span } from './words.js';
+import { ago, authorOf, badge, duration, plural, shortHash } from './format.js';
 
 export function historyView(ui) {
   const revisions = [...state.revisions.values()].sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
@@ -15,10 +15,10 @@ export function historyView(ui) {
       type: 'radio',
       name: which ? 'from' : 'to',
       checked: revision.id === (which ? from : to),
-      'aria-label': `Compare ${which ? 'from' : 'to'} ${short(revision.commit)}`,
+      'aria-label': `Compare ${which ? 'from' : 'to'} ${shortHash(revision.commit)}`,
       onchange: () => pick(which, revision.id),
     });
-  if (!revisions.length) return [h('h1', { key: 'none' }, 'History'), h('p', { key: 'why' }, 'Nothing was deployed yet.')];
+  if (!revisions.length) return [h('h1', { key: 'none' }, 'History'), h('p', { key: 'why' }, 'Nothing has been deployed yet.')];
   return [
     h('header.title', { key: 'title' }, h('h1', {}, 'History')),
     h(
@@ -31,7 +31,7 @@ export function historyView(ui) {
           'div',
           {},
           h(
-            'p.rows.heads',
+            'p.rows.column-headers',
             { 'aria-hidden': 'true' },
             ['From', 'To', 'Revision', 'Result'].map((text) => h('span', {}, text)),
           ),
@@ -47,8 +47,8 @@ export function historyView(ui) {
                 h(
                   'div',
                   {},
-                  h('p', {}, h('code', {}, short(revision.commit)), ' ', revision.subject),
-                  h('p.soft', {}, maker(revision), ', ', ago(revision.deployed_at)),
+                  h('p', {}, h('code', {}, shortHash(revision.commit)), ' ', revision.subject),
+                  h('p.muted', {}, authorOf(revision), ', ', ago(revision.deployed_at)),
                 ),
                 h(
                   'div',
@@ -57,9 +57,9 @@ export function historyView(ui) {
                     'p',
                     {},
                     badge(revision.result),
-                    revision.duration_seconds != null && h('span.soft', {}, ` in ${span(revision.duration_seconds)}`),
+                    revision.duration_seconds != null && h('span.muted', {}, ` in ${duration(revision.duration_seconds)}`),
                   ),
-                  h('p.soft', {}, revision.message),
+                  h('p.muted', {}, revision.message),
                 ),
               ),
             ),
@@ -72,7 +72,7 @@ export function historyView(ui) {
 }
 
 function compare(revisions, from, to) {
-  if (revisions.length < 2) return h('section.compare', {}, h('p.soft', {}, 'Two revisions can be compared here.'));
+  if (revisions.length < 2) return h('section.compare', {}, h('p.muted', {}, 'At least two revisions are needed for a comparison.'));
   const at = (id) => revisions.findIndex((revision) => revision.id === id);
   const [newer, older] = [at(to), at(from)].sort((a, b) => a - b);
   const fields = new Map();
@@ -85,7 +85,7 @@ function compare(revisions, from, to) {
   return h(
     'section.compare',
     { 'aria-live': 'polite' },
-    h('h2', {}, 'From ', h('code', {}, short(revisions[older].commit)), ' to ', h('code', {}, short(revisions[newer].commit))),
+    h('h2', {}, 'From ', h('code', {}, shortHash(revisions[older].commit)), ' to ', h('code', {}, shortHash(revisions[newer].commit))),
     services.length
       ? services.map(([name, changes]) =>
           h(
@@ -101,23 +101,23 @@ function compare(revisions, from, to) {
                   {},
                   h('span', {}, change.field || change.action),
                   field(change),
-                  change.file && h('code.soft', {}, `${change.file}:${change.line}`),
+                  change.file && h('code.muted', {}, `${change.file}:${change.line}`),
                 ),
               ),
             ),
           ),
         )
-      : h('p', {}, 'They say the same.'),
+      : h('p', {}, 'No differences.'),
     h(
-      'p.next',
+      'p.actions',
       {},
       revisions[older].kept &&
-        doing(
+        actionButton(
           'revision',
           { commit: revisions[older].commit, source: revisions[older].source },
-          `Go back to ${short(revisions[older].commit)}…`,
+          `Roll back to ${shortHash(revisions[older].commit)}…`,
         ),
-      h('span.soft', {}, `${few(services.length, 'service')} would change`),
+      h('span.muted', {}, `${plural(services.length, 'service')} would change`),
     ),
   );
 }

@@ -1,8 +1,8 @@
-// Lines of many tasks as one stream. Written past the view layer: lines come and go by the thousand.
+// The log pane: merged logs of several tasks. It bypasses the virtual DOM, because it handles thousands of lines.
 
-import { clock } from './words.js';
+import { clock } from './format.js';
 
-const MOST = 2000;
+const MAX_LINES = 2000;
 
 const make = (tag, props = {}, ...children) => {
   const el = Object.assign(document.createElement(tag), props);
@@ -10,21 +10,21 @@ const make = (tag, props = {}, ...children) => {
   return el;
 };
 
-/** Fills an element with the logs of some services, and goes on for as long as it is on the page. */
+/** Stream the logs of `services` into `root` until it is removed from the document. */
 export function logPane(root, services) {
   const search = make('input', { type: 'search', placeholder: 'Search the logs', ariaLabel: 'Search the logs' });
   const filter = make('input', { type: 'checkbox' }),
     errors = make('input', { type: 'checkbox' });
-  const found = make('span', { className: 'soft', role: 'status' });
-  const list = make('ol', { tabIndex: 0, ariaLabel: 'Lines of the log, the newest last' });
-  const latest = make('button', { type: 'button', className: 'latest', hidden: true, textContent: 'To the newest line' });
+  const found = make('span', { className: 'muted', role: 'status' });
+  const list = make('ol', { tabIndex: 0, ariaLabel: 'Log lines, oldest first' });
+  const latest = make('button', { type: 'button', className: 'latest', hidden: true, textContent: 'Jump to latest' });
   root.append(
     make('h2', { textContent: 'Logs' }),
     make(
       'div',
       { className: 'bar' },
       search,
-      make('label', {}, filter, ' Only what matches'),
+      make('label', {}, filter, ' Only matches'),
       make('label', {}, errors, ' Only errors'),
       found,
     ),
@@ -56,7 +56,7 @@ export function logPane(root, services) {
     mark(el, line);
     return el;
   };
-  // A match is marked where it stands, and the lines around it stay, unless one asks for matches only.
+  // Highlight a search match in place. Other lines stay visible unless "Only matches" is checked.
   const mark = (el, line) => {
     const text = search.value.toLowerCase(),
       at = text ? line.line.toLowerCase().indexOf(text) : -1;
@@ -81,22 +81,22 @@ export function logPane(root, services) {
     const last = shown.at(-1)?.[1].at ?? '';
     shown.push(...fresh);
     if (fresh[0][1].at < last) {
-      shown.sort(([, a], [, b]) => (a.at < b.at ? -1 : a.at > b.at ? 1 : 0)); // tasks of other nodes answer later
+      shown.sort(([, a], [, b]) => (a.at < b.at ? -1 : a.at > b.at ? 1 : 0)); // lines from other nodes can arrive late
       list.append(...shown.map(([el]) => el));
     }
-    for (const [el] of shown.splice(0, Math.max(0, shown.length - MOST))) el.remove();
+    for (const [el] of shown.splice(0, Math.max(0, shown.length - MAX_LINES))) el.remove();
     if (follow) bottom();
   };
-  const again = () => {
+  const applyFilters = () => {
     const hits = shown.filter(([el, line]) => mark(el, line)).length;
     found.textContent = search.value ? `${hits} found` : '';
     if (search.value && hits && !filter.checked)
       list.querySelector('li:not([hidden]) mark:last-of-type')?.scrollIntoView({ block: 'nearest' });
     else if (follow) bottom();
   };
-  search.oninput = filter.onchange = errors.onchange = again;
+  search.oninput = filter.onchange = errors.onchange = applyFilters;
 
-  // A stream begins with the last lines of each task, also after the connection was lost.
+  // Every connection, including a reconnect, starts with the last lines of each task, so clear the list first.
   const stream = new EventSource('logs?services=' + services.map(encodeURIComponent).join(','));
   stream.onopen = () => {
     list.replaceChildren();

@@ -1,9 +1,9 @@
-// What runs where, with what is free. The tasks of one service light up together.
+// The Nodes view: each node's tasks and free resources. Hovering over a service highlights its tasks on all nodes.
 
-import { doing } from './actions.js';
+import { actionButton } from './actions.js';
 import { h, memo } from './dom.js';
-import { slotsOf, state, tasksOn } from './store.js';
-import { bytes, few, icon, local, slotLook } from './words.js';
+import { slotsByService, state, tasksByNode } from './store.js';
+import { bytes, icon, plural, slotStatus, unscopedName } from './format.js';
 
 export function nodesView(ui) {
   const nodes = [...state.nodes.values()].sort((a, b) => (a.hostname < b.hostname ? -1 : 1));
@@ -11,16 +11,16 @@ export function nodesView(ui) {
     h(
       'header.title',
       { key: 'title' },
-      h('h1', {}, few(nodes.length, 'node')),
-      h('p.soft', {}, 'Free is what no task has reserved.'),
+      h('h1', {}, plural(nodes.length, 'node')),
+      h('p.muted', {}, 'Free resources are those not reserved by any task.'),
     ),
-    waiting(tasksOn.get('') ?? []),
+    waiting(tasksByNode.get('') ?? []),
     h(
       'div.nodes',
       { key: 'nodes' },
       nodes.map((node) => {
-        const tasks = tasksOn.get(node.hostname) ?? [];
-        return memo('node ' + node.id, [node, tasks, ui.lit], () => nodeCard(ui, node, tasks));
+        const tasks = tasksByNode.get(node.hostname) ?? [];
+        return memo('node ' + node.id, [node, tasks, ui.highlighted], () => nodeCard(ui, node, tasks));
       }),
     ),
   ];
@@ -36,7 +36,7 @@ function waiting(tasks) {
     h(
       'p',
       {},
-      h('strong', {}, `${few(tasks.length, 'task')} without a node: `),
+      h('strong', {}, `${plural(tasks.length, 'task')} waiting for a node: `),
       [...new Set(tasks.map((task) => task.service))].join(', '),
       problems.map((problem) => [': ', problem.why]),
     ),
@@ -53,7 +53,7 @@ function nodeCard(ui, node, tasks) {
     { key: node.id },
     h('h2', {}, icon(node.state === 'ready' ? 'ok' : 'bad'), node.hostname),
     h(
-      'p.soft',
+      'p.muted',
       {},
       [
         node.state,
@@ -70,34 +70,34 @@ function nodeCard(ui, node, tasks) {
       {},
       services.map(([name, own]) => {
         const service = state.services.get(name) ?? { name, stack: tasks[0].stack },
-          lit = () => ui.set({ lit: name }),
-          dark = () => ui.set({ lit: '' });
+          highlight = () => ui.set({ highlighted: name }),
+          clearHighlight = () => ui.set({ highlighted: '' });
         return h(
           'li',
           {
             key: name,
-            class: ui.lit === name ? 'lit' : ui.lit ? 'dim' : null,
-            onmouseenter: lit,
-            onmouseleave: dark,
-            onfocusin: lit,
-            onfocusout: dark,
+            class: ui.highlighted === name ? 'highlighted' : ui.highlighted ? 'dim' : null,
+            onmouseenter: highlight,
+            onmouseleave: clearHighlight,
+            onfocusin: highlight,
+            onfocusout: clearHighlight,
           },
-          h('a', { href: `#/stack/${service.stack}/${name}` }, h('span.soft', {}, service.stack, ' '), local(service)),
+          h('a', { href: `#/stack/${service.stack}/${name}` }, h('span.muted', {}, service.stack, ' '), unscopedName(service)),
           h(
             'span.squares',
-            { role: 'img', 'aria-label': few(own.length, 'task') },
-            own.map((task) => h('i.sq.' + look(task), { key: task.id, title: task.name })),
+            { role: 'img', 'aria-label': plural(own.length, 'task') },
+            own.map((task) => h('i.sq.' + taskStatus(task), { key: task.id, title: task.name })),
           ),
         );
       }),
     ),
-    h('p.next', {}, doing(node.availability === 'active' ? 'drain' : 'activate', { node: node.hostname })),
+    h('p.actions', {}, actionButton(node.availability === 'active' ? 'drain' : 'activate', { node: node.hostname })),
   );
 }
 
-/** One that doesn't run looks as its slot does: a task that is started again and again isn't just starting. */
-const look = (task) =>
-  slotLook(task.state === 'running' ? [task] : (slotsOf.get(task.service)?.get(task.slot || task.node) ?? [task]))[0];
+/** Return a task's status class. A task that isn't running takes its slot's status, so that a crash loop shows as failing. */
+const taskStatus = (task) =>
+  slotStatus(task.state === 'running' ? [task] : (slotsByService.get(task.service)?.get(task.slot || task.node) ?? [task]))[0];
 
 const gauge = (name, share, free) =>
   h(

@@ -1,13 +1,26 @@
-// One stack, or one service of it: its tasks by slot with their history, where they run, what they write, and the change
-// that made it so.
+// The view of a stack or of one service: tasks by slot with their history, placement, logs, and the revision that last
+// changed it.
 
-import { doing } from './actions.js';
+import { actionButton } from './actions.js';
 import { h } from './dom.js';
 import { logPane } from './logs.js';
-import { field, isRolling, problemCard, rollout } from './now.js';
-import { cluster, slotsOf, state } from './store.js';
+import { field, isRolling, problemCard, rollout } from './overview.js';
+import { cluster, slotsByService, state } from './store.js';
 import { whyButton } from './why.js';
-import { ago, badge, causeOf, count, few, icon, local, maker, short, slotLook, squares, tag } from './words.js';
+import {
+  ago,
+  authorOf,
+  badge,
+  count,
+  icon,
+  lastRevisionOf,
+  plural,
+  shortHash,
+  slotStatus,
+  squares,
+  tag,
+  unscopedName,
+} from './format.js';
 
 export function stackView(ui, name, only) {
   const stack = state.stacks.get(name);
@@ -15,7 +28,7 @@ export function stackView(ui, name, only) {
   const shown = only ? all.filter((service) => service.name === only) : all;
   if (!stack || !shown.length)
     return [
-      h('h1', { key: 'gone' }, `There is no ${only ?? name}`),
+      h('h1', { key: 'gone' }, `${only ?? name} not found`),
       h('p', { key: 'back' }, h('a', { href: '#/' }, 'Back to all stacks')),
     ];
   const names = shown.map((service) => service.name),
@@ -25,32 +38,32 @@ export function stackView(ui, name, only) {
     h(
       'header.title',
       { key: 'title' },
-      h('h1', {}, only ? local(service) : name),
+      h('h1', {}, only ? unscopedName(service) : name),
       badge(only ? service.health : stack.health),
       badge(stack.sync),
       h(
-        'p.next',
+        'p.actions',
         {},
         only
           ? [
               whyButton(only),
-              doing('restart', { service: only }),
-              service.mode === 'replicated' && doing('scale', { service: only }),
-              doing('rollback', { service: only }),
+              actionButton('restart', { service: only }),
+              service.mode === 'replicated' && actionButton('scale', { service: only }),
+              actionButton('rollback', { service: only }),
             ]
-          : stack.source && doing('sync', { source: stack.source }),
+          : stack.source && actionButton('sync', { source: stack.source }),
       ),
     ),
     all.length > 1 &&
       h(
         'nav.tabs',
         { key: 'tabs', 'aria-label': 'Services of ' + name },
-        h('a', { href: '#/stack/' + name, 'aria-current': only ? null : 'page' }, 'All of ' + name),
+        h('a', { href: '#/stack/' + name, 'aria-current': only ? null : 'page' }, 'All services'),
         all.map((each) =>
           h(
             'a',
             { key: each.name, href: `#/stack/${name}/${each.name}`, 'aria-current': each.name === only ? 'page' : null },
-            local(each),
+            unscopedName(each),
             ' ',
             squares(each),
           ),
@@ -59,7 +72,7 @@ export function stackView(ui, name, only) {
     problems.length > 0 &&
       h(
         'section',
-        { key: 'problems', 'aria-label': 'What is wrong' },
+        { key: 'problems', 'aria-label': 'Problems' },
         problems.map((problem) => problemCard(problem, true)),
       ),
     h(
@@ -68,7 +81,7 @@ export function stackView(ui, name, only) {
       h(
         'div',
         {},
-        shown.some(isRolling) && h('section', { key: 'rolling' }, h('h2', {}, 'Under way'), shown.filter(isRolling).map(rollout)),
+        shown.some(isRolling) && h('section', { key: 'rolling' }, h('h2', {}, 'Rollouts'), shown.filter(isRolling).map(rollout)),
         cause(names),
         shown.map((each) => slots(ui, each, shown.length > 1)),
         placement(shown),
@@ -79,21 +92,21 @@ export function stackView(ui, name, only) {
 }
 
 function cause(names) {
-  const revision = causeOf(names);
+  const revision = lastRevisionOf(names);
   return (
     revision &&
     h(
       'section',
       { key: 'cause' },
-      h('h2', {}, 'What made it so'),
+      h('h2', {}, 'Last change'),
       h(
         'p',
         {},
-        h('code', {}, short(revision.commit)),
+        h('code', {}, shortHash(revision.commit)),
         ' ',
         revision.subject && [h('q', {}, revision.subject), ' '],
         'by ',
-        maker(revision),
+        authorOf(revision),
         ', ',
         ago(revision.deployed_at),
       ),
@@ -108,7 +121,7 @@ function cause(names) {
               {},
               h('span', {}, change.field || `${change.action} ${change.service}`),
               field(change),
-              change.file && h('code.soft', {}, `${change.file}:${change.line}`),
+              change.file && h('code.muted', {}, `${change.file}:${change.line}`),
             ),
           ),
       ),
@@ -117,20 +130,20 @@ function cause(names) {
 }
 
 function slots(ui, service, named) {
-  const list = [...(slotsOf.get(service.name) ?? [])];
+  const list = [...(slotsByService.get(service.name) ?? [])];
   return h(
     'section',
     { key: service.name },
     h(
       'h2',
       {},
-      named ? local(service) + ': ' : '',
+      named ? unscopedName(service) + ': ' : '',
       count(service),
       service.mode.endsWith('job') ? '' : ' running',
       ' ',
-      h('code.soft', {}, service.image),
+      h('code.muted', {}, service.image),
       (cluster().newer_images ?? []).some((newer) => newer.services.includes(service.name)) &&
-        h('span.newer', {}, ' has a newer version under this tag'),
+        h('span.newer', {}, ' (a newer image is available for this tag)'),
     ),
     h(
       'div.scroll',
@@ -144,7 +157,7 @@ function slots(ui, service, named) {
           h(
             'tr',
             {},
-            ['Task', 'Node', 'Now', 'Version', 'Before'].map((text) => h('th', { scope: 'col' }, text)),
+            ['Task', 'Node', 'State', 'Version', 'History'].map((text) => h('th', { scope: 'col' }, text)),
           ),
         ),
         list.map(([slot, tasks]) => slotRows(ui, service, slot, tasks)),
@@ -154,7 +167,7 @@ function slots(ui, service, named) {
 }
 
 function slotRows(ui, service, slot, tasks) {
-  const [look, word] = slotLook(tasks),
+  const [status, word] = slotStatus(tasks),
     id = service.name + '.' + slot,
     open = ui.open.has(id);
   const task = tasks.find((each) => each.state === 'running') ?? tasks[0],
@@ -166,9 +179,9 @@ function slotRows(ui, service, slot, tasks) {
     h(
       'tr',
       {},
-      h('th', { scope: 'row' }, h('i.sq.' + look, { 'aria-hidden': 'true' }), typeof slot === 'number' ? slot : ''),
-      h('td', {}, task.node || 'none yet'),
-      h('td', {}, word, ' ', h('span.soft', {}, ago(task.updated_at, ''))),
+      h('th', { scope: 'row' }, h('i.sq.' + status, { 'aria-hidden': 'true' }), typeof slot === 'number' ? slot : ''),
+      h('td', {}, task.node || 'unassigned'),
+      h('td', {}, word, ' ', h('span.muted', {}, ago(task.updated_at, ''))),
       h('td', {}, tag(task.image)),
       h(
         'td',
@@ -177,7 +190,7 @@ function slotRows(ui, service, slot, tasks) {
           h(
             'button.plain',
             { type: 'button', 'aria-expanded': String(open), onclick: () => ui.toggle(id) },
-            failed ? `${failed} failed` : few(before.length, 'task'),
+            failed ? `${failed} failed` : plural(before.length, 'task'),
           ),
       ),
     ),
@@ -188,7 +201,7 @@ function slotRows(ui, service, slot, tasks) {
           { key: each.id },
           h('td'),
           h('td', {}, each.node),
-          h('td', {}, each.error || each.state, ' ', h('span.soft', {}, ago(each.updated_at))),
+          h('td', {}, each.error || each.state, ' ', h('span.muted', {}, ago(each.updated_at))),
           h('td', {}, tag(each.image)),
           h('td'),
         ),
@@ -204,9 +217,9 @@ function placement(services) {
   return h(
     'section',
     { key: 'placement' },
-    h('h2', {}, 'Where it runs'),
+    h('h2', {}, 'Placement'),
     h(
-      'ul.places',
+      'ul.placement',
       {},
       [...state.nodes.values()].map(({ hostname: node }) =>
         h('li', { key: node }, h('a', { href: '#/nodes' }, node), ' ', here[node] ?? icon('idle')),

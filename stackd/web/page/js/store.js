@@ -1,5 +1,5 @@
-// What the page knows of the cluster. One stream of Server-Sent Events keeps it true: each message says which records are new
-// or gone. Views only read from here.
+// The dashboard's copy of the cluster state. One Server-Sent Events stream updates it: each message lists the changed and
+// deleted records. Views only read from this store.
 
 const KEYS = {
   clusters: 'cluster_id',
@@ -13,44 +13,44 @@ const KEYS = {
   events: 'seq',
 };
 
-export const state = { live: 'connecting', heard: 0, lost: '', barred: '', me: {} };
+export const state = { live: 'connecting', lastUpdate: 0, lost: '', authError: '', me: {} };
 for (const table in KEYS) state[table] = new Map();
-/** Tasks of each service by slot, the newest first; and those of each node that aren't over ('' are without a node). A value is
- *  replaced as a whole when one of its tasks changes, so that views can tell by comparing. */
-export const slotsOf = new Map();
-export const tasksOn = new Map();
+/** Tasks by service and slot, newest first, and unfinished tasks by node ('' for unassigned tasks). A value is replaced
+ *  whenever one of its tasks changes, so that views can detect changes by identity. */
+export const slotsByService = new Map();
+export const tasksByNode = new Map();
 
 export const now = () => Date.now();
 export const csrf = () => state.me.csrf ?? '';
 export const cluster = () => [...state.clusters.values()][0] ?? {};
 
-/** Goes on for as long as the page is open. `changed` is called after each message. The first message of a stream is the whole
- *  state, so whatever was missed while the connection was down needs no care. */
+/** Subscribe to state updates, calling `changed` after each message. Every connection starts with a full snapshot, so
+ *  updates missed during a disconnect don't matter. */
 export function connect(changed) {
   const stream = new EventSource('watch');
   stream.onmessage = (message) => {
-    take(JSON.parse(message.data));
+    applyMessage(JSON.parse(message.data));
     if (state.lost) state.live = 'lost';
-    else if (state.heard) state.live = 'live';
-    else return; // so far only who looks at it
+    else if (state.lastUpdate) state.live = 'live';
+    else return; // only the user's identity has arrived so far
     changed();
   };
   stream.onerror = async () => {
     state.live = 'lost';
     changed();
-    if (stream.readyState !== EventSource.CLOSED) return; // else it tries again by itself
-    const answer = await fetch('why').catch(() => null);
-    state.barred = answer?.status === 403 ? await answer.text() : '';
+    if (stream.readyState !== EventSource.CLOSED) return; // EventSource reconnects automatically
+    const response = await fetch('why').catch(() => null);
+    state.authError = response?.status === 403 ? await response.text() : '';
     changed();
   };
 }
 
-function take(message) {
-  if (message.whole) for (const table of [...Object.keys(KEYS).map((name) => state[name]), slotsOf, tasksOn]) table.clear();
+function applyMessage(message) {
+  if (message.whole) for (const table of [...Object.keys(KEYS).map((name) => state[name]), slotsByService, tasksByNode]) table.clear();
   const services = new Set(),
     nodes = new Set();
   const touch = (task) => task && (services.add(task.service), nodes.add(task.node));
-  if (message.whole || (state.heard && !message.lost)) state.heard = now();
+  if (message.whole || (state.lastUpdate && !message.lost)) state.lastUpdate = now();
   for (const [name, value] of Object.entries(message)) {
     if (!KEYS[name]) {
       if (!['gone', 'whole'].includes(name)) state[name] = value;
@@ -72,9 +72,9 @@ function take(message) {
 
 function group(services, nodes) {
   const tasks = new Map([...services].map((service) => [service, new Map()]));
-  for (const node of nodes) tasksOn.set(node, []);
+  for (const node of nodes) tasksByNode.set(node, []);
   for (const task of state.tasks.values()) {
-    if (nodes.has(task.node) && task.desired_state !== 'shutdown' && task.state !== 'complete') tasksOn.get(task.node).push(task);
+    if (nodes.has(task.node) && task.desired_state !== 'shutdown' && task.state !== 'complete') tasksByNode.get(task.node).push(task);
     const slots = tasks.get(task.service);
     if (!slots) continue;
     const slot = task.slot || task.node;
@@ -84,7 +84,7 @@ function group(services, nodes) {
   for (const [service, slots] of tasks) {
     for (const list of slots.values())
       list.sort((a, b) => (a.created_at < b.created_at ? 1 : a.created_at > b.created_at ? -1 : order(a) - order(b)));
-    slotsOf.set(service, new Map([...slots].sort(([a], [b]) => (a < b ? -1 : 1))));
+    slotsByService.set(service, new Map([...slots].sort(([a], [b]) => (a < b ? -1 : 1))));
   }
 }
 

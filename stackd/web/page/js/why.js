@@ -1,9 +1,9 @@
-// Why a service is as it is: what each node has against its tasks, and what has become of them. The words of `stackd why`.
+// The "Why?" dialog, equivalent to `stackd why`: why nodes rejected a service's pending tasks, and the task history.
 
 import { h, patch } from './dom.js';
-import { ago, short, withCode } from './words.js';
+import { ago, shortHash, withCode } from './format.js';
 
-/** A button that asks for it and shows the answer. */
+/** Return a button that opens the "Why?" dialog for a service. */
 export const whyButton = (name) => h('button', { key: 'why', type: 'button', onclick: () => open(name) }, 'Why?');
 
 async function open(name) {
@@ -14,17 +14,17 @@ async function open(name) {
       h(
         'form.why',
         { key: 'why ' + name, method: 'dialog' },
-        h('h2', { id: 'dialog-title' }, 'Why is ', name, ' as it is?'),
+        h('h2', { id: 'dialog-title' }, 'Status of ', name),
         content,
-        h('p.soft', {}, 'The same as ', h('code', {}, `stackd why ${name}`)),
-        h('p.next', {}, h('button.strong', { type: 'submit' }, 'Close')),
+        h('p.muted', {}, 'CLI equivalent: ', h('code', {}, `stackd why ${name}`)),
+        h('p.actions', {}, h('button.strong', { type: 'submit' }, 'Close')),
       ),
     );
-  show(h('p', {}, 'Asking the cluster…'));
+  show(h('p', {}, 'Loading…'));
   dialog.showModal();
-  const answer = await fetch('why?name=' + encodeURIComponent(name)).catch(() => null);
-  const found = await answer?.json().catch(() => null);
-  if (!answer?.ok) return show(h('p.answer', { role: 'alert' }, found?.message ?? 'No answer.'));
+  const response = await fetch('why?name=' + encodeURIComponent(name)).catch(() => null);
+  const found = await response?.json().catch(() => null);
+  if (!response?.ok) return show(h('p.error-message', { role: 'alert' }, found?.message ?? 'No response from the server.'));
   show(h('p', {}, withCode(found.sentence)), found.waiting.map(waiting), steps(found.steps));
 }
 
@@ -33,21 +33,21 @@ const waiting = (one) =>
     'section',
     { key: one.task },
     h('h3', {}, one.task, one.more > 0 && ` and ${one.more} more`),
-    one.nearest && h('p', {}, 'What would help: ', withCode(one.nearest)),
+    one.nearest && h('p', {}, 'Suggested fix: ', withCode(one.nearest)),
     table(
-      ['Node', 'Why not', 'What would help'],
-      one.nodes.map((node) => [node.node, node.reasons.join('; ') || 'would take it now', withCode(node.change)]),
+      ['Node', 'Reason', 'Suggested fix'],
+      one.nodes.map((node) => [node.node, node.reasons.join('; ') || 'can run the task now', withCode(node.change)]),
     ),
   );
 
 const steps = (list) =>
   table(
-    ['Task', 'What', 'When', 'Why'],
+    ['Task', 'Event', 'Time', 'Reason'],
     list.map((step) => [
       step.task,
       step.step + (step.step === 'moved' ? ` from ${step.before} to ${step.node}` : step.node && ` on ${step.node}`) + (step.times > 1 ? `, ${step.times} times` : ''),
       ago(step.at),
-      [step.why, step.revision && [', with ', h('code', {}, short(step.revision)), step.file && ` ${step.file}:${step.line}`]],
+      [step.why, step.revision && [', revision ', h('code', {}, shortHash(step.revision)), step.file && ` ${step.file}:${step.line}`]],
     ]),
   );
 

@@ -1,0 +1,130 @@
+// Formatting of times, sizes and states. Every state has a label and a shape, so nothing depends on colour alone.
+
+import { h } from './dom.js';
+import { now, slotsByService, state } from './store.js';
+
+const UNITS = [
+  [86400, 'day', 'days'],
+  [3600, 'h', 'h'],
+  [60, 'min', 'min'],
+  [1, 's', 's'],
+];
+
+export function duration(seconds) {
+  for (const [size, one, many] of UNITS) {
+    const count = Math.floor(seconds / size);
+    if (count >= 1) return `${count} ${count === 1 ? one : many}`;
+  }
+  return '0 s';
+}
+
+/** Render a relative time such as "12 s ago" that updates every second. Its tooltip has the exact time. */
+export const ago = (at, after = ' ago') =>
+  at ? h('time', { key: 't' + at, datetime: at, 'data-after': after, title: new Date(at).toLocaleString(), ref: refreshTime }) : 'never';
+
+function refreshTime(time) {
+  const text = duration(Math.max(0, now() - Date.parse(time.getAttribute('datetime'))) / 1000) + time.dataset.after;
+  if (time.textContent !== text) time.textContent = text;
+}
+
+setInterval(() => document.hidden || document.querySelectorAll('time[data-after]').forEach(refreshTime), 1000);
+
+export const clock = (at) => new Date(at).toLocaleTimeString([], { hour12: false });
+export const bytes = (n) => (n >= 2 ** 30 ? `${+(n / 2 ** 30).toFixed(1)} GB` : `${Math.round(n / 2 ** 20)} MB`);
+export const shortHash = (commit) => commit.slice(0, 7);
+export const tag = (image) => image.slice(image.lastIndexOf(':') + 1);
+export const plural = (count, one, many = one + 's') => `${count} ${count === 1 ? one : many}`;
+export const unscopedName = (service) => service.name.slice(service.stack.length + 1);
+
+const SHAPES = {
+  ok: ['circle', 'M4.6 8.3l2.3 2.3 4.5-5'],
+  progress: ['circle', 'M4.5 8h6.4M8.4 5.4L11 8l-2.6 2.6'],
+  idle: ['circle', 'M5 8h6'],
+  warn: ['M8 .8l7.4 13.6H.6z', 'M8 5.6v4M8 11.9v.3'],
+  bad: ['M5 1h6l4 4v6l-4 4H5l-4-4V5z', 'M5.3 5.3l5.4 5.4M10.7 5.3l-5.4 5.4'],
+};
+
+export const icon = (status) =>
+  h(
+    'svg.icon.' + status,
+    { key: status, viewBox: '0 0 16 16', 'aria-hidden': 'true' },
+    SHAPES[status][0] === 'circle' ? h('circle', { cx: 8, cy: 8, r: 7.2 }) : h('path', { d: SHAPES[status][0] }),
+    h('path.mark', { d: SHAPES[status][1] }),
+  );
+
+export const STATUS_CLASS = {
+  synced: 'ok',
+  'out-of-sync': 'warn',
+  error: 'bad',
+  unknown: 'idle',
+  healthy: 'ok',
+  progressing: 'progress',
+  degraded: 'warn',
+  failed: 'bad',
+  converged: 'ok',
+  rolling: 'progress',
+  rolled_back: 'warn',
+  superseded: 'idle',
+};
+
+export const badge = (word) => h('span.badge.' + STATUS_CLASS[word], {}, icon(STATUS_CLASS[word]), word.replaceAll('_', ' '));
+
+/** Render text, turning the parts in backticks into <code> elements. */
+export const withCode = (text) => text.split('`').map((part, i) => (i % 2 ? h('code', {}, part) : part));
+
+/** Return the [CSS class, label] for a slot's current state. */
+export function slotStatus(list) {
+  const running = list.find((task) => task.state === 'running' && task.desired_state === 'running');
+  const task = list[0];
+  if (running && task !== running && task.current) return ['starting', 'running; replacement ready'];
+  if (running) return running.current ? ['new', 'running'] : ['old', 'running the previous version'];
+  if (task.state === 'complete') return ['done', 'done'];
+  if (task.state === 'pending') return ['wait', 'waiting for a node'];
+  if (list.some((each) => each.state === 'failed')) return ['fail', 'failing'];
+  return ['starting', 'starting'];
+}
+
+/** Render a service's slots as small status squares, with a text summary for screen readers. */
+export function squares(service, slots = slotsByService.get(service.name) ?? new Map()) {
+  const statuses = [...slots].map(([slot, list]) => [slot, ...slotStatus(list)]);
+  const counts = {};
+  for (const [, , word] of statuses) counts[word] = (counts[word] ?? 0) + 1;
+  const summary =
+    Object.entries(counts)
+      .map(([word, count]) => `${count} ${word}`)
+      .join(', ') || 'no tasks';
+  return h(
+    'span.squares' + (statuses.length > 100 ? '.tiny' : statuses.length > 12 ? '.small' : ''),
+    { role: 'img', 'aria-label': summary, title: summary },
+    statuses.map(([slot, status]) => h('i.sq.' + status, { key: slot })),
+  );
+}
+
+/** Format the number of running and desired tasks, or of completed runs for a job. */
+export function count(service) {
+  if (service.mode.endsWith('job')) return `${service.completed} of ${service.replicas} done`;
+  const slots = [...(slotsByService.get(service.name)?.values() ?? [])];
+  const running = slots.filter((list) => /running/.test(slotStatus(list)[1])).length;
+  return running === slots.length ? `${running}` : `${running} of ${slots.length}`;
+}
+
+/** Render the running image tag, or the old and new tags during an update. */
+export function versions(service) {
+  const other = [...(slotsByService.get(service.name)?.values() ?? [])].flat().find((task) => task.state === 'running' && !task.current);
+  return other && tag(other.image) !== tag(service.image)
+    ? [tag(other.image), ' → ', h('b', {}, tag(service.image))]
+    : tag(service.image);
+}
+
+const PRINCIPAL_NAMES = { 'system:stackd': 'stackd', 'local-user:0': 'root' };
+export const principalName = (principal) => PRINCIPAL_NAMES[principal] ?? principal.replace(/^source:/, 'source ').replace(/^[a-z-]+:/, '');
+
+/** Return a revision's commit author without the email address, or else the user who deployed it. */
+export const authorOf = (revision) => revision.author.replace(/ <.*@.*>$/, '') || principalName(revision.principal);
+
+export const revisionOf = (commit) => commit && [...state.revisions.values()].find((revision) => revision.commit === commit);
+/** Return the latest revision that changed any of the named services. */
+export const lastRevisionOf = (names) =>
+  [...state.revisions.values()]
+    .sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1))
+    .find((revision) => revision.changes.some((change) => names.includes(change.service)));

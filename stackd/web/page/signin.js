@@ -1,0 +1,20 @@
+// Exchanges the link's one-time code for a session cookie, then redirects to the dashboard. Served as /door.js.
+
+const code = location.hash.slice(1);
+const message = document.getElementById('message');
+const MAX_ATTEMPTS = 5; // browsers abort requests whenever the host's network interfaces change
+
+async function signIn(remaining = MAX_ATTEMPTS) {
+  const response = await fetch('/enter', { method: 'POST', body: code }).catch(() => null);
+  if (response || remaining === 1) return response;
+  await new Promise((resolve) => setTimeout(resolve, 300));
+  return signIn(remaining - 1);
+}
+
+if (code) {
+  const response = await signIn();
+  if (response?.ok) location.replace(await response.text());
+  else message.textContent = response ? await response.text() : 'Cannot reach the dashboard server. Check that `stackd ui` is still running.';
+} else {
+  message.textContent = 'To sign in, open the link printed by `stackd ui`.';
+}
