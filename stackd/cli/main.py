@@ -13,7 +13,7 @@ import click
 from stackd.base.errors import StackdError
 from stackd.cli.core.errors import describe, exit_code
 from stackd.cli.core.exit import end_after, interrupt_surely
-from stackd.cli.core.groups import LazyGroup
+from stackd.cli.core.groups import CommandEntry, SectionedGroup
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.options import example
 
@@ -21,51 +21,72 @@ COMPLETE_VARIABLE = "_STACKD_COMPLETE"
 """Environment variable set by the scripts from `stackd completion` to request completions."""
 
 
+SECTIONS = {
+    "Run a node": (
+        CommandEntry("up", "host.daemon:up", "Start a node and sync it with a directory or git repository."),
+        CommandEntry("down", "host.daemon:down", "Remove all stacks and tasks, and stop the daemon."),
+        CommandEntry("daemon", "host.daemon:daemon", "Run the daemon of a cluster node."),
+        CommandEntry("service-unit", "host.service_unit:service_unit", "Manage the daemon's systemd service."),
+        CommandEntry("doctor", "host.doctor:doctor", "Check this host for problems and suggest fixes."),
+    ),
+    "Write and deploy stacks": (
+        CommandEntry("new", "stacks.new:new", "Create a starter stack file."),
+        CommandEntry("validate", "stacks.validate:validate", "Validate stack files."),
+        CommandEntry("schema", "stacks.new:schema", "Print the JSON schema of stack files or source settings."),
+        CommandEntry("plan", "stacks.plan:plan", "Preview the changes that an apply would make."),
+        CommandEntry("apply", "stacks.apply:apply", "Deploy stack files and wait for them to converge."),
+    ),
+    "Deploy from git": (
+        CommandEntry("source", "sources.source:source", "Manage deployment sources."),
+        CommandEntry("sync", "sources.status:sync", "Sync sources now instead of at the next poll."),
+        CommandEntry("approve", "sources.approve:approve", "Approve and deploy a pending commit."),
+        CommandEntry("history", "sources.history:history", "List recent revisions, or show the changes of one."),
+        CommandEntry("diff", "sources.rollback:diff", "Show the changes between two revisions."),
+        CommandEntry("rollback", "sources.rollback:rollback", "Roll back all stacks to an earlier revision."),
+    ),
+    "Monitor and debug": (
+        CommandEntry("status", "sources.status:status", "Show the sync status and health of sources and stacks."),
+        CommandEntry("ps", "services.service:running", "List running tasks in the cluster."),
+        CommandEntry("why", "services.why:why", "Explain the state of a service or task."),
+        CommandEntry("events", "services.events:events", "Show cluster events."),
+        CommandEntry("stats", "tasks.stats:stats", "Show the resource usage of services' tasks."),
+        CommandEntry("exec", "tasks.exec:exec_", "Run a command in a running task."),
+        CommandEntry("cp", "tasks.cp:copy", "Copy files between a task and the local host."),
+        CommandEntry("ui", "host.ui:ui", "Open the web dashboard."),
+        CommandEntry("explain", "host.explain:explain", "Explain an error code."),
+    ),
+    "Manage resources": (
+        CommandEntry("stack", "stacks.stack:stack", "Manage stacks."),
+        CommandEntry("service", "services.service:service", "Manage services."),
+        CommandEntry("network", "objects.network:network", "Manage networks."),
+        CommandEntry("volume", "volumes.volume:volume", "Manage volumes and their backups."),
+        CommandEntry("backup", "volumes.backup:backup", "Manage backup targets."),
+        CommandEntry("config", "stacks.config:config", "Manage configs, or print stack files in canonical form."),
+        CommandEntry("secret", "objects.secret:secret", "Manage secrets and encrypt files for git."),
+        CommandEntry("image", "images.image:image", "Manage images."),
+        CommandEntry("registry", "images.registry:registry", "Manage the cluster's image registry logins."),
+    ),
+    "Manage the cluster": (
+        CommandEntry("cluster", "cluster.cluster:cluster", "Manage the cluster."),
+        CommandEntry("node", "cluster.node:node", "Manage nodes."),
+        CommandEntry("trust", "host.trust:trust", "Trust the cluster's certificates for local host names."),
+    ),
+    "Migrate from Docker": (
+        CommandEntry("import", "takeover.import_:import_", "Generate stack files from Docker Swarm or Compose."),
+        CommandEntry("release", "takeover.release:release", "Return a stack to Docker Compose or Swarm."),
+    ),
+    "Other commands": (
+        CommandEntry("completion", "host.daemon:completion", "Print a shell completion script."),
+        CommandEntry("version", "host.daemon:version", "Show the stackd version."),
+    ),
+}
+"""Top-level commands by help heading. A test checks that each summary is the first sentence of the command's own help."""
+
+
 @click.group(
-    cls=LazyGroup,
-    commands_at={
-        "up": "stackd.cli.commands.host.daemon:up",
-        "down": "stackd.cli.commands.host.daemon:down",
-        "daemon": "stackd.cli.commands.host.daemon:daemon",
-        "service-unit": "stackd.cli.commands.host.service_unit:service_unit",
-        "new": "stackd.cli.commands.stacks.new:new",
-        "validate": "stackd.cli.commands.stacks.validate:validate",
-        "schema": "stackd.cli.commands.stacks.new:schema",
-        "import": "stackd.cli.commands.takeover.import_:import_",
-        "plan": "stackd.cli.commands.stacks.plan:plan",
-        "apply": "stackd.cli.commands.stacks.apply:apply",
-        "release": "stackd.cli.commands.takeover.release:release",
-        "doctor": "stackd.cli.commands.host.doctor:doctor",
-        "explain": "stackd.cli.commands.host.explain:explain",
-        "status": "stackd.cli.commands.sources.status:status",
-        "why": "stackd.cli.commands.services.why:why",
-        "ui": "stackd.cli.commands.host.ui:ui",
-        "sync": "stackd.cli.commands.sources.status:sync",
-        "source": "stackd.cli.commands.sources.source:source",
-        "ps": "stackd.cli.commands.services.service:running",
-        "events": "stackd.cli.commands.services.events:events",
-        "exec": "stackd.cli.commands.tasks.exec:exec_",
-        "cp": "stackd.cli.commands.tasks.cp:copy",
-        "stats": "stackd.cli.commands.tasks.stats:stats",
-        "history": "stackd.cli.commands.sources.history:history",
-        "approve": "stackd.cli.commands.sources.approve:approve",
-        "diff": "stackd.cli.commands.sources.rollback:diff",
-        "rollback": "stackd.cli.commands.sources.rollback:rollback",
-        "stack": "stackd.cli.commands.stacks.stack:stack",
-        "service": "stackd.cli.commands.services.service:service",
-        "node": "stackd.cli.commands.cluster.node:node",
-        "network": "stackd.cli.commands.objects.network:network",
-        "volume": "stackd.cli.commands.volumes.volume:volume",
-        "backup": "stackd.cli.commands.volumes.backup:backup",
-        "image": "stackd.cli.commands.images.image:image",
-        "registry": "stackd.cli.commands.images.registry:registry",
-        "trust": "stackd.cli.commands.host.trust:trust",
-        "config": "stackd.cli.commands.stacks.config:config",
-        "secret": "stackd.cli.commands.objects.secret:secret",
-        "cluster": "stackd.cli.commands.cluster.cluster:cluster",
-        "completion": "stackd.cli.commands.host.daemon:completion",
-        "version": "stackd.cli.commands.host.daemon:version",
-    },
+    cls=SectionedGroup,
+    package="stackd.cli.commands",
+    sections=SECTIONS,
     aliases_at={
         "info": "stackd.cli.commands.cluster.cluster:info",
         "logs": "stackd.cli.commands.services.logs:logs",

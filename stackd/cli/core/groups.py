@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import importlib
 import shlex
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
 
 import click
 
@@ -72,6 +72,29 @@ class LazyGroup(Group):
         command = getattr(importlib.import_module(module), attribute)
         assert isinstance(command, click.Command)
         return command
+
+
+class CommandEntry(NamedTuple):
+    """A command of a SectionedGroup. `location` is `module:attribute`, relative to the group's package."""
+
+    name: str
+    location: str
+    summary: str
+
+
+class SectionedGroup(LazyGroup):
+    """A lazy group whose help lists its commands under headings, without importing any of them."""
+
+    def __init__(self, *args: Any, package: str, sections: Mapping[str, Sequence[CommandEntry]], **attributes: Any) -> None:
+        commands_at = {entry.name: f"{package}.{entry.location}" for entries in sections.values() for entry in entries}
+        super().__init__(*args, commands_at=commands_at, **attributes)
+        self._sections = sections
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, self._commands_at))  # align the summaries across sections
+        for heading, entries in self._sections.items():
+            with formatter.section(heading):
+                formatter.write_dl([(entry.name.ljust(width), entry.summary) for entry in entries])
 
 
 def _commands_called(word: str, root: click.Context) -> Iterator[tuple[str, str, str]]:

@@ -1,0 +1,38 @@
+"""Tests of the command list in `stackd --help`."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import click
+
+from stackd.cli.main import SECTIONS, cli
+from tests.support.fakes.cli_runner import Stackd
+
+
+def test_help_lists_every_command_under_exactly_one_heading(stackd: Stackd) -> None:
+    blocks = [block.splitlines() for block in stackd("--help").out.split("\n\n")]
+    sections = {lines[0].removesuffix(":"): lines[1:] for lines in blocks if lines[0].removesuffix(":") in SECTIONS}
+    assert list(sections) == list(SECTIONS)
+    listed = [line.split()[0] for lines in sections.values() for line in lines]
+    assert sorted(listed) == sorted({*cli.list_commands(click.Context(cli)), *cli.commands})
+
+
+def test_help_summary_of_each_command_matches_its_docstring() -> None:
+    for entries in SECTIONS.values():
+        for entry in entries:
+            command = cli.get_command(click.Context(cli), entry.name)
+            assert command is not None
+            assert entry.summary == command.get_short_help_str(limit=200), entry.name
+
+
+def test_help_imports_no_command_modules() -> None:
+    script = """
+import sys
+from stackd.cli.main import cli
+cli.main(["--help"], standalone_mode=False)
+print([name for name in sys.modules if name.startswith("stackd.cli.commands")])
+"""
+    result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=True)
+    assert result.stdout.splitlines()[-1] == "[]"
