@@ -16,7 +16,7 @@ from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, example, host_option, output_option
 from stackd.cli.render.formats import document
-from stackd.cli.render.qrcode import in_terminal
+from stackd.cli.render.qrcode import format_qr_code
 
 
 @click.group(
@@ -71,6 +71,6 @@ def invite(invocation: Invocation, user: str, stay: Duration) -> None:
     if invocation.as_json:
         click.echo(document("Invitation", found))
         return
-    if sys.stdout.isatty() and (code := in_terminal(found.url)):
+    if sys.stdout.isatty() and (code := format_qr_code(found.url)):
         click.echo(code)
     click.echo(f"{found.url}\nThe link works once, expires in an hour, and signs in as {user} ({found.role}).")

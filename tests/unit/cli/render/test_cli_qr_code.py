@@ -1,59 +1,26 @@
-"""QR codes of links, as other programs make them."""
+"""Tests of rendering QR codes in the terminal."""
 
 from __future__ import annotations
 
-import hashlib
+import segno
 
-import pytest
+from stackd.cli.render.qrcode import format_qr_code
 
-from stackd.cli.render.qrcode import LONGEST, code_of, in_terminal
-
-CODE = """\
-#######..#...#....#######
-#.....#.##.######.#.....#
-#.###.#..###..###.#.###.#
-#.###.#.##.#.#.#..#.###.#
-#.###.#...#.#...#.#.###.#
-#.....#.#.#..#.#..#.....#
-#######.#.#.#.#.#.#######
-............#.###........
-#####.#####.###..#.#.#.#.
-.#...#.###......#......#.
-...#..####.###.#.#.#.#.##
-.###.....###...#........#
-###.####.#.#...####.#.###
-#####.....#.##..#..#.#.#.
-#.#.####.##..#########.##
-#...##.##...##.######...#
-#....##.#...#.#.#####.#..
-........#.#....##...##...
-#######.#..##...#.#.#.###
-#.....#...##..#.#...##..#
-#.###.#.##.#...######.###
-#.###.#.#.#.###..##.#####
-#.###.#.#....###.#...##.#
-#.....#.#.#.##.##..###..#
-#######.###.#.#...#######
-"""
+URL = "https://stackd.example.com/#abcdefghijklmnopqrstuvwxyz012345"
 
 
-def test_a_code_is_the_one_that_other_programs_make() -> None:
-    assert "\n".join("".join(".#"[dark] for dark in row) for row in code_of("https://a.example/#b")) == CODE.strip()
+def test_qr_code_is_dark_on_light_with_two_module_rows_per_line() -> None:
+    rows: list[list[bool]] = []
+    for line in format_qr_code(URL).splitlines():
+        assert line.startswith("\033[97;40m")
+        assert line.endswith("\033[0m")
+        cells = line.removeprefix("\033[97;40m").removesuffix("\033[0m")
+        rows += [[cell not in "▀█" for cell in cells], [cell not in "▄█" for cell in cells]]
+    expected = [list(map(bool, row)) for row in segno.make_qr(URL, error="L").matrix_iter(border=2)]
+    assert rows[:-1] == expected  # the height is odd, so the last half line is unused
 
 
-@pytest.mark.parametrize(
-    ("text", "size", "digest"),
-    [("https://stackd.example.com/#abcdefghijklmnopqrstuvwxyz012345", 33, "7caae975663ecc8f")],
-)
-def test_a_longer_link_takes_a_larger_one(text: str, size: int, digest: str) -> None:
-    code = code_of(text)
-    assert len(code) == size
-    assert hashlib.sha256(repr(code).encode()).hexdigest()[:16] == digest
-
-
-def test_a_terminal_shows_two_rows_in_a_line_and_nothing_of_what_is_too_long() -> None:
-    lines = in_terminal("a").splitlines()
-    assert len(lines) == 13
-    assert all(line.startswith("\033[30;107m  ") for line in lines)
-    assert in_terminal("a" * LONGEST)
-    assert in_terminal("a" * (LONGEST + 1)) == ""
+def test_qr_code_is_omitted_for_text_that_is_too_long() -> None:
+    assert format_qr_code("a" * 271)
+    assert format_qr_code("a" * 272) == ""
+    assert format_qr_code("a" * 10_000) == ""
