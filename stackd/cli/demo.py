@@ -7,13 +7,13 @@ prints the URL as soon as the service responds. With `--once`, it then exits wit
 from __future__ import annotations
 
 import errno
+import math
 import shutil
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator, Sequence
@@ -34,6 +34,7 @@ from stackd.cli.core.errors import RolloutFailed, RolloutTimedOut, describe, exi
 from stackd.cli.core.exit import end_after
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.options import example
+from stackd.cli.wait.poll import poll_until
 from stackd.cli.wait.progress import NoLines, wait_for
 from stackd.cli.wait.verdict import Expectation
 from stackd.daemon.executors import AUTO, DOCKER, PROCESS
@@ -91,8 +92,8 @@ def _run_node(source: Path, data_dir: Path, executor: str, docker_host: str, por
         _show(data_dir, node, f"http://127.0.0.1:{port}/")
         if not once:
             click.echo(f"Edit {source / 'stack.yaml'} to see a rolling update. Press Ctrl-C to stop and clean up.")
-            while node.poll() is None:  # poll, because `wait` would miss a Ctrl-C that arrives just before it
-                time.sleep(_LOOK_AGAIN_SECONDS)
+            # Poll, because `wait` would miss a Ctrl-C that arrives just before it.
+            poll_until(lambda: node.poll() is not None, math.inf, _LOOK_AGAIN_SECONDS)
             raise StackdError("demo.node.ended", "the node exited unexpectedly")
 
 
@@ -197,33 +198,40 @@ def _show(data_dir: Path, node: subprocess.Popen[bytes], url: str) -> None:
 
 
 def _wait_for_daemon(data_dir: Path, node: subprocess.Popen[bytes]) -> None:
-    deadline = time.monotonic() + START_SECONDS
-    while not socket_path(data_dir).exists():
+    def has_started() -> bool:
+        if socket_path(data_dir).exists():
+            return True
         if node.poll() is not None:
             raise StackdError("demo.node.ended", f"the node exited with code {node.returncode}")
-        if time.monotonic() > deadline:
-            raise StackdError("demo.timeout", f"the node did not start within {START_SECONDS:g} s")
-        time.sleep(_LOOK_AGAIN_SECONDS)
+        return False
+
+    if not poll_until(has_started, START_SECONDS, _LOOK_AGAIN_SECONDS):
+        raise StackdError("demo.timeout", f"the node did not start within {START_SECONDS:g} s")
 
 
 def _first_answer(url: str, converged: Future[None]) -> str:
     """Return the first line of the service's HTTP response. Raises StackdError if the service doesn't converge or doesn't
     respond.
     """
-    deadline = float("inf")
-    while True:
+    line: bytes | None = None
+    reason: object = None
+
+    def responds() -> bool:
+        nonlocal line, reason
         try:
-            with _DIRECTLY.open(url, timeout=REQUEST_SECONDS) as answer:
-                line: bytes = answer.readline()
-                return line.decode().strip()
+            with _DIRECTLY.open(url, timeout=REQUEST_SECONDS) as response:
+                line = response.readline()
         except (OSError, HTTPException) as error:
             reason = error.reason if isinstance(error, urllib.error.URLError) else error
-        if deadline == float("inf") and converged.done():
-            converged.result()
-            deadline = time.monotonic() + ANSWER_SECONDS
-        if time.monotonic() > deadline:
-            raise StackdError("demo.timeout", f"{url} did not respond within {ANSWER_SECONDS:g} s ({reason})")
-        time.sleep(_LOOK_AGAIN_SECONDS)
+        return line is not None
+
+    poll_until(lambda: responds() or converged.done(), math.inf, _LOOK_AGAIN_SECONDS)
+    if line is None:
+        converged.result()
+        poll_until(responds, ANSWER_SECONDS, _LOOK_AGAIN_SECONDS)
+    if line is None:
+        raise StackdError("demo.timeout", f"{url} did not respond within {ANSWER_SECONDS:g} s ({reason})")
+    return line.decode().strip()
 
 
 def main() -> NoReturn:

@@ -6,9 +6,11 @@ manager may change during the wait.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from typing import TypeVar
 
 import click
 
@@ -18,8 +20,23 @@ from stackd.cli.core.errors import RolloutTimedOut
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.wait.progress import display_of
 
+T = TypeVar("T")
+
 LOOK_SECONDS = 0.3
 """Default interval between polls: responsive for the user, and little load for a manager."""
+
+
+def poll_until(check: Callable[[], T | None], timeout_seconds: float, interval_seconds: float) -> T | None:
+    """Call `check` until it returns a true value, and return that value, or None on timeout.
+
+    `check` is called at least once, and its exceptions propagate. Pass `math.inf` to wait indefinitely.
+    """
+    deadline = time.monotonic() + timeout_seconds
+    while not (result := check()):
+        if time.monotonic() >= deadline:
+            return None
+        time.sleep(interval_seconds)
+    return result
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +53,6 @@ def settle(invocation: Invocation, look: Callable[[], Sight], timeout: Duration,
 
     Raises RolloutTimedOut after `timeout` (0 for no limit). `hint` is shown on a timeout or Ctrl-C, and says how to follow up.
     """
-    deadline = time.monotonic() + timeout / SECOND if timeout else float("inf")
     display = display_of(invocation)
     seen: Mapping[str, str] = {}
 
@@ -46,10 +62,8 @@ def settle(invocation: Invocation, look: Callable[[], Sight], timeout: Duration,
         display.show(lines)
 
     try:
-        while not _is_done(look, show):
-            if time.monotonic() >= deadline:
-                raise RolloutTimedOut("cli.wait.timeout", "; ".join(("timed out", *seen.values())), hint=goes_on)
-            time.sleep(LOOK_SECONDS)
+        if not poll_until(lambda: _is_done(look, show), timeout / SECOND if timeout else math.inf, LOOK_SECONDS):
+            raise RolloutTimedOut("cli.wait.timeout", "; ".join(("timed out", *seen.values())), hint=goes_on)
     except KeyboardInterrupt:
         display.close()
         click.echo(f"interrupted: {goes_on}", err=True)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 
 from stackd.api.control.revisions import RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.cli.core.errors import RolledBack
 from stackd.cli.core.invocation import Daemon
-from stackd.cli.wait.poll import LOOK_SECONDS
+from stackd.cli.wait.poll import LOOK_SECONDS, poll_until
 
 REVERT_SECONDS = 3.0
 """Maximum time to wait for a failed deployment to be reverted to the previous version, if there is one."""
@@ -21,17 +20,22 @@ def raise_if_reverted(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -
     """Raise RolledBack if the latest revision that matches `is_ours` is reverted within REVERT_SECONDS. Call this after a
     failure.
     """
-    deadline = time.monotonic() + REVERT_SECONDS
-    while time.monotonic() < deadline:
-        revisions = daemon.call(HISTORY, HistoryRequest()).items
-        place = next((index for index, one in enumerate(revisions) if is_ours(one) and not one.back_from), None)
-        if place is not None and (back := [one for one in revisions[:place] if one.back_from == revisions[place].commit]):
-            ours = revisions[place]
-            hint = "run `stackd history` to see both revisions, then deploy a fixed version"
-            where = (
-                f"source {ours.source} was reverted to {back[0].commit[:_COMMIT]}"
-                if ours.source
-                else "reverted to the previous version"
-            )
-            raise RolledBack("rollout.rolled_back", f"{where}: {ours.message}", hint=hint)
-        time.sleep(LOOK_SECONDS)
+    if error := poll_until(lambda: _find_revert(daemon, is_ours), REVERT_SECONDS, LOOK_SECONDS):
+        raise error
+
+
+def _find_revert(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> RolledBack | None:
+    """Return the error to report if the latest revision that matches `is_ours` has been reverted, else None."""
+    revisions = daemon.call(HISTORY, HistoryRequest()).items
+    position = next((index for index, one in enumerate(revisions) if is_ours(one) and not one.back_from), None)
+    if position is None:
+        return None
+    failed = revisions[position]
+    revert = next((one for one in revisions[:position] if one.back_from == failed.commit), None)
+    if revert is None:
+        return None
+    summary = "reverted to the previous version"
+    if failed.source:
+        summary = f"source {failed.source} was reverted to {revert.commit[:_COMMIT]}"
+    hint = "run `stackd history` to see both revisions, then deploy a fixed version"
+    return RolledBack("rollout.rolled_back", f"{summary}: {failed.message}", hint=hint)

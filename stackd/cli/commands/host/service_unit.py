@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from pathlib import Path
 
 import click
@@ -20,6 +19,7 @@ from stackd.cli.commands.host.unit_file import UNIT, options_in, program, unit_t
 from stackd.cli.core.groups import LazyGroup
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example
+from stackd.cli.wait.poll import poll_until
 
 START_SECONDS = 30.0
 """Maximum time to wait for the daemon to respond after its systemd unit starts."""
@@ -173,37 +173,32 @@ def _refuse_second(invocation: Invocation, data_dir: Path, manager: ServiceManag
     """Raise Refused("cli.unit.second") if a manually started daemon uses `data_dir`, which would prevent the service from
     starting.
     """
-    if manager.is_active():
-        return
-    try:
-        pid = _ask(invocation, data_dir).pid
-    except Unavailable:
+    if manager.is_active() or (running := _running_daemon(invocation, data_dir)) is None:
         return
     hint = f"stop it first (tasks keep running): stackd down --keep-tasks --data-dir {data_dir}"
-    raise Refused("cli.unit.second", f"a daemon is already running on {data_dir} outside systemd (pid {pid})", hint=hint)
+    raise Refused(
+        "cli.unit.second", f"a daemon is already running on {data_dir} outside systemd (pid {running.pid})", hint=hint
+    )
 
 
 def _wait_until_it_answers(invocation: Invocation, data_dir: Path, manager: ServiceManager) -> None:
     """Wait for the daemon to respond, then print its version and status. Raises StackdError("cli.unit.silent") on timeout."""
-    deadline = time.monotonic() + START_SECONDS
-    while True:
-        try:
-            answer = _ask(invocation, data_dir)
-            break
-        except Unavailable as error:
-            if time.monotonic() > deadline:
-                see = " ".join(("journalctl", *manager.scope, "--unit", UNIT))
-                message = f"the service started, but the daemon on {data_dir} is not responding"
-                raise StackdError("cli.unit.silent", message, hint=f"check its log: {see}") from error
-        time.sleep(_LOOK_AGAIN_SECONDS)
+    answer = poll_until(lambda: _running_daemon(invocation, data_dir), START_SECONDS, _LOOK_AGAIN_SECONDS)
+    if answer is None:
+        command = " ".join(("journalctl", *manager.scope, "--unit", UNIT))
+        message = f"the service started, but the daemon on {data_dir} is not responding"
+        raise StackdError("cli.unit.silent", message, hint=f"check its log: {command}")
     click.echo(f"stackd {answer.version} is running as a service (pid {answer.pid}, data in {answer.data_dir}).")
     with invocation.daemon() as client:
         if waits_for := client.call(LOCAL_NODE, Empty()).message:
             click.echo(waits_for, err=True)
 
 
-def _ask(invocation: Invocation, data_dir: Path) -> VersionResponse:
-    """Return the version information of the daemon on `data_dir`. Raises Unavailable if it isn't running."""
+def _running_daemon(invocation: Invocation, data_dir: Path) -> VersionResponse | None:
+    """Return the version information of the daemon on `data_dir`, or None if it doesn't respond."""
     invocation.host = f"unix://{socket_path(data_dir)}"
-    with invocation.daemon() as client:
-        return client.call(VERSION, Empty())
+    try:
+        with invocation.daemon() as client:
+            return client.call(VERSION, Empty())
+    except Unavailable:
+        return None

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import threading
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -23,6 +22,7 @@ from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.stack_files import StackFile
+from stackd.cli.wait.poll import poll_until
 from stackd.engine.state.values import VolumeHome
 from stackd.spec.stack import MountType, PublishMode, ServiceMode, ServiceSpec, TaskSpec
 
@@ -314,9 +314,6 @@ def _is_ready(daemon: Daemon, service: str) -> bool:
 
 def _until(is_so: Callable[[], bool], what: str) -> None:
     """Wait for a Swarm condition. Raises Unavailable after END_SECONDS."""
-    deadline = time.monotonic() + END_SECONDS
-    while not is_so():
-        if time.monotonic() > deadline:
-            message = f"timed out after {END_SECONDS:.0f} s waiting for {what}"
-            raise Unavailable("cli.in_place.slow", message, hint="run `docker service ps` for details")
-        time.sleep(_LOOK_SECONDS)
+    if not poll_until(is_so, END_SECONDS, _LOOK_SECONDS):
+        message = f"timed out after {END_SECONDS:.0f} s waiting for {what}"
+        raise Unavailable("cli.in_place.slow", message, hint="run `docker service ps` for details")
