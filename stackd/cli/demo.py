@@ -29,7 +29,6 @@ import click
 from stackd.api.transport.paths import socket_path
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Duration
-from stackd.cli.core.background import in_background
 from stackd.cli.core.errors import RolloutFailed, RolloutTimedOut, describe, exit_code
 from stackd.cli.core.exit import end_after
 from stackd.cli.core.invocation import Invocation
@@ -39,6 +38,7 @@ from stackd.cli.wait.progress import NoLines, wait_for
 from stackd.cli.wait.verdict import Expectation
 from stackd.daemon.executors import AUTO, DOCKER, PROCESS
 from stackd.daemon.state.identity import load_identity
+from stackd.util.threads import run_detached
 
 EXAMPLE = files("stackd.cli") / "hello.yaml"
 """A copy of `examples/stacks/hello` that ships in the wheel. A test keeps the two equal."""
@@ -186,7 +186,7 @@ def _show(data_dir: Path, node: subprocess.Popen[bytes], url: str) -> None:
     """
     _wait_for_daemon(data_dir, node)
     with Invocation(host=f"unix://{socket_path(data_dir)}").daemon() as daemon:
-        converged = in_background(lambda: wait_for(daemon, NoLines(), Expectation(services=(SERVICE,)), CONVERGE))
+        converged = run_detached(lambda: wait_for(daemon, NoLines(), Expectation(services=(SERVICE,)), CONVERGE), "converge")
         try:
             answer = _first_answer(url, converged)
             click.echo(f"\n{url} responds: {answer}\n")

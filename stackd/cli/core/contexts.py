@@ -24,6 +24,7 @@ from stackd.base.errors import NotFound, StackdError
 from stackd.base.time import Duration, Instant
 from stackd.security.authority import BACKDATED_NS
 from stackd.security.identity import read_certificate
+from stackd.util.files import write_atomic
 
 KIND = "Context"
 
@@ -114,11 +115,8 @@ def _whole(context: Context, where: str) -> Context:
 
 def store_context(path: Path, context: Context) -> None:
     """Replace a context file atomically. Raises StackdError("cli.context.not_written")."""
-    fresh = path.with_name(f"{path.name}.new")
     try:
-        with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600), "w") as file:
-            file.write(encode_context(context))
-        fresh.replace(path)
+        write_atomic(path, encode_context(context).encode(), mode=0o600)
     except OSError as error:
         why = f"cannot write {path}: {error.strerror or error}"
         raise StackdError("cli.context.not_written", why, hint="the file still contains the previous context") from error

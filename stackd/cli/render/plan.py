@@ -24,7 +24,6 @@ STEPS_SHOWN = 12
 
 _VALUE_WIDTH = 60
 _SIGNS = {"create": "+", "update": "~", "scale": "~", "remove": "-"}
-COLOURS = {"+": "green", "~": "yellow", "-": "red"}
 
 
 def annotated(plan: PlanView, files: Iterable[StackFile]) -> PlanView:

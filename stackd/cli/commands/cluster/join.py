@@ -24,7 +24,6 @@ from stackd.base.errors import Refused
 from stackd.base.time import Duration
 from stackd.cli.commands.objects.arguments import content_of
 from stackd.cli.commands.sources.git_options import check_repository, repository_options, typed_url
-from stackd.cli.core.background import in_background
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DEFAULT_WAIT, DURATION, example, host_option, output_option, own_host_option
 from stackd.cli.render.cluster import allowed_page, join_page
@@ -32,6 +31,7 @@ from stackd.cli.render.formats import document
 from stackd.cli.wait.poll import Sight, settle
 from stackd.engine.state.policy import HOST
 from stackd.engine.state.values import Availability, Role
+from stackd.util.threads import run_detached
 
 _IDLE, _ALONE = "idle", "alone"
 _GOES_ON = "the operation continues; run `stackd cluster info` to check its progress"
@@ -166,7 +166,7 @@ def join(
     )
     with invocation.own_daemon() as daemon:
         click.echo(f"joining the cluster at {manager}", err=True)
-        joined = in_background(lambda: daemon.call(JOIN_CLUSTER, request))
+        joined = run_detached(lambda: daemon.call(JOIN_CLUSTER, request), "join")
         settle(invocation, lambda: _join_sight(daemon, joined), timeout, _GOES_ON)
         joined.result()
         here = daemon.call(LOCAL_NODE, Empty())
@@ -235,7 +235,7 @@ def leave(invocation: Invocation, force: bool) -> None:
     The node's tasks are stopped and rescheduled on other nodes. A manager can leave only if the others keep a quorum.
     """
     with invocation.own_daemon() as daemon:
-        left = in_background(lambda: daemon.call(LEAVE_CLUSTER, LeaveClusterRequest(force=force)))
+        left = run_detached(lambda: daemon.call(LEAVE_CLUSTER, LeaveClusterRequest(force=force)), "leave")
         settle(invocation, lambda: _leave_sight(daemon, left), Duration(0), _GOES_ON)
         left.result()
     click.echo("Node left the cluster.")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from pathlib import Path
 
@@ -20,6 +19,7 @@ from stackd.cli.core.groups import LazyGroup
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example
 from stackd.cli.wait.poll import poll_until
+from stackd.util.files import write_atomic
 
 START_SECONDS = 30.0
 """Maximum time to wait for the daemon to respond after its systemd unit starts."""
@@ -152,13 +152,11 @@ def _write(path: Path, text: str, *, keep: bool = False) -> bool:
     """Write `text` to `path`, and return True if the file changed. With `keep`, save the previous content as NAME~."""
     if _read(path) == text:
         return False
-    fresh = path.with_name(f"{path.name}.new")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        fresh.write_text(text, "utf-8", "surrogateescape")
         if keep and path.exists():
-            os.replace(path, f"{path}~")
-        os.replace(fresh, path)
+            write_atomic(Path(f"{path}~"), path.read_bytes(), mode=path.stat().st_mode & 0o777)
+        write_atomic(path, text.encode("utf-8", "surrogateescape"))
     except OSError as error:
         raise _not_ours(path, error) from error
     return True

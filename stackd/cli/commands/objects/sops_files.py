@@ -29,6 +29,7 @@ from stackd.security.sops.file import EncryptedFile, encrypt
 from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, Rules
 from stackd.security.sops.policy import FILE, Wanted, wanted
 from stackd.spec.encrypted import is_encrypted
+from stackd.util.files import write_atomic
 
 _IN_MEMORY = ("tmpfs", "ramfs")
 
@@ -160,13 +161,6 @@ def replace_file(path: Path, content: bytes) -> None:
     """Replace a file atomically, keeping its permissions. If `path` is a symlink, replace its target."""
     real = Path(os.path.realpath(path))
     mode = real.stat().st_mode & 0o7777 if real.exists() else 0o644
-    descriptor, fresh = tempfile.mkstemp(prefix=f".{real.name}.", dir=real.parent)
-    try:
-        with open(descriptor, "wb") as file:
-            file.write(content)
-        os.chmod(fresh, mode)
-        os.replace(fresh, real)
-    except BaseException:
-        with suppress(OSError):
-            os.unlink(fresh)
-        raise
+    # The default temporary name, NAME.new, could be one of the user's own files.
+    write_atomic(real, content, mode=mode, temporary=real.with_name(f".{real.name}.{os.getpid()}.new"))
+    real.chmod(mode)  # restore any bits that the umask removed

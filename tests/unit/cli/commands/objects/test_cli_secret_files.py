@@ -85,6 +85,13 @@ def test_secret_encrypt_encrypts_in_place_for_the_cluster_and_extra_recipients(k
     assert [one.name for one in tmp_path.iterdir()] == ["db.yaml"]
 
 
+def test_secret_encrypt_keeps_a_neighbouring_file_with_the_suffix_new(keeper: Stackd, tmp_path: Path) -> None:
+    source, target = tmp_path / "db.yaml.new", tmp_path / "db.yaml"
+    source.write_text(PLAIN)
+    assert keeper("secret", "encrypt", str(source), "--to", str(target)).code == 0
+    assert source.read_text() == opened(target) == PLAIN
+
+
 def test_secret_encrypt_leaves_the_file_unchanged_on_error(keeper: Stackd, tmp_path: Path) -> None:
     file = tmp_path / "db.yaml"
     file.write_text("- a\n- b\n")
