@@ -30,7 +30,7 @@ from stackd.api.transport.paths import socket_path
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.cli.core.errors import RolloutFailed, RolloutTimedOut, describe, exit_code
-from stackd.cli.core.exit import end_after
+from stackd.cli.core.exit import run_and_exit
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.options import example
 from stackd.cli.wait.poll import poll_until
@@ -238,7 +238,7 @@ def main() -> NoReturn:
     """Run `python -m stackd.cli.demo`. The demo also cleans up on SIGTERM, and on SIGINT when it runs as a background job."""
     for number in _INTERRUPTIONS:
         signal.signal(number, signal.default_int_handler)
-    end_after(lambda: _run(sys.argv[1:]))
+    run_and_exit(lambda: _run(sys.argv[1:]))
 
 
 def _run(arguments: Sequence[str]) -> int:

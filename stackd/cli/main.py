@@ -12,7 +12,7 @@ import click
 
 from stackd.base.errors import StackdError
 from stackd.cli.core.errors import describe, exit_code
-from stackd.cli.core.exit import end_after, interrupt_surely
+from stackd.cli.core.exit import install_interrupt_handler, run_and_exit
 from stackd.cli.core.groups import CommandEntry, SectionedGroup
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.options import example
@@ -46,7 +46,7 @@ SECTIONS = {
     ),
     "Monitor and debug": (
         CommandEntry("status", "sources.status:status", "Show the sync status and health of sources and stacks."),
-        CommandEntry("ps", "services.service:running", "List running tasks in the cluster."),
+        CommandEntry("ps", "services.service:list_running_tasks", "List running tasks in the cluster."),
         CommandEntry("why", "services.why:why", "Explain the state of a service or task."),
         CommandEntry("events", "services.events:events", "Show cluster events."),
         CommandEntry("stats", "tasks.stats:stats", "Show the resource usage of services' tasks."),
@@ -111,7 +111,7 @@ def run(arguments: Sequence[str], invocation: Invocation) -> int:
         sys.stdout.flush()
         return 0
     except BrokenPipeError:
-        _forget_stdout()
+        _discard_stdout()
         return 0
     except (click.exceptions.Exit, click.Abort, click.ClickException, StackdError, KeyboardInterrupt) as error:
         if text := describe(error, as_json=invocation.as_json or _asks_for_json(arguments)):
@@ -124,7 +124,7 @@ def _asks_for_json(arguments: Sequence[str]) -> bool:
     return re.search(r"(^| )(-o ?|--output[ =])json( |$)", " ".join(arguments)) is not None
 
 
-def _forget_stdout() -> None:
+def _discard_stdout() -> None:
     """Redirect stdout to /dev/null after a broken pipe (`stackd events | head`), so that the final flush doesn't fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
@@ -133,7 +133,7 @@ def main() -> NoReturn:
     """Run the `stackd` console script."""
     if COMPLETE_VARIABLE in os.environ:
         cli.main(prog_name="stackd", complete_var=COMPLETE_VARIABLE)
-    interrupt_surely()
+    install_interrupt_handler()
     live = sys.stderr.isatty()
     invocation = Invocation(interactive=live and sys.stdin.isatty(), live=live)
-    end_after(lambda: run(sys.argv[1:], invocation))
+    run_and_exit(lambda: run(sys.argv[1:], invocation))

@@ -16,10 +16,10 @@ from typing import NoReturn
 
 from stackd.cli.core.errors import INTERRUPTED
 
-AGAIN_SECONDS = 2.0
+REPEAT_INTERRUPT_SECONDS = 2.0
 
 
-def interrupt_surely() -> None:
+def install_interrupt_handler() -> None:
     """Install a SIGINT handler that makes Ctrl-C reliably stop the command. Do nothing if SIGINT is ignored.
 
     Python swallows exceptions raised in callbacks and finalizers, which gRPC uses, so KeyboardInterrupt is raised repeatedly
@@ -31,11 +31,11 @@ def interrupt_surely() -> None:
 
 
 def _interrupt(_number: int, _frame: object) -> NoReturn:
-    signal.setitimer(signal.ITIMER_REAL, AGAIN_SECONDS)
+    signal.setitimer(signal.ITIMER_REAL, REPEAT_INTERRUPT_SECONDS)
     raise KeyboardInterrupt
 
 
-def end_after(work: Callable[[], int]) -> NoReturn:
+def run_and_exit(work: Callable[[], int]) -> NoReturn:
     """Run `work` and exit the process with the code that it returns. On an unexpected exception, print the traceback and exit
     with 1.
     """

@@ -10,15 +10,16 @@ from stackd.base.errors import Unavailable
 
 T = TypeVar("T")
 
-LOST_SECONDS = 20.0
+RECONNECT_TIMEOUT_SECONDS = 20.0
 """Maximum time to keep reconnecting. This is long enough for a manager restart or a leader election."""
-AGAIN_SECONDS = 0.5
+RETRY_SECONDS = 0.5
 
 
 def lasting(connect: Callable[[], Iterable[T]], *, deadline: float | None = None, known: bool = True) -> Generator[T]:
     """Yield the items of the stream that `connect` opens, reconnecting whenever the connection is lost.
 
-    Raises Unavailable after LOST_SECONDS without a connection, or after `deadline` (time.monotonic). If `known` is False, a
+    Raises Unavailable after RECONNECT_TIMEOUT_SECONDS without a connection, or after `deadline` (time.monotonic).
+    If `known` is False, a
     failure before the first item is raised immediately.
     """
     lost: float | None = None
@@ -31,6 +32,6 @@ def lasting(connect: Callable[[], Iterable[T]], *, deadline: float | None = None
         except Unavailable:
             now = time.monotonic()
             lost = now if lost is None else lost
-            if not known or now - lost > LOST_SECONDS or (deadline is not None and now > deadline):
+            if not known or now - lost > RECONNECT_TIMEOUT_SECONDS or (deadline is not None and now > deadline):
                 raise
-        time.sleep(AGAIN_SECONDS)
+        time.sleep(RETRY_SECONDS)

@@ -74,7 +74,7 @@ def services_of(daemon: Daemon, tasks: Iterable[TaskView]) -> Sequence[ServiceVi
     return daemon.call(SERVICES, ListRequest(names=tuple(names))).items if names else ()
 
 
-def print_tasks(invocation: Invocation, tasks: Sequence[TaskView], services: Iterable[ServiceView], *, whole: bool) -> None:
+def print_tasks(invocation: Invocation, tasks: Sequence[TaskView], services: Iterable[ServiceView], *, no_trunc: bool) -> None:
     """Print tasks in the selected output format. With `no_trunc`, don't truncate IDs and errors."""
     match invocation.output:
         case "json":
@@ -83,7 +83,7 @@ def print_tasks(invocation: Invocation, tasks: Sequence[TaskView], services: Ite
             for task in tasks:
                 click.echo(task.id)
         case form:
-            click.echo(task_table(tasks, services, invocation.now(), whole=whole or form == "wide", wide=form == "wide"))
+            click.echo(task_table(tasks, services, invocation.now(), no_trunc=no_trunc or form == "wide", wide=form == "wide"))
 
 
 def task_table(
@@ -91,7 +91,7 @@ def task_table(
     services: Iterable[ServiceView],
     now: Instant,
     *,
-    whole: bool = False,
+    no_trunc: bool = False,
     wide: bool = False,
 ) -> str:
     """Format tasks like `docker service ps`: by slot, newest first, with previous tasks indented and marked."""
@@ -104,30 +104,30 @@ def task_table(
     for task in tasks:
         name = f"{_OVER_MARK}{task.name}" if task.name == above else task.name
         above = task.name
-        row = _task_row(task, name, by_name.get(task.service), now, whole)
+        row = _task_row(task, name, by_name.get(task.service), now, no_trunc)
         rows.append((*row, *_task_details(task)) if wide else row)
     return table(headers, rows)
 
 
-def _task_row(task: TaskView, name: str, service: ServiceView | None, now: Instant, whole: bool) -> tuple[str, ...]:
+def _task_row(task: TaskView, name: str, service: ServiceView | None, now: Instant, no_trunc: bool) -> tuple[str, ...]:
     error = task.error or (task.message if task.state == "pending" else "")
     failures = f" ({count(task.failures, 'failure')} before)" if task.failures and task.desired_state not in _OVER else ""
     return (
-        task.id if whole else task.id[:SHORT_ID],
+        task.id if no_trunc else task.id[:SHORT_ID],
         name,
         task.image,
         task.node,
         task.desired_state.capitalize(),
         f"{task.state.capitalize()} {ago(task.updated_at, now)}".rstrip() + failures,
-        _quoted(error, whole),
+        _quoted(error, no_trunc),
         _host_ports(task, service),
     )
 
 
-def _quoted(error: str, whole: bool) -> str:
+def _quoted(error: str, no_trunc: bool) -> str:
     if not error:
         return ""
-    return f'"{" ".join(error.split()) if whole else both_ends(error, _ERROR_WIDTH)}"'
+    return f'"{" ".join(error.split()) if no_trunc else both_ends(error, _ERROR_WIDTH)}"'
 
 
 def _host_ports(task: TaskView, service: ServiceView | None) -> str:

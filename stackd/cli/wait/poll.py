@@ -22,7 +22,7 @@ from stackd.cli.wait.progress import display_of
 
 T = TypeVar("T")
 
-LOOK_SECONDS = 0.3
+POLL_INTERVAL_SECONDS = 0.3
 """Default interval between polls: responsive for the user, and little load for a manager."""
 
 
@@ -62,7 +62,7 @@ def settle(invocation: Invocation, look: Callable[[], Sight], timeout: Duration,
         display.show(lines)
 
     try:
-        if not poll_until(lambda: _is_done(look, show), timeout / SECOND if timeout else math.inf, LOOK_SECONDS):
+        if not poll_until(lambda: _is_done(look, show), timeout / SECOND if timeout else math.inf, POLL_INTERVAL_SECONDS):
             raise RolloutTimedOut("cli.wait.timeout", "; ".join(("timed out", *seen.values())), hint=goes_on)
     except KeyboardInterrupt:
         display.close()

@@ -193,13 +193,15 @@ def _connected(client: Daemon, names: tuple[str, ...], deadline: float | None) -
     reader = threading.Thread(target=read, name="watch", daemon=True)
     reader.start()
     try:
-        yield from _until_over(arrived, deadline)
+        yield from _read_until_deadline(arrived, deadline)
     finally:
         stream.close()
         reader.join(READER_SECONDS)
 
 
-def _until_over(arrived: queue.SimpleQueue[Services | StackdError | None], deadline: float | None) -> Generator[Services]:
+def _read_until_deadline(
+    arrived: queue.SimpleQueue[Services | StackdError | None], deadline: float | None
+) -> Generator[Services]:
     while True:
         left = HEED_SECONDS if deadline is None else deadline - time.monotonic()
         try:

@@ -8,7 +8,7 @@ from stackd.api.control.revisions import RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.cli.core.errors import RolledBack
 from stackd.cli.core.invocation import Daemon
-from stackd.cli.wait.poll import LOOK_SECONDS, poll_until
+from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until
 
 REVERT_SECONDS = 3.0
 """Maximum time to wait for a failed deployment to be reverted to the previous version, if there is one."""
@@ -20,7 +20,7 @@ def raise_if_reverted(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -
     """Raise RolledBack if the latest revision that matches `is_ours` is reverted within REVERT_SECONDS. Call this after a
     failure.
     """
-    if error := poll_until(lambda: _find_revert(daemon, is_ours), REVERT_SECONDS, LOOK_SECONDS):
+    if error := poll_until(lambda: _find_revert(daemon, is_ours), REVERT_SECONDS, POLL_INTERVAL_SECONDS):
         raise error
 
 

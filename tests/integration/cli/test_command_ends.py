@@ -174,7 +174,7 @@ def test_cli_flushes_stdout_and_stderr_before_exiting(arguments: tuple[str, ...]
 
 
 def test_unexpected_exception_prints_a_traceback_and_exits_with_1() -> None:
-    program = "from stackd.cli.core.exit import end_after\nend_after(lambda: 1 // 0)"
+    program = "from stackd.cli.core.exit import run_and_exit\nend_after(lambda: 1 // 0)"
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
     assert ended.returncode == 1
     assert "ZeroDivisionError" in ended.stderr
@@ -184,12 +184,12 @@ def test_blocked_thread_does_not_delay_cli_exit() -> None:
     program = """
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from stackd.cli.core.exit import end_after
+from stackd.cli.core.exit import run_and_exit
 def work():
     ThreadPoolExecutor(1).submit(threading.Event().wait)
     print("done")
     return 6
-end_after(work)
+run_and_exit(work)
 """
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
     assert (ended.returncode, ended.stdout) == (6, "done\n")

@@ -73,7 +73,7 @@ def init(
     ca_cert: str | None,
     ca_key: str | None,
     git: str | None,
-    said: dict[str, Any],
+    source_options: dict[str, Any],
 ) -> None:
     """Initialize a cluster.
 
@@ -81,11 +81,11 @@ def init(
     """
     if bool(ca_cert) != bool(ca_key):
         raise click.UsageError("--ca-cert and --ca-key must be used together")
-    if said and not git:
+    if source_options and not git:
         raise click.UsageError("--ref, --path, --interval and the other repository options require --git")
     if git:
         git = typed_url(git)
-        check_repository(git, said)
+        check_repository(git, source_options)
     request = InitRequest(
         listen=listen_addr,
         advertise=advertise_addr,
@@ -99,7 +99,7 @@ def init(
         token = daemon.call(JOIN_TOKEN, JoinTokenRequest(role=Role.WORKER))
         allowed = daemon.call(CLUSTER_INFO, Empty()).cluster.allowed
         if git:
-            daemon.call(PUT_SOURCE, PutSourceRequest(name=MAIN, new=True, git=git, **said))
+            daemon.call(PUT_SOURCE, PutSourceRequest(name=MAIN, new=True, git=git, **source_options))
     if invocation.as_json:
         click.echo(document("Node", here))
         return

@@ -86,7 +86,7 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
         ids = [_node(daemon, name).id for name in names or (SELF,)]
         tasks = [task for one in ids for task in daemon.call(TASKS, ListRequest(node=one, history=not no_history)).items]
         services = services_of(daemon, tasks)
-    print_tasks(invocation, tasks, services, whole=no_trunc)
+    print_tasks(invocation, tasks, services, no_trunc=no_trunc)
 
 
 @node.command(

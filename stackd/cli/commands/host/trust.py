@@ -16,12 +16,12 @@ _CLUSTER_DIGITS = 12
 
 @click.command(epilog=example("sudo stackd trust", "sudo stackd trust --remove", "stackd trust --print > names.pem"))
 @click.option(
-    "--print", "prints", is_flag=True, help="Print the root certificate, to import it into a browser or on another host."
+    "--print", "print_only", is_flag=True, help="Print the root certificate, to import it into a browser or on another host."
 )
 @click.option("--remove", is_flag=True, help="Remove the root certificate from the trust store.")
 @host_option
 @pass_invocation
-def trust(invocation: Invocation, prints: bool, remove: bool) -> None:
+def trust(invocation: Invocation, print_only: bool, remove: bool) -> None:
     """Trust the cluster's certificates for local host names.
 
     The cluster issues its own HTTPS certificates for names under .localhost, .test and .internal. Its root certificate is
@@ -29,7 +29,7 @@ def trust(invocation: Invocation, prints: bool, remove: bool) -> None:
     """
     with invocation.daemon() as daemon:
         root = daemon.call(NAMES_ROOT, Empty())
-    if prints:
+    if print_only:
         click.echo(root.pem.decode(), nl=False)
         return
     store = find_store()

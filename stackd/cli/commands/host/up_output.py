@@ -23,7 +23,9 @@ class Announcer:
     """Prints daemon startup and service progress. Implements `stackd.daemon.Observer`."""
 
     def __init__(self, connect: Callable[[str], Daemon], *, watches: bool = True, interactive: bool = False) -> None:
-        """With `watches`, print service progress as well as daemon messages. With `interactive`, explain what Ctrl-C does."""
+        """Set up the printer. `watches` adds service progress to the daemon's messages; `interactive` adds a note about
+        Ctrl-C.
+        """
         self._connect = connect
         self._watches = watches
         self._interactive = interactive

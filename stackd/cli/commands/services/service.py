@@ -69,7 +69,7 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
     with invocation.daemon() as daemon:
         tasks = [task for name in names for task in daemon.call(TASKS, ListRequest(service=name, history=not no_history)).items]
         found = services_of(daemon, tasks)
-    print_tasks(invocation, tasks, found, whole=no_trunc)
+    print_tasks(invocation, tasks, found, no_trunc=no_trunc)
 
 
 @click.command("ps", epilog=example("stackd ps", "stackd ps --all shop_web"))
@@ -79,7 +79,7 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
 @output_option("table", "wide", "json", "name")
 @host_option
 @pass_invocation
-def running(invocation: Invocation, names: tuple[str, ...], history: bool, no_trunc: bool) -> None:
+def list_running_tasks(invocation: Invocation, names: tuple[str, ...], history: bool, no_trunc: bool) -> None:
     """List running tasks in the cluster.
 
     With NAMES, only lists the tasks of those services. `stackd service ps` also shows previous tasks.
@@ -89,7 +89,7 @@ def running(invocation: Invocation, names: tuple[str, ...], history: bool, no_tr
             task for name in names or ("",) for task in daemon.call(TASKS, ListRequest(service=name, history=history)).items
         ]
         found = services_of(daemon, tasks)
-    print_tasks(invocation, tasks, found, whole=no_trunc)
+    print_tasks(invocation, tasks, found, no_trunc=no_trunc)
 
 
 @service.command(epilog=example("stackd service inspect hello_web", "stackd service inspect hello_web -o json"))

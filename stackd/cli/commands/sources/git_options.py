@@ -70,7 +70,7 @@ def repository_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(command)
     def saying(*args: Any, **given: Any) -> Any:
-        return command(*args, said=_said(**{name: given.pop(name) for name in _NAMES}), **given)
+        return command(*args, source_options=_said(**{name: given.pop(name) for name in _NAMES}), **given)
 
     for option in reversed(_OPTIONS):
         saying = option(saying)
@@ -95,21 +95,21 @@ def _said(
 ) -> dict[str, Any]:
     from stackd.gitops.credentials import Credentials
 
-    said: dict[str, Any] = {"ref": ref, "path": path, "interval_ns": interval}
+    source_options: dict[str, Any] = {"ref": ref, "path": path, "interval_ns": interval}
     if allowed:
-        said["allowed"] = allowed
+        source_options["allowed"] = allowed
     if approval:
-        said["needs_approval"] = approval == "manual"
+        source_options["needs_approval"] = approval == "manual"
     if signers:
-        said["signers"] = _text_of(signers)
-        if not said["signers"].strip():
+        source_options["signers"] = _text_of(signers)
+        if not source_options["signers"].strip():
             raise click.BadParameter(
                 f"{signers} contains no keys; use --no-signers to accept unsigned commits", param_hint="--signers"
             )
     if on_failure:
-        said["reverts"] = on_failure == "revert"
+        source_options["reverts"] = on_failure == "revert"
     if ssh_key or known_hosts or token_file or username or authority or hook_secret_file:
-        said["credentials"] = Credentials(
+        source_options["credentials"] = Credentials(
             ssh_key=_text_of(ssh_key),
             known_hosts=_text_of(known_hosts),
             user=username or "",
@@ -117,7 +117,7 @@ def _said(
             authority=_text_of(authority),
             hook=_text_of(hook_secret_file).strip(),
         )
-    return {name: value for name, value in said.items() if value is not None}
+    return {name: value for name, value in source_options.items() if value is not None}
 
 
 def _text_of(path: str | None) -> str:
@@ -129,7 +129,7 @@ def _text_of(path: str | None) -> str:
         raise click.BadParameter(f"{path} is not a UTF-8 text file", param_hint="FILE") from None
 
 
-def check_repository(url: str, said: dict[str, Any]) -> None:
+def check_repository(url: str, source_options: dict[str, Any]) -> None:
     """Validate the repository URL and options locally, before any request is sent. Raises StackdError with a `source.*`
     code.
     """
@@ -137,10 +137,10 @@ def check_repository(url: str, said: dict[str, Any]) -> None:
     from stackd.gitops.remote import checked_path, checked_ref, checked_remote
     from stackd.gitops.signatures import checked_signers
 
-    check_credentials(said.get("credentials", NO_CREDENTIALS), checked_remote(url, allow_local=True))
-    checked_ref(said.get("ref", ""))
-    checked_path(said.get("path", ""))
-    checked_signers(said.get("signers", ""))
+    check_credentials(source_options.get("credentials", NO_CREDENTIALS), checked_remote(url, allow_local=True))
+    checked_ref(source_options.get("ref", ""))
+    checked_path(source_options.get("path", ""))
+    checked_signers(source_options.get("signers", ""))
 
 
 def typed_url(url: str) -> str:

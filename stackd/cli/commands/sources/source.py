@@ -89,13 +89,13 @@ def inspect(invocation: Invocation, name: str) -> None:
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def add(invocation: Invocation, name: str, git: str, said: dict[str, Any], detach: bool) -> None:
+def add(invocation: Invocation, name: str, git: str, source_options: dict[str, Any], detach: bool) -> None:
     """Add a git repository as a source.
 
     Credentials are stored encrypted and are never shown. A stack that belongs to another source is not taken over until you run
     `stackd sync NAME --adopt`.
     """
-    _put(invocation, PutSourceRequest(name=name, new=True, git=typed_url(git), **said), detach=detach)
+    _put(invocation, PutSourceRequest(name=name, new=True, git=typed_url(git), **source_options), detach=detach)
 
 
 @source.command(epilog=example("stackd source update infra --ref release", "stackd source update infra --token-file new_token"))
@@ -113,30 +113,30 @@ def update(
     invocation: Invocation,
     name: str,
     git: str | None,
-    said: dict[str, Any],
+    source_options: dict[str, Any],
     no_credentials: bool,
     no_signers: bool,
     no_allow: bool,
     detach: bool,
 ) -> None:
     """Update a source's location, credentials or settings."""
-    if no_credentials and "credentials" in said:
+    if no_credentials and "credentials" in source_options:
         raise click.UsageError("--no-credentials cannot be combined with a key, token or certificate")
     if no_credentials:
-        said["credentials"] = NO_CREDENTIALS
-    if no_signers and "signers" in said:
+        source_options["credentials"] = NO_CREDENTIALS
+    if no_signers and "signers" in source_options:
         raise click.UsageError("--no-signers cannot be combined with --signers")
     if no_signers:
-        said["signers"] = ""
-    if no_allow and "allowed" in said:
+        source_options["signers"] = ""
+    if no_allow and "allowed" in source_options:
         raise click.UsageError("--no-allow cannot be combined with --allow")
     if no_allow:
-        said["default_allowed"] = True
+        source_options["default_allowed"] = True
     if git is not None:
-        said["git"] = typed_url(git)
-    if not said:
+        source_options["git"] = typed_url(git)
+    if not source_options:
         raise click.UsageError("nothing to update: specify --git, --ref, --path, --interval or credentials")
-    _put(invocation, PutSourceRequest(name=name, **said), detach=detach)
+    _put(invocation, PutSourceRequest(name=name, **source_options), detach=detach)
 
 
 @source.command(epilog=example("stackd source rm infra", "stackd source rm infra --with-stacks"))

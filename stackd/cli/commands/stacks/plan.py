@@ -30,7 +30,7 @@ from stackd.cli.stack_files import read_stacks
 @file_options
 @click.option("--adopt", is_flag=True, help="Plan as if stacks of another owner were taken over.")
 @in_place_option
-@click.option("--exit-code", "tell_changes", is_flag=True, help="Exit with 2 if there are changes.")
+@click.option("--exit-code", "detailed_exit_code", is_flag=True, help="Exit with 2 if there are changes.")
 @output_option("table", "wide", "json", "markdown")
 @host_option
 @pass_invocation
@@ -41,7 +41,7 @@ def plan(
     selection: StackSelection,
     adopt: bool,
     in_place: bool,
-    tell_changes: bool,
+    detailed_exit_code: bool,
 ) -> None:
     """Preview the changes that an apply would make.
 
@@ -63,7 +63,7 @@ def plan(
     if (refused := refusal(found, files, "plan.refused")) is not None:
         raise refused
     _raise_if_blocked(found)
-    if tell_changes and found.changes:
+    if detailed_exit_code and found.changes:
         ctx.exit(CHANGES)
 
 

@@ -76,7 +76,7 @@ def ps(invocation: Invocation, name: str, no_history: bool, no_trunc: bool) -> N
     with invocation.daemon() as daemon:
         tasks = daemon.call(TASKS, ListRequest(stack=name, history=not no_history)).items
         found = services_of(daemon, tasks)
-    print_tasks(invocation, tasks, found, whole=no_trunc)
+    print_tasks(invocation, tasks, found, no_trunc=no_trunc)
 
 
 @stack.command(epilog=example("stackd stack rm shop"))

@@ -122,7 +122,7 @@ def _follow_size(daemon: Daemon, session: str) -> None:
 
 @contextmanager
 def _terminal(*, raw: bool) -> Iterator[None]:
-    """If `raw` is set, put the terminal in raw mode inside the block, so that all keys reach the command, including Ctrl-C."""
+    """Put the terminal in raw mode inside the block if `raw` is set, so that all keys reach the command, including Ctrl-C."""
     if not raw:
         yield
         return

@@ -100,7 +100,7 @@ def test_broken_stdout_pipe_exits_with_0(stackd: Stackd, monkeypatch: pytest.Mon
         raise BrokenPipeError
 
     forgotten: list[bool] = []
-    monkeypatch.setattr("stackd.cli.main._forget_stdout", lambda: forgotten.append(True))
+    monkeypatch.setattr("stackd.cli.main._discard_stdout", lambda: forgotten.append(True))
     monkeypatch.setattr("click.echo", gone)
     assert stackd("service", "ls").code == 0
     assert forgotten == [True]

@@ -7,10 +7,10 @@ import sys
 
 SWALLOWING = """
 import os, signal, time
-from stackd.cli.core import exit as ending
+from stackd.cli.core import exit as cli_exit
 
-ending.AGAIN_SECONDS = 0.05
-ending.interrupt_surely()
+cli_exit.REPEAT_INTERRUPT_SECONDS = 0.05
+cli_exit.install_interrupt_handler()
 try:
     os.kill(os.getpid(), signal.SIGINT)
     time.sleep(30)
@@ -31,11 +31,11 @@ def test_swallowed_keyboard_interrupt_is_raised_again() -> None:
 
 UNNOTICED = """
 import queue, signal, threading
-from stackd.cli.wait.progress import _until_over
+from stackd.cli.wait.progress import _read_until_deadline
 
 threading.Timer(0.2, lambda: signal.pthread_kill(threading.get_ident(), signal.SIGINT)).start()
 try:
-    next(_until_over(queue.SimpleQueue(), None))
+    next(_read_until_deadline(queue.SimpleQueue(), None))
 except KeyboardInterrupt:
     print("interrupted", flush=True)
 """

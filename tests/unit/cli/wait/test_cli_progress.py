@@ -38,7 +38,7 @@ class Restarting(MemoryDaemon):
 
 @pytest.fixture(autouse=True)
 def _in_a_hurry(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lasting, "AGAIN_SECONDS", 0.001)
+    monkeypatch.setattr(lasting, "RETRY_SECONDS", 0.001)
 
 
 def test_rollout_wait_survives_a_manager_restart() -> None:
@@ -60,12 +60,12 @@ def test_failed_rollout_error_includes_the_last_log_line_and_a_hint() -> None:
 def cut_after_a_while() -> Iterator[Services]:
     """Yield one snapshot, stay silent for longer than the reconnect timeout, then lose the connection."""
     yield Services(items=(a_service(converged=False, health="progressing", updated=0),))
-    time.sleep(2 * lasting.LOST_SECONDS)
+    time.sleep(2 * lasting.RECONNECT_TIMEOUT_SECONDS)
     raise Unavailable("api.no_daemon", "no daemon answers")
 
 
 def test_idle_time_before_a_disconnect_does_not_count_toward_the_reconnect_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lasting, "LOST_SECONDS", 0.2)
+    monkeypatch.setattr(lasting, "RECONNECT_TIMEOUT_SECONDS", 0.2)
     control = MemoryDaemon()
     control.pushed = ([a_service()],)
     streams = [MemoryStream(cut_after_a_while, threading.Event()), control.stream(WATCH, ListRequest())]
@@ -75,7 +75,7 @@ def test_idle_time_before_a_disconnect_does_not_count_toward_the_reconnect_timeo
 
 
 def test_rollout_wait_fails_if_the_daemon_stays_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lasting, "LOST_SECONDS", 0.01)
+    monkeypatch.setattr(lasting, "RECONNECT_TIMEOUT_SECONDS", 0.01)
     with pytest.raises(Unavailable, match="no daemon answers"):
         wait_for(Restarting(10**6, Unavailable("api.no_daemon", "no daemon answers")), NoLines(), EXPECTED, Duration(MINUTE))
 

@@ -43,7 +43,7 @@ JOIN = "stackd cluster join --token STKN-1-worker 10.0.0.1:2377"
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(settling, "LOOK_SECONDS", 0.0)
+    monkeypatch.setattr(settling, "POLL_INTERVAL_SECONDS", 0.0)
 
 
 def test_cluster_init_prints_the_join_command_with_the_base_port(stackd: Stackd) -> None:

@@ -25,7 +25,7 @@ JOINED = a_node(id="w" * 25, hostname="west", role="manager", manager_status="re
 @pytest.fixture(autouse=True)
 def nodes(stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> None:
     stackd.control.node_list = (EAST, WEST)
-    monkeypatch.setattr(settling, "LOOK_SECONDS", 0.0)
+    monkeypatch.setattr(settling, "POLL_INTERVAL_SECONDS", 0.0)
 
 
 def updates(stackd: Stackd) -> list[UpdateNodeRequest]:

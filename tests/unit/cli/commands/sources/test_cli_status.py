@@ -196,7 +196,7 @@ def test_service_logs_accepts_single_lines_from_an_older_daemon(stackd: Stackd) 
 def test_service_logs_follow_resumes_after_a_lost_connection_without_duplicates(
     stackd: Stackd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(lasting, "AGAIN_SECONDS", 0.001)
+    monkeypatch.setattr(lasting, "RETRY_SECONDS", 0.001)
     first, second = a_line("tick"), a_line("tick", at="2026-05-01T11:59:01.500Z")
     third = a_line("tock", at="2026-05-01T11:59:01.500Z")
     asked: list[LogsRequest] = []
