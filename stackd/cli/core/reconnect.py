@@ -18,9 +18,8 @@ RETRY_SECONDS = 0.5
 def lasting(connect: Callable[[], Iterable[T]], *, deadline: float | None = None, known: bool = True) -> Generator[T]:
     """Yield the items of the stream that `connect` opens, reconnecting whenever the connection is lost.
 
-    Raises Unavailable after RECONNECT_TIMEOUT_SECONDS without a connection, or after `deadline` (time.monotonic).
-    If `known` is False, a
-    failure before the first item is raised immediately.
+    Raises Unavailable after RECONNECT_TIMEOUT_SECONDS without a connection, or after `deadline` (time.monotonic). If `known` is
+    False, a failure before the first item is raised immediately.
     """
     lost: float | None = None
     while True:

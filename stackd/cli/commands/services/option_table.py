@@ -336,7 +336,7 @@ def _option(one: Setting, name: str, *, several: bool) -> Callable[[Decorated], 
             f"--{name}/--no-{name}".replace("--no-no-", "--"), *filter(None, (one.short,)), default=None, help=one.help
         )
     removes = name.endswith("-rm")
-    text = f"Remove: {one.help[0].lower()}{one.help[1:]}" if removes else one.help
+    text = f"Remove {one.name} entries by name." if removes else one.help
     names = (f"--{name}", *((one.short,) if one.short and name == one.name else ()))
     return click.option(
         *names,

@@ -49,7 +49,10 @@ const ACTIONS = {
     isHidden: ({ service }) => state.services.get(service)?.has_previous === false,
     cli: ({ service }) => `stackd service rollback ${service} --override`,
     title: ({ service }) => `Roll back ${service}?`,
-    describe: ({ service }) => [`Tasks that run ${tag(state.services.get(service).image)} are replaced by the previous version.`, DRIFT_NOTE],
+    describe: ({ service }) => [
+      `Tasks that run ${tag(state.services.get(service).image)} are replaced by the previous version.`,
+      DRIFT_NOTE,
+    ],
   },
   revision: {
     label: 'Roll back',
@@ -64,7 +67,8 @@ const ACTIONS = {
     cli: ({ service }) => `stackd service update ${service} --force`,
     title: ({ service }) => `Restart ${service}?`,
     describe: ({ service }) => [
-      `${plural(slotsByService.get(service)?.size ?? 0, 'task is', 'tasks are')} replaced in a rolling update, without changing the spec.`,
+      `${plural(slotsByService.get(service)?.size ?? 0, 'task is', 'tasks are')} replaced ` +
+        `in a rolling update, without changing the spec.`,
     ],
   },
   scale: {

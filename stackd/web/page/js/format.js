@@ -20,7 +20,9 @@ export function duration(seconds) {
 
 /** Render a relative time such as "12 s ago" that updates every second. Its tooltip has the exact time. */
 export const ago = (at, after = ' ago') =>
-  at ? h('time', { key: 't' + at, datetime: at, 'data-after': after, title: new Date(at).toLocaleString(), ref: refreshTime }) : 'never';
+  at
+    ? h('time', { key: 't' + at, datetime: at, 'data-after': after, title: new Date(at).toLocaleString(), ref: refreshTime })
+    : 'never';
 
 function refreshTime(time) {
   const text = duration(Math.max(0, now() - Date.parse(time.getAttribute('datetime'))) / 1000) + time.dataset.after;
@@ -110,14 +112,17 @@ export function count(service) {
 
 /** Render the running image tag, or the old and new tags during an update. */
 export function versions(service) {
-  const other = [...(slotsByService.get(service.name)?.values() ?? [])].flat().find((task) => task.state === 'running' && !task.current);
+  const other = [...(slotsByService.get(service.name)?.values() ?? [])]
+    .flat()
+    .find((task) => task.state === 'running' && !task.current);
   return other && tag(other.image) !== tag(service.image)
     ? [tag(other.image), ' → ', h('b', {}, tag(service.image))]
     : tag(service.image);
 }
 
 const PRINCIPAL_NAMES = { 'system:stackd': 'stackd', 'local-user:0': 'root' };
-export const principalName = (principal) => PRINCIPAL_NAMES[principal] ?? principal.replace(/^source:/, 'source ').replace(/^[a-z-]+:/, '');
+export const principalName = (principal) =>
+  PRINCIPAL_NAMES[principal] ?? principal.replace(/^source:/, 'source ').replace(/^[a-z-]+:/, '');
 
 /** Return a revision's commit author without the email address, or else the user who deployed it. */
 export const authorOf = (revision) => revision.author.replace(/ <.*@.*>$/, '') || principalName(revision.principal);

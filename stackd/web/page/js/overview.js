@@ -199,7 +199,9 @@ export function problemCard(problem, inServiceView = false) {
       h(
         inServiceView ? 'h2' : 'h3',
         {},
-        service && !inServiceView ? h('a', { href: `#/stack/${service.stack}/${service.name}` }, problem.what) : h('span', {}, problem.what),
+        service && !inServiceView
+          ? h('a', { href: `#/stack/${service.stack}/${service.name}` }, problem.what)
+          : h('span', {}, problem.what),
         h('span.muted', {}, ago(problem.since, '')),
       ),
       problem.why && h('p', {}, problem.why),
