@@ -174,7 +174,7 @@ def test_cli_flushes_stdout_and_stderr_before_exiting(arguments: tuple[str, ...]
 
 
 def test_unexpected_exception_prints_a_traceback_and_exits_with_1() -> None:
-    program = "from stackd.cli.core.exit import run_and_exit\nend_after(lambda: 1 // 0)"
+    program = "from stackd.cli.core.exit import run_and_exit\nrun_and_exit(lambda: 1 // 0)"
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
     assert ended.returncode == 1
     assert "ZeroDivisionError" in ended.stderr
