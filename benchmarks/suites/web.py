@@ -146,7 +146,7 @@ def frames(node: ClusterNode, picture: str) -> None:
     ):
         assert ui.stdout is not None
         link = next(word for word in ui.stdout.readline().split() if word.startswith("http://"))
-        browser.open(link, "Everything runs as it should")
+        browser.open(link, "All stacks are healthy")
         with changing(node):
             time.sleep(2)
             now = float(str(browser.run(FRAMES % (1000 * SECONDS))))

@@ -6,13 +6,14 @@ import os
 from pathlib import Path
 
 
-def write_atomic(path: Path, data: bytes, *, mode: int = 0o666, durable: bool = False) -> None:
+def write_atomic(path: Path, data: bytes, *, mode: int = 0o666, durable: bool = False, temporary: Path | None = None) -> None:
     """Replace `path` with `data`, so that readers see either the old or the new content. Raises OSError.
 
     The file is created with `mode`, minus the umask. With `durable`, the new content also survives a power failure once this
-    returns. Only one writer may replace a given path at a time, because the temporary file is always `<name>.new`.
+    returns. Only one writer may replace a given path at a time. The data is first written to `temporary` (default:
+    `<name>.new`), which must be in the same directory; an existing file of that name is deleted.
     """
-    temporary = path.with_name(f"{path.name}.new")
+    temporary = temporary or path.with_name(f"{path.name}.new")
     temporary.unlink(missing_ok=True)  # a leftover from a crash may have a wider mode, or be a symlink
     try:
         with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode), "wb") as file:

@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=../../../schemas/stack.schema.json
 #
-# One web server on port 8080. Needs nothing but Python, so it runs in a container as well as on the bare host.
-# Change GREETING, save, and look at http://127.0.0.1:8080/ again.
+# A web server on port 8080. It only needs Python, so it runs in a container or as a host process.
+# Change GREETING, save the file, and reload http://127.0.0.1:8080/.
 name: hello
 
 services:

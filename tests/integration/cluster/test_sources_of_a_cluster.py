@@ -55,7 +55,7 @@ def test_source_changed_on_a_follower_applies_at_once_but_prunes_only_after_appr
     cluster.eventually(lambda: cluster.leader().status().held_back == ("shop",), "the removal is held back")
     for node in cluster.nodes:
         page = node.cli("status").out
-        assert "held back: the removal of shop" in page
+        assert "removal held back: shop" in page
         assert "main points to a new location, which lacks shop" in page
 
     leader = cluster.leader()

@@ -140,7 +140,7 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
     assert not (home.data / "agent/paused").exists()
     (kept,) = manager.cli("volume", "snapshots", "db_data", "-o", "json").json()["items"]
     assert kept["id"] == made.json()["snapshot"]
-    assert "(failed since)" in next(line for line in manager.cli("volume", "ls").out.splitlines() if "db_data" in line)
+    assert "(last attempt failed)" in next(line for line in manager.cli("volume", "ls").out.splitlines() if "db_data" in line)
 
     # Restore the snapshot on the same node.
     done = manager.cli("volume", "restore", "db_data", "-o", "json")

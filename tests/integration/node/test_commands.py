@@ -61,7 +61,7 @@ def test_apply_honours_detach_and_timeout(node: RunningNode) -> None:
     file = _file(node, workers("2", update="delay: 700ms, monitor: 100ms"))
     done = node.cli("apply", "-f", file, "--timeout", "300ms")
     assert done.code == 4
-    assert "goes on" in done.err
+    assert "the rollout continues" in done.err
     node.until(lambda services: services["work_job"].updated == 3 and services["work_job"].converged, "the update completes")
     assert node.cli("apply", "-f", file).code == 0
 

@@ -57,7 +57,7 @@ def test_image_runs_identically_with_and_without_a_docker_engine(node: RunningNo
 def test_plan_says_when_a_service_runs_on_the_host_files_instead_of_its_image(process_node: RunningNode) -> None:
     file = process_node.home / "hello.yaml"
     file.write_text(web(free_port(), "hello"))
-    assert "as it doesn't ask for its image" in process_node.cli("plan", "-f", file).out
+    assert "because the service doesn't request its image" in process_node.cli("plan", "-f", file).out
     file.write_text("name: hello\nservices: {web: {image: nginx}}\n")
     refused = process_node.cli("apply", "-f", file, "--timeout", "20s")
     assert refused.code != 0

@@ -51,8 +51,8 @@ def test_dashboard_shows_services_and_failures_and_updates_live(process_node: Ru
 
     with node.cli_in_background("ui", "--no-browser") as ui, Browser(tmp_path / "browser") as browser:
         link = link_of(ui)
-        shown = browser.open(link, "Needs you")
-        assert "1 thing needs you" in shown
+        shown = browser.open(link, "Needs attention")
+        assert "1 problem needs attention" in shown
         assert "bad_loop.1 failed" in shown
         assert MARKUP in shown
 
@@ -76,7 +76,7 @@ def test_dashboard_shows_services_and_failures_and_updates_live(process_node: Ru
         node.until(lambda services: services["work_job"].replicas == 1, "the dashboard has scaled the service")
         browser.wait_for("work_job was changed by hand")
 
-        for view, text in (("nodes", "1 node"), ("history", "Result"), ("events", "By people and sources"), ("", "Stacks")):
+        for view, text in (("nodes", "1 node"), ("history", "Result"), ("events", "Users and sources"), ("", "Stacks")):
             browser.run(f"location.hash = '#/{view}'")
             browser.wait_for(text)
             assert browser.run("document.documentElement.scrollWidth <= innerWidth"), view

@@ -33,7 +33,7 @@ def test_superseded_apply_reports_who_replaced_its_release(process_node: Running
         _, said = first.communicate(timeout=30)
     assert second.code == 0, second.err
     assert first.returncode == 7
-    assert "error[rollout.superseded]: work_job: changed again before it had converged by local-user:" in said
+    assert "error[rollout.superseded]: work_job: changed again before it converged by local-user:" in said
     assert "environment" in said
 
 

@@ -87,5 +87,5 @@ def test_import_compose_generates_a_file_from_containers_if_the_original_is_miss
     assert sorted(web["volumes"]) == [f"{project.folder}/html:/html:ro", "data:/data"]
     assert "labels" not in web
     assert written["volumes"] == {"data": None}
-    assert found["notes"][0]["subject"] == "Compose's own file"
+    assert found["notes"][0]["subject"] == "original Compose file"
     assert valid(tmp_path / "stacks")

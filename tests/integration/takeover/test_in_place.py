@@ -86,7 +86,7 @@ def test_matching_compose_containers_are_adopted_and_released_without_a_restart(
 
     with Requests(port) as requests:
         asked = node.cli("apply", "-f", file, "--in-place")
-        assert (asked.code, "stops shop-db-1" in asked.err) == (3, True)
+        assert (asked.code, "stops and replaces shop-db-1" in asked.err) == (3, True)
         applied = node.cli("apply", "-f", file, "--in-place", "--yes")
         assert applied.code == 0, f"{applied.err}\n{node.report()}"
         (task,) = node.tasks("shop_web")
