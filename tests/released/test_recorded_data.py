@@ -35,6 +35,8 @@ OF_THE_MOMENT = (
     "*.message",
     "*.error",
     "*.hint",
+    "*.effect",
+    "*.next",
     "validation.warnings",
 )
 """Patterns of JSON fields whose value depends on the machine, the time or the version. The fields must still be present."""

@@ -1,7 +1,7 @@
 """Suggested fixes for task and node errors, chosen by matching the error text.
 
 Text matching is necessary because older nodes report no error codes. Each pattern covers the wording of both executors and of
-Docker Engine.
+Docker Engine, including the wording of older nodes.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def _advice(pattern: str, text: str) -> Advice:
 
 ADVICE = (
     _advice(
-        r"disk has no room|no room on the host's disk|no space left",
+        r"disk has no room|no room on the host's disk|no space left|not enough disk space",
         "free disk space on {node}: run `stackd image prune` there to remove unused images",
     ),
     _advice(
@@ -46,7 +46,7 @@ ADVICE = (
         "raise the memory limit (`deploy.resources.limits.memory`), or reduce memory use",
     ),
     _advice(
-        r"may (not )?pull |no basic auth credentials|unauthorized: ",
+        r"may (not )?pull |pulling it is not allowed|pull access to \S+ denied|no basic auth credentials|unauthorized: ",
         "run `stackd registry login HOST` to give the cluster a login for the registry",
     ),
     _advice(
