@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from tests.support.pki.certificates import Authority
-from tests.support.raft.process_cluster import Channel, Lost, until
+from tests.support.raft.process_cluster import CallFailed, Channel, until
 
 HOW_TO_GET_IT = """cannot find etcd, which this benchmark compares with. To install it on Debian:
     apt-get install etcd-server
@@ -67,7 +67,7 @@ class EtcdMember:
     async def leads(self) -> bool:
         try:
             status = _fields(await self.channel.call("/etcdserverpb.Maintenance/Status", b""))
-        except Lost:
+        except CallFailed:
             return False
         header = status.get(1, b"")
         return isinstance(header, bytes) and bool(status.get(4)) and _fields(header).get(2) == status.get(4)

@@ -24,13 +24,13 @@ import msgspec
 from benchmarks.peers.etcd import etcd_cluster, etcd_leader, find_etcd, version
 from benchmarks.support.figures import figure, ratio
 from stackd.raft.directory import open_directory
-from stackd.raft.frame import Identity, Kind, Record
+from stackd.raft.frame import FileRecord, Kind, RaftIdentity
 from stackd.raft.recovery import read_log
-from stackd.raft.wal import Log
+from stackd.raft.wal import WriteAheadLog
 from stackd.security.keyring import NodeKeys
 from tests.support.pki.certificates import Authority
-from tests.support.raft.member_process import CLUSTER, Order, Settings
-from tests.support.raft.process_cluster import Cluster, Lost, MemberProcess, status_of, until
+from tests.support.raft.member_process import CLUSTER, ControlRequest, Settings
+from tests.support.raft.process_cluster import CallFailed, Cluster, MemberProcess, status_of, until
 
 Change = tuple[str, bytes]
 Put = Callable[[Sequence[Change]], Awaitable[object]]
@@ -160,7 +160,7 @@ async def failover(directory: Path, authority: Authority) -> None:
 
 async def _write_to_any(members: Sequence[MemberProcess]) -> bool | None:
     for member in members:
-        with contextlib.suppress(Lost):
+        with contextlib.suppress(CallFailed):
             await member.kv.put([("after", b"")], 1.0)
             return True
     return None
@@ -180,16 +180,16 @@ async def replay(directory: Path, authority: Authority) -> None:
 def write_log(data_dir: Path, count: int) -> None:
     data_dir.mkdir()
     keys = NodeKeys.create(data_dir / "key")
-    identity = Identity(CLUSTER, "a")
+    identity = RaftIdentity(CLUSTER, "a")
     disk = open_directory(data_dir / "raft", keys.log, identity).disk
-    log = Log.resume(disk, keys.log, identity, read_log(disk, keys.log, identity))
+    log = WriteAheadLog.resume(disk, keys.log, identity, read_log(disk, keys.log, identity))
     chance = random.Random(1)
     for first in range(1, count + 1, 500):
         entries = [
             (index, msgspec.msgpack.encode([(f"key{index}", chance.randbytes(256))])) for index in range(first, first + 500)
         ]
-        log.write([Record(Kind.ENTRY, index, 1, data) for index, data in entries])
-    log.append([Record(Kind.VOTE, term=1), Record(Kind.COMMIT, count)])
+        log.write([FileRecord(Kind.ENTRY, index, 1, data) for index, data in entries])
+    log.append([FileRecord(Kind.VOTE, term=1), FileRecord(Kind.COMMIT, count)])
     log.close()
 
 
@@ -228,7 +228,7 @@ async def snapshot(directory: Path, authority: Authority) -> None:
             await leader.kv.put([(f"{number}-{key}", value) for key, value in changes], 10.0)
         before = await leader.kv.status()
         calm = await _load(leader, 6.0)
-        await leader.kv.do(Order(snapshot=True))
+        await leader.kv.do(ControlRequest(snapshot=True))
         busy: list[float] = []
         while not busy or (await leader.kv.status()).snapshotting:
             busy += await _load(leader, 0.5)
@@ -266,7 +266,7 @@ async def busy_loop(directory: Path, authority: Authority) -> None:
         one = changes_of(1, 256)
         await latencies(leader.kv.put, one, 100)
         calm = await latencies(leader.kv.put, one, 400)
-        await leader.kv.do(Order(busy_seconds=20.0))
+        await leader.kv.do(ControlRequest(busy_seconds=20.0))
         busy = await latencies(leader.kv.put, one, 300)
     ours, base = statistics.median(busy), statistics.median(calm)
     ratio("busy_loop_write_p50_ratio", ours * 1000, base * 1000, unit_of_both="ms")

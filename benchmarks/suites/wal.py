@@ -16,14 +16,14 @@ from pathlib import Path
 
 from stackd.raft.directory import open_directory
 from stackd.raft.disk import SystemDisk
-from stackd.raft.frame import Identity, Kind, Record
+from stackd.raft.frame import FileRecord, Kind, RaftIdentity
 from stackd.raft.member import ClusterMember
 from stackd.raft.recovery import read_log
-from stackd.raft.wal import Log
+from stackd.raft.wal import WriteAheadLog
 from stackd.security.keys import Purpose, RootKey
 
 SEALER = RootKey(bytes(32)).sealer(Purpose.LOG)
-IDENTITY = Identity("benchmark", "member")
+IDENTITY = RaftIdentity("benchmark", "member")
 ENTRY = bytes(300)
 APPENDS = 1000
 REPLAYED = 100_000
@@ -34,13 +34,13 @@ def report(figure: str, value: float, unit: str) -> None:
     print(json.dumps({"figure": figure, "value": round(value, 3), "unit": unit}), flush=True)
 
 
-def an_open_log(path: Path) -> Log:
+def an_open_log(path: Path) -> WriteAheadLog:
     disk = open_directory(path, SEALER, IDENTITY).disk
-    return Log.resume(disk, SEALER, IDENTITY, read_log(disk, SEALER, IDENTITY))
+    return WriteAheadLog.resume(disk, SEALER, IDENTITY, read_log(disk, SEALER, IDENTITY))
 
 
-def entries(first: int, count: int) -> list[Record]:
-    return [Record(Kind.ENTRY, index, 1, ENTRY) for index in range(first, first + count)]
+def entries(first: int, count: int) -> list[FileRecord]:
+    return [FileRecord(Kind.ENTRY, index, 1, ENTRY) for index in range(first, first + count)]
 
 
 def append_one_by_one(path: Path) -> None:

@@ -61,8 +61,8 @@ class StackdError(Exception):
         self.retry = retry
 
     def __str__(self) -> str:
-        where = f"{self.position}: " if self.position else ""
-        return f"{where}error[{self.code}]: {self.message}"
+        location = f"{self.position}: " if self.position else ""
+        return f"{location}error[{self.code}]: {self.message}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from collections import deque
 
-MEASURED = 1_000
+MAX_SAMPLES = 1_000
 
 
-class Latest:
+class LatencyWindow:
     """The last 1,000 latency samples. One thread records samples; any thread may read them."""
 
     def __init__(self) -> None:
-        self._took: deque[float] = deque(maxlen=MEASURED)
+        self._samples: deque[float] = deque(maxlen=MAX_SAMPLES)
 
-    def note(self, seconds: float) -> None:
-        self._took.append(seconds)
+    def record(self, seconds: float) -> None:
+        self._samples.append(seconds)
 
-    def within(self, share: float) -> float:
+    def percentile(self, quantile: float) -> float:
         """Return the latency in seconds at the given quantile (0 to 1), or 0 if there are no samples."""
-        took = sorted(self._took.copy())
-        return took[min(len(took) - 1, int(share * len(took)))] if took else 0.0
+        samples = sorted(self._samples.copy())
+        return samples[min(len(samples) - 1, int(quantile * len(samples)))] if samples else 0.0

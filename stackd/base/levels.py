@@ -40,46 +40,50 @@ def since(level: int) -> msgspec.Meta:
     return msgspec.Meta(extra={_KEY: level})
 
 
-_WORDS: dict[enum.Enum, int] = {}
+_MEMBER_LEVELS: dict[enum.Enum, int] = {}
 
 
-def word_since(level: int, *words: enum.Enum) -> None:
+def members_since(level: int, *members: enum.Enum) -> None:
     """Register enum members as introduced at feature level `level`."""
-    _WORDS.update(dict.fromkeys(words, level))
+    _MEMBER_LEVELS.update(dict.fromkeys(members, level))
 
 
-class Need(NamedTuple):
+class LevelRequirement(NamedTuple):
     """The feature level that a record requires, and the field or enum member that requires it ("" if none does)."""
 
     level: int
     field: str = ""
 
 
-def need_of(record: Record) -> Need:
+def required_level(record: Record) -> LevelRequirement:
     """Return the feature level required to read `record`, including its nested values."""
-    highest = Need(record.needs_level)
+    highest = LevelRequirement(record.needs_level)
     for field in _newer_fields(type(record)):
         value = getattr(record, field.name)
         if field.level > highest.level and value != field.default:
-            highest = Need(field.level, field.name)
-        for inner in _parts_of(value) if field.is_nested else ():
-            need = need_of(inner) if isinstance(inner, Record) else Need(_WORDS.get(inner, 1), str(inner))
-            highest = max(highest, need, key=lambda one: one.level)
+            highest = LevelRequirement(field.level, field.name)
+        for inner in _nested_values(value) if field.is_nested else ():
+            requirement = (
+                required_level(inner)
+                if isinstance(inner, Record)
+                else LevelRequirement(_MEMBER_LEVELS.get(inner, 1), str(inner))
+            )
+            highest = max(highest, requirement, key=lambda one: one.level)
     return highest
 
 
-def lowered(record: R, level: int) -> R:
+def downgrade(record: R, level: int) -> R:
     """Return `record` with every field that is newer than feature level `level` reset to its default."""
     changes: dict[str, Any] = {}
     for field in _newer_fields(type(record)):
         value = getattr(record, field.name)
-        present = field.default if field.level > level else _lowered_inside(value, level) if field.is_nested else value
-        if present != value:
-            changes[field.name] = present
+        downgraded = field.default if field.level > level else _downgrade_value(value, level) if field.is_nested else value
+        if downgraded != value:
+            changes[field.name] = downgraded
     return msgspec.structs.replace(record, **changes) if changes else record
 
 
-class _Field(NamedTuple):
+class _VersionedField(NamedTuple):
     """A record field that was added after feature level 1, or whose type can contain newer values."""
 
     name: str
@@ -89,41 +93,41 @@ class _Field(NamedTuple):
 
 
 @cache
-def _newer_fields(kind: type[Record]) -> tuple[_Field, ...]:
+def _newer_fields(kind: type[Record]) -> tuple[_VersionedField, ...]:
     fields = []
     for field in msgspec.structs.fields(kind):
-        level = max((meta.extra or {}).get(_KEY, 1) for meta in (msgspec.Meta(), *_metas_of(field.type)))
-        is_nested = any(map(_has_newer, _kinds_in(field.type) - {kind}))
+        level = max((meta.extra or {}).get(_KEY, 1) for meta in (msgspec.Meta(), *_annotation_metadata(field.type)))
+        is_nested = any(map(_has_newer, _types_in(field.type) - {kind}))
         if level > 1 or is_nested:
             default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
-            fields.append(_Field(field.name, level, default, is_nested))
+            fields.append(_VersionedField(field.name, level, default, is_nested))
     return tuple(fields)
 
 
 def _has_newer(kind: type[Record] | type[enum.Enum]) -> bool:
     if issubclass(kind, Record):
         return kind.needs_level > 1 or bool(_newer_fields(kind))
-    return any(word in _WORDS for word in kind)
+    return any(member in _MEMBER_LEVELS for member in kind)
 
 
-def _metas_of(annotation: Any) -> list[msgspec.Meta]:
+def _annotation_metadata(annotation: Any) -> list[msgspec.Meta]:
     return [one for one in getattr(annotation, "__metadata__", ()) if isinstance(one, msgspec.Meta)]
 
 
-def _kinds_in(annotation: Any) -> set[type[Record] | type[enum.Enum]]:
+def _types_in(annotation: Any) -> set[type[Record] | type[enum.Enum]]:
     """Return the record and enum types that `annotation` can contain, at any depth of tuples and unions."""
     if isinstance(annotation, type) and issubclass(annotation, Record | enum.Enum):
         return {annotation}
-    return {kind for part in typing.get_args(annotation) for kind in _kinds_in(part)}
+    return {kind for part in typing.get_args(annotation) for kind in _types_in(part)}
 
 
-def _parts_of(value: Any) -> list[Record | enum.Enum]:
+def _nested_values(value: Any) -> list[Record | enum.Enum]:
     if isinstance(value, Record | enum.Enum):
         return [value]
-    return [part for item in value for part in _parts_of(item)] if isinstance(value, tuple) else []
+    return [part for item in value for part in _nested_values(item)] if isinstance(value, tuple) else []
 
 
-def _lowered_inside(value: Any, level: int) -> Any:
+def _downgrade_value(value: Any, level: int) -> Any:
     if isinstance(value, Record):
-        return lowered(value, level)
-    return tuple(_lowered_inside(item, level) for item in value) if isinstance(value, tuple) else value
+        return downgrade(value, level)
+    return tuple(_downgrade_value(item, level) for item in value) if isinstance(value, tuple) else value

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def binary_size(size: int) -> str:
+def format_binary_size(size: int) -> str:
     """Format a byte count with a binary unit, such as "7.8GiB". Return "" for 0, which means unknown."""
     if not size:
         return ""
@@ -15,7 +15,7 @@ def binary_size(size: int) -> str:
     return f"{value:.4g}TiB"
 
 
-def clock_time(seconds: float) -> str:
+def format_short_duration(seconds: float) -> str:
     """Format a duration compactly: "0.4s", "12s", "1m40s", "2h5m"."""
     if seconds < 10:
         return f"{seconds:.1f}s"

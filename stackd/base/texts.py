@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def both_ends(text: str, limit: int) -> str:
+def truncate_middle(text: str, limit: int) -> str:
     """Truncate `text` to `limit` characters by replacing its middle with an ellipsis.
 
     Both ends are kept because an error message starts with the location and ends with the cause.

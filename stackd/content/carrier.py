@@ -15,75 +15,75 @@ from stackd.content.store import ContentStore
 log = logging.getLogger(__name__)
 
 
-class Piece(NamedTuple):
+class ContentChunk(NamedTuple):
     """A chunk of downloaded content, with the total size of the content."""
 
     data: bytes
     size_bytes: int
 
 
-AT_ONCE = 8
+MAX_CONCURRENT_DOWNLOADS = 8
 """Maximum concurrent downloads per node. Each uses a connection, and a first commit can reference hundreds of files."""
 
-Fetch = Callable[[str, int], AsyncGenerator[Piece]]
+Fetch = Callable[[str, int], AsyncGenerator[ContentChunk]]
 """A function that streams content by digest from an offset. Raises StackdError if no reachable node has the content."""
 
 
-class Carrier:
+class ContentFetcher:
     """Downloads missing content into `store`."""
 
     def __init__(self, store: ContentStore, fetch: Fetch) -> None:
         self.store = store
         self._fetch = fetch
-        self._under_way: dict[str, asyncio.Task[None]] = {}
-        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._downloads: dict[str, asyncio.Task[None]] = {}
+        self._download_slots = asyncio.Semaphore(MAX_CONCURRENT_DOWNLOADS)
 
-    async def bring(self, digest: str) -> Path:
+    async def ensure_local(self, digest: str) -> Path:
         """Download the content if it is missing, and return its path.
 
         Cancelling the caller does not cancel the download. Propagates errors from `Fetch` and `ContentStore.append`.
         """
         if not await asyncio.to_thread(self.store.has, digest):
-            task = self._under_way.get(digest)
+            task = self._downloads.get(digest)
             if task is None:
-                task = self._under_way[digest] = asyncio.create_task(self._carry(digest), name=f"content {digest[:12]}")
-                task.add_done_callback(lambda done: self._done(digest, done))
+                task = self._downloads[digest] = asyncio.create_task(self._download(digest), name=f"content {digest[:12]}")
+                task.add_done_callback(lambda done: self._on_download_done(digest, done))
             await asyncio.shield(task)
         return await asyncio.to_thread(self.store.path, digest)
 
     async def close(self) -> None:
         """Cancel all downloads in progress."""
-        tasks = tuple(self._under_way.values())
+        tasks = tuple(self._downloads.values())
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _carry(self, digest: str) -> None:
-        async with self._turns:
-            await self._take_all(digest)
+    async def _download(self, digest: str) -> None:
+        async with self._download_slots:
+            await self._download_with_resume(digest)
 
-    async def _take_all(self, digest: str) -> None:
+    async def _download_with_resume(self, digest: str) -> None:
         """Download the content, resuming after each interruption as long as the last attempt made progress."""
-        arrived = self.store.arrived(digest)
+        received = self.store.received_bytes(digest)
         while True:
-            before = arrived
+            before = received
             try:
-                async with aclosing(self._fetch(digest, arrived)) as pieces:
-                    async for piece in pieces:
-                        begin = arrived
-                        arrived = await asyncio.to_thread(self.store.append, digest, begin, piece.data, piece.size_bytes)
-                        if arrived != begin + len(piece.data):
+                async with aclosing(self._fetch(digest, received)) as chunks:
+                    async for chunk in chunks:
+                        offset = received
+                        received = await asyncio.to_thread(self.store.append, digest, offset, chunk.data, chunk.size_bytes)
+                        if received != offset + len(chunk.data):
                             break  # the same content is also being uploaded here; resume from the new offset
                     else:
                         return
             except Unavailable as error:
-                if arrived == before:
+                if received == before:
                     raise
                 log.info(
-                    "content download interrupted, resuming: digest=%s bytes=%d reason=%s", digest[:12], arrived, error.message
+                    "content download interrupted, resuming: digest=%s bytes=%d reason=%s", digest[:12], received, error.message
                 )
 
-    def _done(self, digest: str, task: asyncio.Task[None]) -> None:
-        self._under_way.pop(digest, None)
+    def _on_download_done(self, digest: str, task: asyncio.Task[None]) -> None:
+        self._downloads.pop(digest, None)
         if not task.cancelled():
             task.exception()  # mark the exception as retrieved; any waiting callers still receive it

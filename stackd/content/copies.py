@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from typing import BinaryIO
 
 _CHUNK = 1 << 18
-_KINDS = {
+_TAR_TYPES = {
     stat.S_IFREG: tarfile.REGTYPE,
     stat.S_IFDIR: tarfile.DIRTYPE,
     stat.S_IFLNK: tarfile.SYMTYPE,
@@ -27,11 +27,11 @@ _KINDS = {
 }
 
 
-class Unfit(Exception):
+class InvalidArchive(Exception):
     """The archive contains an entry that cannot be extracted to the target directory."""
 
 
-def base_of(path: str) -> str:
+def archive_base_name(path: str) -> str:
     """Return the top-level archive name for `path`: its last component, or "." for `dir/.` (the directory's contents)."""
     if path.endswith("/.") or path == ".":
         return "."
@@ -45,59 +45,59 @@ def pack(path: str, name: str, into: BinaryIO, *, owner: tuple[int, int] | None 
     """
     inodes: dict[tuple[int, int], str] = {}
     with tarfile.open(fileobj=into, mode="w|", format=tarfile.PAX_FORMAT, bufsize=_CHUNK) as archive:
-        for place, called, found in _below(path, name):
-            entry = _entry(place, called, found)
+        for file_path, archive_name, status in _walk(path, name):
+            entry = _tar_info(file_path, archive_name, status)
             if entry is None:
                 continue
-            entry.uid, entry.gid = owner or (found.st_uid, found.st_gid)
-            first = inodes.setdefault((found.st_dev, found.st_ino), called) if found.st_nlink > 1 else called
-            if first != called and not entry.isdir():
+            entry.uid, entry.gid = owner or (status.st_uid, status.st_gid)
+            first = inodes.setdefault((status.st_dev, status.st_ino), archive_name) if status.st_nlink > 1 else archive_name
+            if first != archive_name and not entry.isdir():
                 entry.type, entry.linkname, entry.size = tarfile.LNKTYPE, first, 0
-            _add(archive, entry, place)
+            _add(archive, entry, file_path)
             archive.members = []  # type: ignore[attr-defined]  # otherwise tarfile keeps every entry in memory
 
 
-def _below(path: str, name: str) -> Iterator[tuple[str, str, os.stat_result]]:
+def _walk(path: str, name: str) -> Iterator[tuple[str, str, os.stat_result]]:
     """Yield (path, archive name, stat) for `path` and everything under it, each directory before its contents."""
-    left = [(path, name, os.lstat(path))]
-    while left:
-        place, called, found = left.pop()
-        yield place, called, found
-        if not stat.S_ISDIR(found.st_mode):
+    pending = [(path, name, os.lstat(path))]
+    while pending:
+        file_path, archive_name, status = pending.pop()
+        yield file_path, archive_name, status
+        if not stat.S_ISDIR(status.st_mode):
             continue
-        above = called.rstrip("/")
-        for inner in sorted(os.listdir(place), reverse=True):
+        prefix = archive_name.rstrip("/")
+        for child in sorted(os.listdir(file_path), reverse=True):
             try:
-                below = os.path.join(place, inner)
-                left.append((below, f"{above}/{inner}", os.lstat(below)))
+                child_path = os.path.join(file_path, child)
+                pending.append((child_path, f"{prefix}/{child}", os.lstat(child_path)))
             except FileNotFoundError:
                 pass  # deleted since it was listed
 
 
-def _entry(place: str, name: str, found: os.stat_result) -> tarfile.TarInfo | None:
-    kind = _KINDS.get(stat.S_IFMT(found.st_mode))
+def _tar_info(file_path: str, name: str, status: os.stat_result) -> tarfile.TarInfo | None:
+    kind = _TAR_TYPES.get(stat.S_IFMT(status.st_mode))
     if kind is None:
         return None
     entry = tarfile.TarInfo(name)
-    entry.type, entry.mode, entry.mtime = kind, stat.S_IMODE(found.st_mode), found.st_mtime
+    entry.type, entry.mode, entry.mtime = kind, stat.S_IMODE(status.st_mode), status.st_mtime
     if entry.isreg():
-        entry.size = found.st_size
+        entry.size = status.st_size
     elif entry.issym():
-        entry.linkname = os.readlink(place)
+        entry.linkname = os.readlink(file_path)
     elif entry.isdev() and not entry.isfifo():
-        entry.devmajor, entry.devminor = os.major(found.st_rdev), os.minor(found.st_rdev)
+        entry.devmajor, entry.devminor = os.major(status.st_rdev), os.minor(status.st_rdev)
     return entry
 
 
-def _add(archive: tarfile.TarFile, entry: tarfile.TarInfo, place: str) -> None:
+def _add(archive: tarfile.TarFile, entry: tarfile.TarInfo, file_path: str) -> None:
     if not entry.isreg():
         archive.addfile(entry)
         return
-    with open(place, "rb") as file:
-        archive.addfile(entry, _Steady(file))  # type: ignore[arg-type]  # tarfile only calls read()
+    with open(file_path, "rb") as file:
+        archive.addfile(entry, _ZeroPaddedReader(file))  # type: ignore[arg-type]  # tarfile only calls read()
 
 
-class _Steady:
+class _ZeroPaddedReader:
     """A file reader that pads with zeros, so the tar entry keeps its declared size if the file shrinks while being read."""
 
     def __init__(self, file: BinaryIO) -> None:
@@ -127,83 +127,85 @@ def unpack(
     with tarfile.open(fileobj=source, mode="r|*", bufsize=_CHUNK) as archive:
         for member in archive:
             archive.members = []  # type: ignore[attr-defined]
-            parts = _parts(member.name, renamed)
+            parts = _split_entry_path(member.name, renamed)
             count += 1
             if not parts:
                 continue  # the target directory itself, which already exists
-            place = os.path.join(_folder(folder, parts[:-1]), parts[-1])
-            _make_room(member, place, keeps_kinds=keeps_kinds)
+            file_path = os.path.join(_make_parent_directories(folder, parts[:-1]), parts[-1])
+            _remove_existing(member, file_path, keeps_kinds=keeps_kinds)
             if member.islnk():
-                linked = _parts(member.linkname, renamed)
-                os.link(os.path.join(_folder(folder, linked[:-1]), linked[-1]), place, follow_symlinks=False)
+                linked = _split_entry_path(member.linkname, renamed)
+                os.link(
+                    os.path.join(_make_parent_directories(folder, linked[:-1]), linked[-1]), file_path, follow_symlinks=False
+                )
                 continue  # a hard link shares the owner and mode of its target
-            _make(archive, member, place)
+            _extract_member(archive, member, file_path)
             if owner is not None or keeps_owners:
-                os.chown(place, *(owner or (member.uid, member.gid)), follow_symlinks=False)
+                os.chown(file_path, *(owner or (member.uid, member.gid)), follow_symlinks=False)
             if not member.issym():
-                os.chmod(place, member.mode & 0o7777)
-            times.append((place, member.mtime))
-    for place, time in reversed(times):  # directories last: creating a child changes the parent's mtime
-        os.utime(place, (time, time), follow_symlinks=False)
+                os.chmod(file_path, member.mode & 0o7777)
+            times.append((file_path, member.mtime))
+    for file_path, time in reversed(times):  # directories last: creating a child changes the parent's mtime
+        os.utime(file_path, (time, time), follow_symlinks=False)
     return count
 
 
-def _parts(name: str, renamed: tuple[str, str] | None) -> list[str]:
+def _split_entry_path(name: str, renamed: tuple[str, str] | None) -> list[str]:
     """Split an archive path into components and apply `renamed`. Raises InvalidArchive if the path escapes the directory."""
     parts = [part for part in name.split("/") if part not in ("", ".")]
     if ".." in parts or "\0" in name:
-        raise Unfit(f"archive entry {name} escapes the target directory")
+        raise InvalidArchive(f"archive entry {name} escapes the target directory")
     if renamed is None:
         return parts
     old, new = renamed
     if old in (".", "/"):
         return [new, *parts]
     if parts[:1] != [old]:
-        raise Unfit(f"archive entry {name} is not under {old}")
+        raise InvalidArchive(f"archive entry {name} is not under {old}")
     return [new, *parts[1:]]
 
 
-def _folder(folder: str, parts: list[str]) -> str:
+def _make_parent_directories(folder: str, parts: list[str]) -> str:
     """Create any missing directories along `parts`, and return the last one.
 
     Raises InvalidArchive if a component exists and is a symlink or not a directory.
     """
-    place = folder
+    file_path = folder
     for part in parts:
-        place = os.path.join(place, part)
-        if not os.path.lexists(place):
-            os.mkdir(place, 0o755)
-        elif os.path.islink(place) or not os.path.isdir(place):
-            raise Unfit(f"{place} is not a directory")
-    return place
+        file_path = os.path.join(file_path, part)
+        if not os.path.lexists(file_path):
+            os.mkdir(file_path, 0o755)
+        elif os.path.islink(file_path) or not os.path.isdir(file_path):
+            raise InvalidArchive(f"{file_path} is not a directory")
+    return file_path
 
 
-def _make_room(member: tarfile.TarInfo, place: str, *, keeps_kinds: bool) -> None:
-    if not os.path.lexists(place):
+def _remove_existing(member: tarfile.TarInfo, file_path: str, *, keeps_kinds: bool) -> None:
+    if not os.path.lexists(file_path):
         return
-    is_folder = os.path.isdir(place) and not os.path.islink(place)
-    if is_folder and member.isdir():
+    is_directory = os.path.isdir(file_path) and not os.path.islink(file_path)
+    if is_directory and member.isdir():
         return
-    if keeps_kinds and is_folder:
-        raise Unfit(f"cannot overwrite directory {place} with non-directory {member.name}")
+    if keeps_kinds and is_directory:
+        raise InvalidArchive(f"cannot overwrite directory {file_path} with non-directory {member.name}")
     if keeps_kinds and member.isdir():
-        raise Unfit(f"cannot overwrite non-directory {place} with directory {member.name}")
-    shutil.rmtree(place) if is_folder else os.unlink(place)
+        raise InvalidArchive(f"cannot overwrite non-directory {file_path} with directory {member.name}")
+    shutil.rmtree(file_path) if is_directory else os.unlink(file_path)
 
 
-def _make(archive: tarfile.TarFile, member: tarfile.TarInfo, place: str) -> None:
+def _extract_member(archive: tarfile.TarFile, member: tarfile.TarInfo, file_path: str) -> None:
     if member.isdir():
-        if not os.path.isdir(place):
-            os.mkdir(place, 0o700)
+        if not os.path.isdir(file_path):
+            os.mkdir(file_path, 0o700)
     elif member.issym():
-        os.symlink(member.linkname, place)
+        os.symlink(member.linkname, file_path)
     elif member.isfifo():
-        os.mkfifo(place)
+        os.mkfifo(file_path)
     elif member.isreg():
         content = archive.extractfile(member)
         assert content is not None
-        with open(place, "xb") as file:
+        with open(file_path, "xb") as file:
             while data := content.read(_CHUNK):
                 file.write(data)
     else:
-        raise Unfit(f"archive entry {member.name} is not a file, directory or link")
+        raise InvalidArchive(f"archive entry {member.name} is not a file, directory or link")

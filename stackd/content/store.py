@@ -24,16 +24,16 @@ from pathlib import Path
 from typing import IO, NamedTuple
 
 from stackd.base.errors import NotFound, Refused, Retry, StackdError
-from stackd.base.sizes import binary_size
+from stackd.base.sizes import format_binary_size
 
-FREE_SHARE = 20
+RESERVED_DISK_DIVISOR = 20
 """New content must leave 1/20 of the disk free, because the Raft log is on the same disk."""
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _PART = ".part"
 
 
-class Content(NamedTuple):
+class StoredContent(NamedTuple):
     """The digest and size of an item in the content store."""
 
     digest: str
@@ -49,7 +49,7 @@ class ContentStore:
     def has(self, digest: str) -> bool:
         """Return True if the content is completely stored, and update its time of last use."""
         try:
-            os.utime(self._whole(digest))
+            os.utime(self._complete_path(digest))
         except FileNotFoundError:
             return False
         return True
@@ -62,24 +62,24 @@ class ContentStore:
         """Return the path of the content's file. Raises NotFound("content.missing")."""
         if not self.has(digest):
             raise NotFound("content.missing", f"content {digest[:12]} not found on this node")
-        return self._whole(digest)
+        return self._complete_path(digest)
 
-    def add(self, write: Callable[[IO[bytes]], object]) -> Content:
+    def add(self, write: Callable[[IO[bytes]], object]) -> StoredContent:
         """Store the bytes that `write` produces. Propagates errors from `write`; raises Refused("content.room") on a full
         disk.
         """
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with tempfile.NamedTemporaryFile(dir=self._directory, prefix="new-", suffix=_PART, delete=False) as file:
-            draft = Path(file.name)
+            temporary = Path(file.name)
             try:
-                with _room_in(self._directory):
+                with _translate_disk_full(self._directory):
                     write(file.file)
                     file.flush()
-                    digest = _digest_of(draft)
-                    self._keep(draft, digest, file.fileno())
+                    digest = _digest_of(temporary)
+                    self._commit(temporary, digest, file.fileno())
             finally:
-                draft.unlink(missing_ok=True)
-        return Content(digest, self._whole(digest).stat().st_size)
+                temporary.unlink(missing_ok=True)
+        return StoredContent(digest, self._complete_path(digest).stat().st_size)
 
     def append(self, digest: str, offset: int, data: bytes, size_bytes: int) -> int:
         """Append `data` to a partial download of `size_bytes` in total, and return the number of bytes now stored.
@@ -91,45 +91,45 @@ class ContentStore:
         if self.has(digest):
             return size_bytes
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        part = self._part(digest)
-        with _room_in(self._directory), open(part, "ab") as file:
+        part = self._partial_path(digest)
+        with _translate_disk_full(self._directory), open(part, "ab") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
             if self.has(digest):  # another writer completed the download while we waited for the lock
                 return size_bytes
-            arrived = file.seek(0, os.SEEK_END)
-            if offset != arrived:
-                return arrived
-            if not arrived:
-                self._check_room(size_bytes)
+            received = file.seek(0, os.SEEK_END)
+            if offset != received:
+                return received
+            if not received:
+                self._check_free_space(size_bytes)
             file.write(data)
             file.flush()
-            arrived += len(data)
-            if arrived >= size_bytes:
+            received += len(data)
+            if received >= size_bytes:
                 if _digest_of(part) != digest:
                     part.unlink()
                     raise StackdError("content.damaged", f"received content does not match its digest {digest[:12]}")
-                self._keep(part, digest, file.fileno())
-        return arrived
+                self._commit(part, digest, file.fileno())
+        return received
 
-    def arrived(self, digest: str) -> int:
+    def received_bytes(self, digest: str) -> int:
         """Return the number of bytes received so far for a partial download."""
         try:
-            return self._part(digest).stat().st_size
+            return self._partial_path(digest).stat().st_size
         except FileNotFoundError:
             return 0
 
     def remove(self, digest: str) -> None:
         """Delete the content from the store, if it exists."""
-        self._whole(digest).unlink(missing_ok=True)
+        self._complete_path(digest).unlink(missing_ok=True)
 
     def sweep(self, needed: Container[str], unused_seconds: float) -> list[str]:
         """Delete files, including partial downloads, that are not in `needed` and unused for `unused_seconds`. Return their
         names.
         """
-        before = time.time() - unused_seconds
+        cutoff = time.time() - unused_seconds
         removed: list[str] = []
         for path in self._files():
-            if path.name not in needed and path.stat().st_mtime < before:
+            if path.name not in needed and path.stat().st_mtime < cutoff:
                 path.unlink(missing_ok=True)
                 removed.append(path.name)
         return removed
@@ -137,42 +137,42 @@ class ContentStore:
     def _files(self) -> Iterator[Path]:
         return self._directory.iterdir() if self._directory.is_dir() else iter(())
 
-    def _whole(self, digest: str) -> Path:
+    def _complete_path(self, digest: str) -> Path:
         if not _DIGEST.fullmatch(digest):
             raise StackdError("content.name", f"{digest[:80]!a} is not a SHA-256 digest")
         return self._directory / digest
 
-    def _part(self, digest: str) -> Path:
-        return self._whole(digest).with_suffix(_PART)
+    def _partial_path(self, digest: str) -> Path:
+        return self._complete_path(digest).with_suffix(_PART)
 
-    def _keep(self, draft: Path, digest: str, descriptor: int) -> None:
+    def _commit(self, temporary: Path, digest: str, descriptor: int) -> None:
         os.fsync(descriptor)
-        draft.replace(self._whole(digest))
-        folder = os.open(self._directory, os.O_RDONLY)
+        temporary.replace(self._complete_path(digest))
+        directory_fd = os.open(self._directory, os.O_RDONLY)
         try:
-            os.fsync(folder)
+            os.fsync(directory_fd)
         finally:
-            os.close(folder)
+            os.close(directory_fd)
 
-    def _check_room(self, size_bytes: int) -> None:
+    def _check_free_space(self, size_bytes: int) -> None:
         disk = os.statvfs(self._directory)
-        if (disk.f_bavail - disk.f_blocks // FREE_SHARE) * disk.f_frsize < size_bytes:
-            raise _no_room(self._directory, size_bytes)
+        if (disk.f_bavail - disk.f_blocks // RESERVED_DISK_DIVISOR) * disk.f_frsize < size_bytes:
+            raise _disk_full_error(self._directory, size_bytes)
 
 
 @contextmanager
-def _room_in(directory: Path) -> Iterator[None]:
+def _translate_disk_full(directory: Path) -> Iterator[None]:
     """Translate ENOSPC and EDQUOT into Refused("content.room")."""
     try:
         yield
     except OSError as error:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise
-        raise _no_room(directory) from error
+        raise _disk_full_error(directory) from error
 
 
-def _no_room(directory: Path, size_bytes: int = 0) -> Refused:
-    message = f"not enough disk space for {binary_size(size_bytes) or 'more data'} in {directory}"
+def _disk_full_error(directory: Path, size_bytes: int = 0) -> Refused:
+    message = f"not enough disk space for {format_binary_size(size_bytes) or 'more data'} in {directory}"
     return Refused("content.room", message, hint="free some space on that disk", retry=Retry.LATER)
 
 

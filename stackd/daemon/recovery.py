@@ -26,7 +26,7 @@ from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import Issuer, roots_of
-from stackd.raft.backup import Backup, content_of, key_file_in, open_backup, write_backup
+from stackd.raft.backup import BackupReader, content_of, open_backup, read_embedded_key_file, write_backup
 from stackd.raft.directory import DirectoryLock
 from stackd.raft.frame import Kind
 from stackd.raft.membership import Membership, decode_membership
@@ -79,7 +79,7 @@ def restore_node(backup: Path, options: UpOptions, *, listen: str = "", advertis
         if home.mode is not NodeMode.IDLE or home.key.exists():
             hint = "restore into another --data-dir, or move this directory away first"
             raise Refused("daemon.restore.not_empty", f"{options.data_dir} already contains a node", hint=hint)
-        old_keys = NodeKeys.parse(key_file_in(backup), home.key, unlock_key)
+        old_keys = NodeKeys.parse(read_embedded_key_file(backup), home.key, unlock_key)
         with open_backup(backup, old_keys.cluster.sealer(Purpose.BACKUP)) as opened:
             cluster, view = opened.identity.cluster, _state_in(opened)
         addresses = chosen(listen, advertise) if view.authority is not None else None
@@ -127,7 +127,7 @@ def _new_identity(options: UpOptions, cluster: str, addresses: Addresses | None)
     )
 
 
-def _state_in(backup: Backup) -> View:
+def _state_in(backup: BackupReader) -> View:
     """Return the cluster state in a backup, including its trailing log entries. This reads the whole backup."""
     snapshot = b"".join(backup.chunks())
     store = Store.restore(snapshot) if snapshot else Store()

@@ -14,7 +14,7 @@ from stackd.engine.state.model import Node
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
-from stackd.security.identity import issuer_of
+from stackd.security.identity import issuer_name_and_key
 from stackd.spec.docker.body import Body, said
 
 HERE = "127.0.0.1"
@@ -100,7 +100,7 @@ def trust(view: View) -> Body:
 
 @lru_cache(maxsize=4)
 def _trust(root: bytes) -> Body:
-    name, key = issuer_of(root)
+    name, key = issuer_name_and_key(root)
     return {
         "TrustRoot": root.decode(),
         "CertIssuerSubject": base64.b64encode(name).decode(),

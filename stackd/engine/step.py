@@ -18,7 +18,7 @@ from typing import assert_never
 import msgspec
 
 from stackd.base.ids import Entropy, ServiceId
-from stackd.base.texts import both_ends
+from stackd.base.texts import truncate_middle
 from stackd.base.time import Instant
 from stackd.engine.admit import admit
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
@@ -211,7 +211,7 @@ def _contain(draft: Draft, stage: str, work: Callable[[], None]) -> None:
         work()
     except Exception as error:  # no error may stop the writer loop
         draft.rollback(savepoint)
-        why = both_ends(f"{type(error).__name__}: {error}", _ERROR_LENGTH)
+        why = truncate_middle(f"{type(error).__name__}: {error}", _ERROR_LENGTH)
         if not any((event.kind, event.subject, event.message) == (FAULT, stage, why) for event in draft.events.values()):
             draft.event(FAULT, stage, why)
 
@@ -239,7 +239,7 @@ class _Guard:
             work()
         except Exception as error:  # no error may stop the other services
             self._draft.rollback(savepoint)
-            self._freeze(service_id, both_ends(f"{type(error).__name__}: {error}", _ERROR_LENGTH))
+            self._freeze(service_id, truncate_middle(f"{type(error).__name__}: {error}", _ERROR_LENGTH))
 
     def _freeze(self, service_id: ServiceId, why: str) -> None:
         service = self._draft.services.get(service_id)

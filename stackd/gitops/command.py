@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from stackd.base.errors import Retry, StackdError
-from stackd.base.texts import both_ends
+from stackd.base.texts import truncate_middle
 from stackd.gitops.credentials import Credentials, Opened
 from stackd.gitops.remote import Remote
 
@@ -159,7 +159,9 @@ def _failure(verb: str, status: int, complaints: str, file_limit_bytes: int | No
     fatal = [line for line in lines if line.startswith("fatal:")]
     said = "; ".join(dict.fromkeys(line.removeprefix("fatal: ").rstrip(".") for line in (*lines[:1], *fatal[:1])))
     return StackdError(
-        "source.git.failed", f"git {verb}: {both_ends(printable(said), 300) or f'exit status {status}'}", retry=Retry.LATER
+        "source.git.failed",
+        f"git {verb}: {truncate_middle(printable(said), 300) or f'exit status {status}'}",
+        retry=Retry.LATER,
     )
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from stackd.base.errors import StackdError
-from stackd.base.sizes import binary_size
+from stackd.base.sizes import format_binary_size
 from stackd.gitops.git import FILES, LINK, MAX_BLOB_BYTES, SUBMODULE, TreeEntry
 from stackd.gitops.placeholders import refuse_placeholder
 from stackd.spec.files import Packed, PackedFile
@@ -154,10 +154,10 @@ def _name_of(found: Sequence[_Found]) -> str:
 def _check_sizes(path: str, found: Sequence[_Found]) -> None:
     largest = max(found, key=lambda one: one.entry.size)
     if largest.entry.size > MAX_BLOB_BYTES:
-        message = f'"{largest.place}" is larger than {binary_size(MAX_BLOB_BYTES)}'
+        message = f'"{largest.place}" is larger than {format_binary_size(MAX_BLOB_BYTES)}'
         raise StackdError("spec.mount.too_large", message, hint=_TOO_LARGE)
     if (size := sum(one.entry.size for one in found)) > MOUNT_BYTES:
-        message = f'"{path}" is {binary_size(size)}; a mount from git is limited to {binary_size(MOUNT_BYTES)}'
+        message = f'"{path}" is {format_binary_size(size)}; a mount from git is limited to {format_binary_size(MOUNT_BYTES)}'
         raise StackdError("spec.mount.too_large", message, hint=_TOO_LARGE)
 
 

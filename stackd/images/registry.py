@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from stackd.base.errors import Retry, StackdError
-from stackd.base.sizes import binary_size
+from stackd.base.sizes import format_binary_size
 from stackd.images.credentials import Login, config_folder, login_for, trust_for
 from stackd.images.logins import RegistryLogin
 from stackd.images.model import Descriptor, Image, Platform
@@ -162,7 +162,7 @@ class Registry:
                         yield piece
                         if got - told >= _TELL_BYTES:
                             told = got
-                            tell(f"{binary_size(got)} of {binary_size(wanted.size)}")
+                            tell(f"{format_binary_size(got)} of {format_binary_size(wanted.size)}")
             except (OSError, http.client.HTTPException) as error:
                 if attempt == ATTEMPTS:
                     raise self._unreachable(error) from error

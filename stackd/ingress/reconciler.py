@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from stackd.base.errors import StackdError
-from stackd.base.latest import Latest
+from stackd.base.latest import LatencyWindow
 from stackd.engine.state.values import Attachment
 from stackd.ingress.desired_state import NOTHING, NodeEntry, known_after
 from stackd.ingress.haproxy_config import BACKENDS, FILES, ROOM, configuration, mark_of
@@ -87,7 +87,7 @@ class Proxy:
         """The reason why routes aren't being served, or "" if there is no problem."""
         self._around = surroundings
         self._known = NOTHING
-        self._took = Latest()
+        self._took = LatencyWindow()
         self._has_removed_orphans = False
         self._checked_at = 0.0
         self._drain_backoff = Backoff(SWEEP_SECONDS, LOOK_SECONDS)
@@ -108,7 +108,7 @@ class Proxy:
 
     def seconds(self, share: float) -> float:
         """Return a quantile of the time that recent updates took to apply, in seconds."""
-        return self._took.within(share)
+        return self._took.percentile(share)
 
     def settled(self) -> Future[None]:
         """Return a future that completes when all updates so far have been applied to HAProxy, or have failed."""
@@ -129,7 +129,7 @@ class Proxy:
             self._known = known_after(self._known, message)
         if updates:
             self._try_to_settle(has_changed=True, is_look=False)
-            self._took.note(time.monotonic() - updates[0][0])
+            self._took.record(time.monotonic() - updates[0][0])
             self._drain_backoff.reset()
 
     def _idle(self) -> float | None:

@@ -24,7 +24,7 @@ class Address:
     host: str
     port: int
 
-    def begin_to_connect(self) -> socket.socket:
+    def start_connect(self) -> socket.socket:
         """Start a non-blocking connect to this address and return the socket. Raises OSError."""
         raw = socket.socket(self.family, socket.SOCK_STREAM)
         try:
@@ -48,17 +48,17 @@ def listen(host: str, port: int) -> socket.socket:
         listener.listen(_BACKLOG)
     except OSError as exc:
         listener.close()
-        why = f"cannot listen on {host}:{port}: {exc.strerror}"
-        raise StackdError("raft.address.unusable", why, hint="choose an address of this host that is not in use") from exc
+        message = f"cannot listen on {host}:{port}: {exc.strerror}"
+        raise StackdError("raft.address.unusable", message, hint="choose an address of this host that is not in use") from exc
     return listener
 
 
-def literal(address: str) -> Address | None:
+def parse_ip_address(address: str) -> Address | None:
     """Parse an IP address and port, such as "10.0.0.1:4242" or "[fd00::1]:4242".
 
     Return None if the host is a DNS name. Raises ValueError if the port is missing.
     """
-    host, port = _split(address)
+    host, port = _split_host_port(address)
     try:
         version = ipaddress.ip_address(host).version
     except ValueError:
@@ -72,21 +72,21 @@ class Resolver:
     def __init__(self, on_done: Callable[[], None]) -> None:
         self._on_done = on_done
         self._threads = ThreadPoolExecutor(_RESOLVING_THREADS, "raft-resolve")
-        self._under_way: set[str] = set()
+        self._pending: set[str] = set()
         self._done: deque[tuple[str, list[Address]]] = deque()
 
-    def begin(self, address: str) -> None:
+    def start_lookup(self, address: str) -> None:
         """Start resolving the host of "host:port", unless that lookup is already in progress."""
-        if address not in self._under_way:
-            self._under_way.add(address)
-            self._threads.submit(self._look_up, address)
+        if address not in self._pending:
+            self._pending.add(address)
+            self._threads.submit(self._resolve, address)
 
-    def take(self) -> dict[str, list[Address]]:
+    def take_results(self) -> dict[str, list[Address]]:
         """Return the lookups completed since the last call. A name that failed to resolve has an empty list."""
         found = {}
         while self._done:
             address, addresses = self._done.popleft()
-            self._under_way.discard(address)
+            self._pending.discard(address)
             found[address] = addresses
         return found
 
@@ -94,18 +94,18 @@ class Resolver:
         """Shut down the thread pool without waiting for lookups in progress."""
         self._threads.shutdown(wait=False, cancel_futures=True)
 
-    def _look_up(self, address: str) -> None:
-        host, port = _split(address)
+    def _resolve(self, address: str) -> None:
+        host, port = _split_host_port(address)
         try:
             infos = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-            found = [Address(int(family), str(place[0]), port) for family, _, _, _, place in infos]
+            found = [Address(int(family), str(sockaddr[0]), port) for family, _, _, _, sockaddr in infos]
         except (OSError, UnicodeError):
             found = []
         self._done.append((address, found))
         self._on_done()
 
 
-def _split(address: str) -> tuple[str, int]:
+def _split_host_port(address: str) -> tuple[str, int]:
     host, _, port = address.rpartition(":")
     if not host or not port.isdigit():
         raise ValueError(f"{address!r} is not HOST:PORT")

@@ -22,12 +22,12 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.raft.directory import read_directory
-from stackd.raft.disk import TEMPORARY, SystemDisk, reason, write_all
-from stackd.raft.frame import HEADER_BYTES, Codec, Header, Identity, Kind, Record, read_header
+from stackd.raft.disk import TEMPORARY_SUFFIX, SystemDisk, os_error_text, write_all
+from stackd.raft.frame import HEADER_BYTES, FileHeader, FileRecord, Kind, RaftIdentity, RecordCodec, read_header
 from stackd.raft.membership import Membership, decode_membership
 from stackd.raft.sealing import Keyring, Sealer
-from stackd.raft.snapshot import rechunked
-from stackd.raft.state import Position
+from stackd.raft.snapshot import rechunk
+from stackd.raft.state import EntryPosition
 from stackd.raft.storage import read_history
 
 BACKUP_MAGIC = b"stackdBK"
@@ -43,11 +43,11 @@ _ENTRIES = (Kind.ENTRY, Kind.MEMBERS)
 class Content:
     """The contents of a backup: the snapshot `chunks` and the `membership` at `position`, then the later `entries`."""
 
-    identity: Identity
-    position: Position
+    identity: RaftIdentity
+    position: EntryPosition
     membership: Membership
     chunks: Iterable[bytes]
-    entries: Iterable[Record] = ()
+    entries: Iterable[FileRecord] = ()
 
 
 def content_of(path: Path, keys: Keyring, initial: Membership) -> Content:
@@ -58,14 +58,14 @@ def content_of(path: Path, keys: Keyring, initial: Membership) -> Content:
     """
     directory = read_directory(path)
     history = read_history(directory.disk, keys, directory.identity, initial)
-    entries = [Record(Kind(entry.kind), entry.index, entry.term, entry.data) for entry in history.entries]
+    entries = [FileRecord(Kind(entry.kind), entry.index, entry.term, entry.data) for entry in history.entries]
     chunks = history.snapshot.chunks() if history.snapshot else ()
     return Content(directory.identity, history.position, history.membership, chunks, entries)
 
 
 def write_backup(path: Path, content: Content, sealer: Sealer, key_file: bytes) -> None:
     """Write a backup of `content` durably to `path`, embedding `key_file` unchanged. Raises the errors of `store_backup`."""
-    store_backup(path, pieces(content, sealer, key_file))
+    store_backup(path, encode_backup(content, sealer, key_file))
 
 
 def store_backup(path: Path, backup: Iterable[bytes]) -> None:
@@ -77,33 +77,33 @@ def store_backup(path: Path, backup: Iterable[bytes]) -> None:
     if path.exists():
         raise StackdError("raft.backup.exists", f"cannot write the backup: {path} already exists")
     try:
-        file = disk.create(path.name + TEMPORARY)
+        file = disk.create(path.name + TEMPORARY_SUFFIX)
         try:
-            for piece in backup:
-                write_all(file, piece)
+            for chunk in backup:
+                write_all(file, chunk)
             file.sync()
-            disk.rename(path.name + TEMPORARY, path.name)
+            disk.rename(path.name + TEMPORARY_SUFFIX, path.name)
             disk.sync_names()
         except BaseException:
-            disk.remove(path.name + TEMPORARY)
+            disk.remove(path.name + TEMPORARY_SUFFIX)
             raise
         finally:
             file.close()
     except OSError as exc:
-        raise StackdError("raft.backup.not_written", f"cannot write {path}: {reason(exc)}") from exc
+        raise StackdError("raft.backup.not_written", f"cannot write {path}: {os_error_text(exc)}") from exc
 
 
-def key_file_in(path: Path) -> bytes:
+def read_embedded_key_file(path: Path) -> bytes:
     """Return the copy of the key file embedded in the backup at `path`.
 
     Raises StackdError with raft.backup.unreadable, .foreign or .damaged, or raft.file.newer_version.
     """
     with _open(path) as file:
-        _header(path, file)
-        return _key_file(path, file)
+        _read_backup_header(path, file)
+        return _read_key_file(path, file)
 
 
-class Backup:
+class BackupReader:
     """A sequential reader of a backup file. Call `chunks` and then `entries`, once each."""
 
     def __init__(self, path: Path, file: BinaryIO, sealer: Sealer) -> None:
@@ -111,17 +111,17 @@ class Backup:
 
         Raises StackdError with raft.backup.foreign, .damaged or .other_key, or raft.file.newer_version.
         """
-        header = _header(path, file)
+        header = _read_backup_header(path, file)
         if header.key_id != sealer.key_id:
-            why = f"{path} is encrypted with key {header.key_id}, but the cluster's key is {sealer.key_id}"
-            raise StackdError("raft.backup.other_key", why, hint="use the keys embedded in the backup")
-        _key_file(path, file)
+            detail = f"{path} is encrypted with key {header.key_id}, but the cluster's key is {sealer.key_id}"
+            raise StackdError("raft.backup.other_key", detail, hint="use the keys embedded in the backup")
+        _read_key_file(path, file)
         self.identity = header.identity
-        self.position = Position(header.number, header.term)
+        self.position = EntryPosition(header.number, header.term)
         self._path = path
         self._file = file
         self._chunks = 0
-        self._records = self._read(Codec(header, sealer))
+        self._records = self._read(RecordCodec(header, sealer))
         self._next = next(self._records)
         self.membership = self._membership()
 
@@ -134,7 +134,7 @@ class Backup:
             count += 1
         self._chunks = count
 
-    def entries(self) -> Iterator[Record]:
+    def entries(self) -> Iterator[FileRecord]:
         """Yield the log entries after the snapshot, then verify that the backup is complete.
 
         Raises StackdError("raft.backup.damaged").
@@ -144,7 +144,7 @@ class Backup:
             yield self._next
             self._advance()
             index += 1
-        if self._next != Record(Kind.END, self._chunks, index - self.position.index):
+        if self._next != FileRecord(Kind.END, self._chunks, index - self.position.index):
             raise self.damaged("a record is missing or out of order")
 
     def _advance(self) -> None:
@@ -160,84 +160,84 @@ class Backup:
         self._advance()
         return membership
 
-    def _read(self, codec: Codec) -> Iterator[Record]:
+    def _read(self, codec: RecordCodec) -> Iterator[FileRecord]:
         """Yield every record in the backup file, and verify that no data follows the END record."""
         window, before, at = b"", self._file.tell(), 0
         while True:
-            found = codec.decode(window, at, before)
-            if found is None:  # the record may extend past the buffer
+            decoded = codec.decode(window, at, before)
+            if decoded is None:  # the record may extend past the buffer
                 before, at = before + at, 0
                 self._file.seek(before)
                 window = self._file.read(_WINDOW_BYTES)
-                found = codec.decode(window, at, before)
-            if found is None:
+                decoded = codec.decode(window, at, before)
+            if decoded is None:
                 raise self.damaged(f"the record at byte {before} is corrupt or truncated")
-            at = found.end
-            if found.record.kind is Kind.END and (at < len(window) or self._file.read(1)):
+            at = decoded.end
+            if decoded.record.kind is Kind.END and (at < len(window) or self._file.read(1)):
                 raise self.damaged("unexpected data after the end record")
-            yield found.record
+            yield decoded.record
 
-    def damaged(self, why: str) -> StackdError:
+    def damaged(self, detail: str) -> StackdError:
         """Return a "raft.backup.damaged" error for this backup file."""
-        return _damaged(self._path, why)
+        return _damaged_error(self._path, detail)
 
 
 @contextmanager
-def open_backup(path: Path, sealer: Sealer) -> Iterator[Backup]:
+def open_backup(path: Path, sealer: Sealer) -> Iterator[BackupReader]:
     """Open the backup at `path` for reading.
 
     Raises StackdError("raft.backup.unreadable") and the errors of `BackupReader`.
     """
     with _open(path) as file:
-        yield Backup(path, file, sealer)
+        yield BackupReader(path, file, sealer)
 
 
-def pieces(content: Content, sealer: Sealer, key_file: bytes) -> Iterator[bytes]:
+def encode_backup(content: Content, sealer: Sealer, key_file: bytes) -> Iterator[bytes]:
     """Yield the bytes of a backup file for `content`, embedding `key_file` unchanged."""
-    header = Header(BACKUP_MAGIC, content.position.index, content.position.term, content.identity, sealer.key_id)
-    codec = Codec(header, sealer)
+    header = FileHeader(BACKUP_MAGIC, content.position.index, content.position.term, content.identity, sealer.key_id)
+    codec = RecordCodec(header, sealer)
     head = header.encode() + len(key_file).to_bytes(_LENGTH_BYTES) + key_file
     yield head
-    place = len(head)
+    offset = len(head)
     for record in _records(content):
-        encoded = codec.encode(record, place, 0)
+        encoded = codec.encode(record, offset, 0)
         yield encoded
-        place += len(encoded)
+        offset += len(encoded)
 
 
-def _records(content: Content) -> Iterator[Record]:
+def _records(content: Content) -> Iterator[FileRecord]:
     chunks = entries = 0
-    yield Record(Kind.MEMBERS, body=encode(content.membership))
-    for chunk in rechunked(content.chunks):
-        yield Record(Kind.CHUNK, chunks, body=chunk)
+    yield FileRecord(Kind.MEMBERS, body=encode(content.membership))
+    for chunk in rechunk(content.chunks):
+        yield FileRecord(Kind.CHUNK, chunks, body=chunk)
         chunks += 1
     for entry in content.entries:
         yield entry
         entries += 1
-    yield Record(Kind.END, chunks, entries)
+    yield FileRecord(Kind.END, chunks, entries)
 
 
 def _open(path: Path) -> BinaryIO:
     try:
         return open(path, "rb")
     except OSError as exc:
-        raise StackdError("raft.backup.unreadable", f"cannot read {path}: {reason(exc)}") from exc
+        raise StackdError("raft.backup.unreadable", f"cannot read {path}: {os_error_text(exc)}") from exc
 
 
-def _header(path: Path, file: BinaryIO) -> Header:
+def _read_backup_header(path: Path, file: BinaryIO) -> FileHeader:
     data = file.read(HEADER_BYTES)
     if not data.startswith(BACKUP_MAGIC):
         raise StackdError("raft.backup.foreign", f"{path} is not a stackd backup")
     return read_header(str(path), data, BACKUP_MAGIC)
 
 
-def _key_file(path: Path, file: BinaryIO) -> bytes:
+def _read_key_file(path: Path, file: BinaryIO) -> bytes:
     length = int.from_bytes(file.read(_LENGTH_BYTES))
     key_file = file.read(length) if length <= _MAX_KEY_BYTES else b""
     if len(key_file) != length:
-        raise _damaged(path, "the embedded key file is truncated")
+        raise _damaged_error(path, "the embedded key file is truncated")
     return key_file
 
 
-def _damaged(path: Path, why: str) -> StackdError:
-    return StackdError("raft.backup.damaged", f"{path} is damaged: {why}", hint="use another backup")
+def _damaged_error(path: Path, detail: str) -> StackdError:
+    return StackdError("raft.backup.damaged", f"{path} is damaged: {detail}", hint="use another backup")

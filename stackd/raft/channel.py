@@ -19,7 +19,7 @@ class Channel(Generic[T]):
     def __init__(self) -> None:
         self._items: deque[T] = deque()
         self._changed = asyncio.Event()
-        self._ended = False
+        self._closed = False
 
     def __len__(self) -> int:
         return len(self._items)
@@ -28,45 +28,45 @@ class Channel(Generic[T]):
         self._items.append(item)
         self._changed.set()
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Close the channel. Items that are already queued are still delivered."""
-        self._ended = True
+        self._closed = True
         self._changed.set()
 
     async def items(self) -> AsyncIterator[T]:
         while True:
             while self._items:
                 yield self._items.popleft()
-            if self._ended:
+            if self._closed:
                 return
             self._changed.clear()
             await self._changed.wait()
 
 
-class Announcements(Generic[T]):
+class Broadcast(Generic[T]):
     """A current value whose changes are broadcast to any number of subscribers."""
 
-    def __init__(self, present: T) -> None:
-        self.present = present
+    def __init__(self, initial: T) -> None:
+        self.current = initial
         self._channels: list[Channel[T]] = []
-        self._ended = False
+        self._closed = False
 
-    def announce(self, value: T) -> None:
-        self.present = value
+    def publish(self, value: T) -> None:
+        self.current = value
         for channel in self._channels:
             channel.put(value)
 
-    def end(self) -> None:
-        self._ended = True
+    def close(self) -> None:
+        self._closed = True
         for channel in self._channels:
-            channel.end()
+            channel.close()
 
-    async def follow(self) -> AsyncIterator[T]:
+    async def subscribe(self) -> AsyncIterator[T]:
         """Yield the current value immediately, then every change."""
         channel: Channel[T] = Channel()
-        channel.put(self.present)
-        if self._ended:
-            channel.end()
+        channel.put(self.current)
+        if self._closed:
+            channel.close()
         self._channels.append(channel)
         try:
             async for value in channel.items():

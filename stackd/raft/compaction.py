@@ -9,17 +9,17 @@ from __future__ import annotations
 from stackd.base.records import encode
 from stackd.raft.backup import Content
 from stackd.raft.consensus import SnapshotView
-from stackd.raft.frame import Identity
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.journal import Journal
 from stackd.raft.settings import Settings
-from stackd.raft.snapshot import SnapshotJob, Snapshots
-from stackd.raft.state import Position
+from stackd.raft.snapshot import SnapshotJob, SnapshotStore
+from stackd.raft.state import EntryPosition
 
 
 class Compaction:
     """Schedules snapshots and compacts the log of one Raft node."""
 
-    def __init__(self, journal: Journal, snapshots: Snapshots, settings: Settings) -> None:
+    def __init__(self, journal: Journal, snapshots: SnapshotStore, settings: Settings) -> None:
         self._journal = journal
         self._snapshots = snapshots
         self._settings = settings
@@ -37,14 +37,14 @@ class Compaction:
         term = self._journal.term_at(index)
         if term is None or not self._journal.snapshot.index < index <= published:
             return None
-        return SnapshotJob(self._snapshots, Position(index, term), encode(self._journal.membership_at(index)))
+        return SnapshotJob(self._snapshots, EntryPosition(index, term), encode(self._journal.membership_at(index)))
 
-    def content(self, identity: Identity, view: SnapshotView) -> Content | None:
+    def backup_content(self, identity: RaftIdentity, view: SnapshotView) -> Content | None:
         """Return the backup contents for `view`, or None if a snapshot from the leader has replaced its log entry."""
         term = self._journal.term_at(view.index)
         if term is None:
             return None
-        return Content(identity, Position(view.index, term), self._journal.membership_at(view.index), view.chunks())
+        return Content(identity, EntryPosition(view.index, term), self._journal.membership_at(view.index), view.chunks())
 
     def finish(self, job: SnapshotJob) -> None:
         """Discard the log prefix and older snapshots once the job's snapshot is durable. Raises StorageFailed or
@@ -57,6 +57,6 @@ class Compaction:
         else:  # the leader sent a newer snapshot in the meantime
             self._snapshots.remove_before(self._journal.snapshot.index)
 
-    def failed(self, published: int) -> None:
+    def on_failure(self, published: int) -> None:
         """Postpone the next snapshot attempt after a failure."""
         self._retry_at = published + self._settings.snapshot_retry_entries

@@ -15,7 +15,7 @@ from stackd.raft.entry import Entry
 
 
 @dataclass(frozen=True, slots=True)
-class Installed:
+class InstalledSnapshot:
     """A snapshot received from the leader, because this member was too far behind to catch up from the log.
 
     It replaces all entries up to `index`. The consumer must reset its state to `content`.
@@ -57,8 +57,8 @@ class NotLeader(StackdError):
     """The local member is not the Raft leader. Nothing was proposed."""
 
     def __init__(self, leader: str = "") -> None:
-        who = f"this node is not the leader{f'; the leader is {leader}' if leader else ''}"
-        super().__init__("raft.not_leader", who, hint="nothing was changed; try again in a moment", retry=Retry.NOW)
+        message = f"this node is not the leader{f'; the leader is {leader}' if leader else ''}"
+        super().__init__("raft.not_leader", message, hint="nothing was changed; try again in a moment", retry=Retry.NOW)
 
 
 class OutcomeUnknown(StackdError):
@@ -98,7 +98,7 @@ class Consensus(Protocol):
         """Yield the member's current leadership state immediately, then every change."""
         ...
 
-    def committed(self) -> AsyncIterator[Entry | Installed]:
+    def committed(self) -> AsyncIterator[Entry | InstalledSnapshot]:
         """Yield each committed entry after the snapshot once, in order. Only one consumer is supported."""
         ...
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 
-from stackd.raft.hardened import Hardened
+from stackd.raft.hardened import HardenedSyncObj
 from stackd.raft.journal import Journal
 from stackd.raft.peers import Hello
 from stackd.raft.replication import Replication
@@ -17,10 +17,10 @@ from stackd.raft.replication import Replication
 log = logging.getLogger(__name__)
 
 
-class Contacts:
+class ConnectedPeers:
     """The usable connections of one Raft node. `levels` maps each connected peer to its feature level."""
 
-    def __init__(self, raft: Hardened, journal: Journal, replication: Replication) -> None:
+    def __init__(self, raft: HardenedSyncObj, journal: Journal, replication: Replication) -> None:
         self.levels: dict[str, int] = {}
         self._raft = raft
         self._journal = journal
@@ -28,7 +28,7 @@ class Contacts:
 
     def connected(self, peer: str, hello: Hello) -> None:
         if hello.feature_level < self._journal.membership.feature_level:
-            _ignored(peer, hello.feature_level)
+            _log_outdated_peer(peer, hello.feature_level)
             return
         self.levels[peer] = hello.feature_level
         self._raft.connected(peer)
@@ -39,19 +39,19 @@ class Contacts:
         self._raft.disconnected(peer)
         self._replication.disconnected(peer)
 
-    def follow_level(self) -> None:
+    def drop_outdated(self) -> None:
         """Stop talking to peers that are below the feature level of the new membership."""
         needed = self._journal.membership.feature_level
         for peer, level in list(self.levels.items()):
             if level < needed:
-                _ignored(peer, level)
+                _log_outdated_peer(peer, level)
                 self.disconnected(peer)
 
-    def tell_again(self) -> None:
+    def replay_connections(self) -> None:
         """Report every connected peer to pysyncobj again, after its state was reset."""
         for peer in self.levels:
             self._raft.connected(peer)
 
 
-def _ignored(peer: str, level: int) -> None:
+def _log_outdated_peer(peer: str, level: int) -> None:
     log.warning("ignoring Raft peer with an outdated stackd version: peer=%s feature_level=%d", peer, level)

@@ -9,7 +9,7 @@ from typing import Any
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Credentials:
+class PeerCredentials:
     """TLS context factories and peer identification for Raft connections.
 
     The factories are called for each new connection. Their contexts must require a peer certificate and allow only TLS 1.3.
@@ -20,12 +20,12 @@ class Credentials:
     appears in the local membership.
     """
 
-    to_dial: Callable[[], ssl.SSLContext]
-    to_accept: Callable[[], ssl.SSLContext]
-    name_of: Callable[[Mapping[str, Any]], str]
+    client_context: Callable[[], ssl.SSLContext]
+    server_context: Callable[[], ssl.SSLContext]
+    node_id_of: Callable[[Mapping[str, Any]], str]
 
 
-def checked(context: ssl.SSLContext) -> ssl.SSLContext:
+def require_mutual_tls(context: ssl.SSLContext) -> ssl.SSLContext:
     """Return `context` after checking that it requires mutual TLS 1.3. Raises ValueError, which indicates a bug."""
     if context.verify_mode is not ssl.CERT_REQUIRED or context.minimum_version < ssl.TLSVersion.TLSv1_3:
         raise ValueError("a TLS context for Raft peers must require a certificate and allow only TLS 1.3")

@@ -20,11 +20,11 @@ from pathlib import Path
 import msgspec
 
 from stackd.base.errors import StackdError
-from stackd.raft.disk import SystemDisk, reason, sync_directory, write_all
+from stackd.raft.disk import SystemDisk, os_error_text, sync_directory, write_all
 from stackd.raft.entry import StorageFailed
-from stackd.raft.frame import FROM_BACKUP, Identity
+from stackd.raft.frame import RESTORE_HINT, RaftIdentity
 from stackd.raft.sealing import Keyring
-from stackd.raft.wal import Log
+from stackd.raft.wal import WriteAheadLog
 
 _IDENTITY = "identity.json"
 _IDENTITY_FORMAT = 1
@@ -46,7 +46,7 @@ class DirectoryLock:
             data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
             descriptor = os.open(data_dir / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
         except OSError as exc:
-            raise _unusable(data_dir, exc) from exc
+            raise _unusable_error(data_dir, exc) from exc
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             # Overwrite, then truncate: this reuses the previous PID's disk block, so it works on a full disk.
@@ -54,10 +54,10 @@ class DirectoryLock:
         except BlockingIOError as exc:
             holder = os.pread(descriptor, 32, 0).decode("ascii", "replace").strip()
             os.close(descriptor)
-            raise _in_use(data_dir, holder) from exc
+            raise _in_use_error(data_dir, holder) from exc
         except OSError as exc:
             os.close(descriptor)
-            raise _unusable(data_dir, exc) from exc
+            raise _unusable_error(data_dir, exc) from exc
         return cls(descriptor)
 
     def release(self) -> None:
@@ -65,11 +65,11 @@ class DirectoryLock:
 
 
 @dataclass(frozen=True, slots=True)
-class Directory:
+class RaftDirectory:
     """An opened Raft directory and the identity of the member that owns it."""
 
     disk: SystemDisk
-    identity: Identity
+    identity: RaftIdentity
 
 
 class _IdentityFile(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,29 +83,29 @@ def is_created(path: Path) -> bool:
     return path.exists() and (not path.is_dir() or any(path.iterdir()))
 
 
-def open_directory(path: Path, keys: Keyring, identity_if_new: Identity) -> Directory:
+def open_directory(path: Path, keys: Keyring, identity_if_new: RaftIdentity) -> RaftDirectory:
     """Open the Raft directory at `path`, creating it with an empty log if needed.
 
     The caller must hold the data directory lock. Raises StackdError with raft.directory.incomplete, .damaged_identity,
     .newer_version or .unusable, or StorageFailed if there is no space to create it.
     """
     if not is_created(path):
-        create_directory(path, identity_if_new, lambda disk: Log.create(disk, keys, identity_if_new))
+        create_directory(path, identity_if_new, lambda disk: WriteAheadLog.create(disk, keys, identity_if_new))
     return read_directory(path)
 
 
-def read_directory(path: Path) -> Directory:
+def read_directory(path: Path) -> RaftDirectory:
     """Open the existing Raft directory at `path`.
 
     Raises StackdError with raft.directory.incomplete, .damaged_identity, .newer_version or .unusable.
     """
     try:
-        return Directory(SystemDisk(path), _read_identity(path))
+        return RaftDirectory(SystemDisk(path), _read_identity(path))
     except OSError as exc:
-        raise _unusable(path, exc) from exc
+        raise _unusable_error(path, exc) from exc
 
 
-def create_directory(path: Path, identity: Identity, fill: Callable[[SystemDisk], None]) -> None:
+def create_directory(path: Path, identity: RaftIdentity, fill: Callable[[SystemDisk], None]) -> None:
     """Create a Raft directory at `path`, calling `fill` to write its log and snapshot.
 
     On any error, nothing is left at `path`. Raises StorageFailed.
@@ -124,10 +124,10 @@ def create_directory(path: Path, identity: Identity, fill: Callable[[SystemDisk]
             raise
         sync_directory(path.parent)
     except OSError as exc:
-        raise StorageFailed(f"cannot create {path}: {reason(exc)}") from exc
+        raise StorageFailed(f"cannot create {path}: {os_error_text(exc)}") from exc
 
 
-def _write_identity(disk: SystemDisk, identity: Identity) -> None:
+def _write_identity(disk: SystemDisk, identity: RaftIdentity) -> None:
     file = disk.create(_IDENTITY)
     try:
         stored = _IdentityFile(format=_IDENTITY_FORMAT, cluster=identity.cluster, member=identity.member)
@@ -145,25 +145,25 @@ def _remove_unfinished(path: Path) -> None:
         path.rmdir()
 
 
-def _read_identity(path: Path) -> Identity:
+def _read_identity(path: Path) -> RaftIdentity:
     file = path / _IDENTITY
     try:
         content = file.read_bytes()
     except FileNotFoundError as exc:
-        why = f"data directory {path} is incomplete: {_IDENTITY} is missing"
-        raise StackdError("raft.directory.incomplete", why, hint=FROM_BACKUP) from exc
+        message = f"data directory {path} is incomplete: {_IDENTITY} is missing"
+        raise StackdError("raft.directory.incomplete", message, hint=RESTORE_HINT) from exc
     try:
         stored = msgspec.json.decode(content, type=_IdentityFile)
     except msgspec.DecodeError as exc:
-        raise StackdError("raft.directory.damaged_identity", f"cannot parse {file}: {exc}", hint=FROM_BACKUP) from exc
+        raise StackdError("raft.directory.damaged_identity", f"cannot parse {file}: {exc}", hint=RESTORE_HINT) from exc
     if stored.format > _IDENTITY_FORMAT:
         raise StackdError(
             "raft.directory.newer_version", f"{path} was created by a newer version of stackd", hint="upgrade stackd"
         )
-    return Identity(stored.cluster, stored.member)
+    return RaftIdentity(stored.cluster, stored.member)
 
 
-def _in_use(data_dir: Path, holder: str) -> StackdError:
+def _in_use_error(data_dir: Path, holder: str) -> StackdError:
     return StackdError(
         "raft.directory.in_use",
         f"{data_dir} is in use by process {holder or 'unknown'}",
@@ -171,5 +171,5 @@ def _in_use(data_dir: Path, holder: str) -> StackdError:
     )
 
 
-def _unusable(path: Path, error: OSError) -> StackdError:
-    return StackdError("raft.directory.unusable", f"cannot use {path}: {reason(error)}")
+def _unusable_error(path: Path, error: OSError) -> StackdError:
+    return StackdError("raft.directory.unusable", f"cannot use {path}: {os_error_text(error)}")

@@ -12,7 +12,7 @@ import os
 from pathlib import Path
 from typing import Protocol
 
-TEMPORARY = ".tmp"
+TEMPORARY_SUFFIX = ".tmp"
 """Suffix of incomplete files. They are never read, and those left by a crash are removed at startup."""
 
 
@@ -23,7 +23,7 @@ class DiskFile(Protocol):
         """Append `data` and return the number of bytes written, which may be short if the disk is nearly full."""
         ...
 
-    def reserve(self, size: int) -> None:
+    def preallocate(self, size: int) -> None:
         """Preallocate up to `size` zero bytes after the write position, without moving it.
 
         Later writes overwrite the zeros. Unused zeros remain part of the file until it is truncated.
@@ -58,7 +58,7 @@ class Disk(Protocol):
         """Create and open a new file. Raises FileExistsError if it exists."""
         ...
 
-    def extend(self, name: str) -> DiskFile:
+    def open_for_append(self, name: str) -> DiskFile:
         """Open an existing file for appending."""
         ...
 
@@ -71,7 +71,7 @@ class Disk(Protocol):
         ...
 
 
-def reason(error: OSError) -> str:
+def os_error_text(error: OSError) -> str:
     """Return the text of an OSError without the errno and path, since callers add the path themselves."""
     return error.strerror or str(error)
 
@@ -89,7 +89,7 @@ def write_all(file: DiskFile, data: bytes) -> None:
 def remove_temporary(disk: Disk) -> None:
     """Remove temporary files left by a crash. Nothing refers to them, so failing to remove them is harmless."""
     for name in disk.names():
-        if name.endswith(TEMPORARY):
+        if name.endswith(TEMPORARY_SUFFIX):
             disk.remove(name)
 
 
@@ -105,7 +105,7 @@ class SystemFile:
         self._end += written
         return written
 
-    def reserve(self, size: int) -> None:
+    def preallocate(self, size: int) -> None:
         # Write real zeros: with fallocate, the first write to each block would still update file system metadata.
         os.pwrite(self._descriptor, bytes(size), self._end)
 
@@ -143,7 +143,7 @@ class SystemDisk:
     def create(self, name: str) -> SystemFile:
         return self._open(name, os.O_CREAT | os.O_EXCL)
 
-    def extend(self, name: str) -> SystemFile:
+    def open_for_append(self, name: str) -> SystemFile:
         return self._open(name, 0)
 
     def rename(self, old: str, new: str) -> None:

@@ -16,13 +16,13 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 
 from stackd.base.errors import Unavailable
-from stackd.raft.channel import Announcements, Channel
+from stackd.raft.channel import Broadcast, Channel
 from stackd.raft.consensus import Leadership, NotLeader, OutcomeUnknown, SnapshotView
-from stackd.raft.entry import Entry, StorageFailed, check_size
+from stackd.raft.entry import Entry, StorageFailed, check_entry_size
 
 
 @dataclass(frozen=True, slots=True)
-class Pace:
+class EnsembleTiming:
     """Delays of the model cluster, in seconds. Each pair gives the bounds of a random delay.
 
     `lag_seconds` is the time until a follower learns of a commit. `election_seconds` is the time until followers detect a lost
@@ -62,15 +62,15 @@ class Ensemble:
     """A model of a Raft cluster. `entries[N - 1]` is committed entry N; `leader` is the most recently elected member."""
 
     names: Sequence[str]
-    chance: random.Random
-    pace: Pace = Pace()
+    rng: random.Random
+    timing: EnsembleTiming = EnsembleTiming()
     entries: list[Entry] = field(default_factory=list)
     term: int = 0
     leader: str = ""
     disks: dict[str, MemberDisk] = field(init=False)
     _members: dict[str, EnsembleMember] = field(default_factory=dict)
-    _cut: set[str] = field(default_factory=set)
-    _under_way: list[_Proposal] = field(default_factory=list)
+    _partitioned: set[str] = field(default_factory=set)
+    _pending: list[_Proposal] = field(default_factory=list)
     _election: asyncio.TimerHandle | None = None
 
     def __post_init__(self) -> None:
@@ -87,38 +87,38 @@ class Ensemble:
 
     # -- Fault injection
 
-    def cut(self, name: str) -> None:
+    def partition(self, name: str) -> None:
         """Partition a member from all other members."""
-        self._cut.add(name)
-        self.look()
+        self._partitioned.add(name)
+        self.advance()
 
-    def join(self, name: str) -> None:
+    def heal_partition(self, name: str) -> None:
         """Heal a member's partition. If it is a deposed leader, it steps down immediately."""
-        self._cut.discard(name)
-        if (member := self._open(name)) and member.leads and member.term < self.term:
+        self._partitioned.discard(name)
+        if (member := self._running_member(name)) and member.leads and member.term < self.term:
             member.step_down()
-        self.look()
+        self.advance()
 
-    def is_cut(self, name: str) -> bool:
-        return name in self._cut
+    def is_partitioned(self, name: str) -> bool:
+        return name in self._partitioned
 
     def leader_of(self, name: str) -> str:
         """Return the leader that the member can reach, or "" if there is none."""
-        leader = self._open(self.leader)
-        is_there = leader is not None and leader.leads and not {name, self.leader} & self._cut
-        return self.leader if is_there else ""
+        leader = self._running_member(self.leader)
+        is_reachable = leader is not None and leader.leads and not {name, self.leader} & self._partitioned
+        return self.leader if is_reachable else ""
 
     def set_full(self, name: str, full: bool) -> None:
         """Make all writes to a member's disk fail, or succeed again."""
         self.disks[name].full = full
-        self.look()
+        self.advance()
 
     def depose(self, successor: str = "") -> None:
         """Replace a healthy leader with another member. Re-elect the same leader if it is the only candidate."""
         candidates = self._candidates()
         others = [name for name in candidates if name != self.leader] or candidates
         if len(candidates) >= self._majority:
-            self._crown(successor if successor in candidates else self.chance.choice(others))
+            self._make_leader(successor if successor in candidates else self.rng.choice(others))
 
     # -- Elections
 
@@ -126,109 +126,113 @@ class Ensemble:
     def _majority(self) -> int:
         return len(self.names) // 2 + 1
 
-    def _open(self, name: str) -> EnsembleMember | None:
+    def _running_member(self, name: str) -> EnsembleMember | None:
         member = self._members.get(name)
         return member if member is not None and member.is_open else None
 
     def _candidates(self) -> list[str]:
         """Return the members that are running, reachable and able to write."""
-        return [name for name in self.names if self._open(name) and name not in self._cut and not self.disks[name].full]
+        return [
+            name
+            for name in self.names
+            if self._running_member(name) and name not in self._partitioned and not self.disks[name].full
+        ]
 
     def has_quorum(self, name: str) -> bool:
         """Return True if the member can reach a majority, counting itself. Its own full disk is detected separately."""
-        if self._open(name) is None or (name in self._cut and len(self.names) > 1):
+        if self._running_member(name) is None or (name in self._partitioned and len(self.names) > 1):
             return False
         return len({*self._candidates(), name}) >= self._majority
 
     @property
-    def is_led(self) -> bool:
+    def has_leader(self) -> bool:
         """Return True if the most recently elected leader is still the leader and has a quorum."""
-        leader = self._open(self.leader)
+        leader = self._running_member(self.leader)
         return leader is not None and leader.leads and self.has_quorum(self.leader)
 
-    def look(self) -> None:
+    def advance(self) -> None:
         """Deliver pending commits after a state change, and start an election if there is no leader."""
         for name in self.names:
-            if member := self._open(name):
-                self._tell_later(member)
+            if member := self._running_member(name):
+                self._schedule_delivery(member)
                 if member.leads and not self.has_quorum(name):
-                    self._later(self.pace.election_seconds, member.step_down_if_alone)
+                    self._call_after_random_delay(self.timing.election_seconds, member.step_down_without_quorum)
         self._commit_due(asyncio.get_running_loop().time())
-        if self.is_led:
-            self._members[self.leader].answer_barriers()
+        if self.has_leader:
+            self._members[self.leader].resolve_barriers()
         elif self._election is None and len(self._candidates()) >= self._majority:
-            self._election = self._later(self.pace.election_seconds, self._elect)
+            self._election = self._call_after_random_delay(self.timing.election_seconds, self._elect)
 
-    def _later(self, bounds: tuple[float, float], action: object) -> asyncio.TimerHandle:
-        return asyncio.get_running_loop().call_later(self.chance.uniform(*bounds), action)  # type: ignore[arg-type]
+    def _call_after_random_delay(self, bounds: tuple[float, float], action: object) -> asyncio.TimerHandle:
+        return asyncio.get_running_loop().call_later(self.rng.uniform(*bounds), action)  # type: ignore[arg-type]
 
     def _elect(self) -> None:
         self._election = None
-        if self.is_led:
+        if self.has_leader:
             return
         if len(candidates := self._candidates()) >= self._majority:
-            self._crown(self.chance.choice(candidates))
+            self._make_leader(self.rng.choice(candidates))
 
-    def _crown(self, name: str) -> None:
+    def _make_leader(self, name: str) -> None:
         """Make a member the leader of a new term, and append the term's no-op entry after any surviving proposals."""
-        former = self._open(self.leader)
-        self._resolve_under_way()
+        former = self._running_member(self.leader)
+        self._resolve_pending()
         self.term += 1
         self.leader = name
-        if former is not None and former.leads and not self.is_cut(former.name):
+        if former is not None and former.leads and not self.is_partitioned(former.name):
             former.step_down()
         self._append(self.term, b"")
-        self._members[name].lead(self.term)
-        self.look()
+        self._members[name].become_leader(self.term)
+        self.advance()
 
-    def _resolve_under_way(self) -> None:
+    def _resolve_pending(self) -> None:
         """Commit a random prefix of the previous leaders' unacknowledged proposals, and drop the rest."""
-        candidates = [one for one in self._under_way if one.may_survive]
-        for proposal in candidates[: self.chance.randint(0, len(candidates))]:
+        candidates = [one for one in self._pending if one.may_survive]
+        for proposal in candidates[: self.rng.randint(0, len(candidates))]:
             self._append(proposal.term, proposal.data)
-        self._under_way.clear()
+        self._pending.clear()
 
     # -- Entries
 
     def propose(self, member: EnsembleMember, data: bytes) -> asyncio.Future[int]:
         """Start replicating a leader's entry, and return a future for its index once it is committed."""
         loop = asyncio.get_running_loop()
-        due = loop.time() + self.pace.commit_seconds
+        due = loop.time() + self.timing.commit_seconds
         proposal = _Proposal(member, member.term, data, due, self.has_quorum(member.name), loop.create_future())
-        member.unanswered.append(proposal.outcome)
+        member.pending_proposals.append(proposal.outcome)
         if member.term == self.term:  # otherwise a newer leader exists, and this member will learn of it
-            self._under_way.append(proposal)
+            self._pending.append(proposal)
             loop.call_at(due, self._commit_due, due)
         return proposal.outcome
 
     def _commit_due(self, now: float) -> None:
         """Commit the proposals that are due at `now`. Timers pass their deadline, since the event loop may fire them early."""
-        while self._under_way and self._under_way[0].due <= now:
-            proposal = self._under_way[0]
+        while self._pending and self._pending[0].due <= now:
+            proposal = self._pending[0]
             if proposal.term != self.term or not proposal.by.leads or not self.has_quorum(proposal.by.name):
                 return
-            del self._under_way[0]
+            del self._pending[0]
             if self.disks[proposal.by.name].full:
-                settle([proposal.outcome], StorageFailed("the log is full"))
+                resolve_futures([proposal.outcome], StorageFailed("the log is full"))
             else:
-                settle([proposal.outcome], self._append(proposal.term, proposal.data))
+                resolve_futures([proposal.outcome], self._append(proposal.term, proposal.data))
 
     def _append(self, term: int, data: bytes) -> int:
         self.entries.append(Entry(self.last_index + 1, term, data))
         for name in self.names:
-            if (member := self._open(name)) is None:
+            if (member := self._running_member(name)) is None:
                 continue
             if name == self.leader and not self.disks[name].full:
                 member.catch_up()
             else:
-                self._tell_later(member)
+                self._schedule_delivery(member)
         return self.last_index
 
-    def _tell_later(self, member: EnsembleMember) -> None:
+    def _schedule_delivery(self, member: EnsembleMember) -> None:
         """Schedule delivery of committed entries to a follower after the replication lag."""
-        if member.delivered < self.last_index and not member.is_told:
-            member.is_told = True
-            self._later(self.pace.lag_seconds, member.hear)
+        if member.delivered < self.last_index and not member.delivery_scheduled:
+            member.delivery_scheduled = True
+            self._call_after_random_delay(self.timing.lag_seconds, member.receive_commits)
 
 
 class EnsembleMember:
@@ -239,18 +243,18 @@ class EnsembleMember:
         self.term = 0
         self.is_open = False
         self.delivered = 0
-        self.is_told = False
+        self.delivery_scheduled = False
         self._ensemble = ensemble
         self._disk = ensemble.disks[name]
         self._committed: Channel[Entry] = Channel()
-        self._role = Announcements(Leadership(0, is_leader=False))
-        self.unanswered: list[asyncio.Future[int]] = []
+        self._role = Broadcast(Leadership(0, is_leader=False))
+        self.pending_proposals: list[asyncio.Future[int]] = []
         self._barriers: list[asyncio.Future[int]] = []
 
     @property
     def leads(self) -> bool:
         """Return True if the member believes that it is the leader."""
-        return self.is_open and self._role.present.is_leader
+        return self.is_open and self._role.current.is_leader
 
     @property
     def known_leader(self) -> str:
@@ -264,13 +268,13 @@ class EnsembleMember:
         if len(self._ensemble.names) == 1:
             self._ensemble.depose()
         else:
-            self._ensemble.look()
+            self._ensemble.advance()
         return self._disk.snapshot
 
     async def propose(self, data: bytes, term: int) -> int:
-        check_size(data)
+        check_entry_size(data)
         self._check_leads(term)
-        self.unanswered = [one for one in self.unanswered if not one.done()]
+        self.pending_proposals = [one for one in self.pending_proposals if not one.done()]
         return await self._ensemble.propose(self, data)
 
     async def read_barrier(self) -> int:
@@ -282,13 +286,13 @@ class EnsembleMember:
         return await barrier
 
     def leadership(self) -> AsyncIterator[Leadership]:
-        return self._role.follow()
+        return self._role.subscribe()
 
     def committed(self) -> AsyncIterator[Entry]:
         return self._committed.items()
 
     def snapshot_due(self) -> bool:
-        return self.delivered - self._disk.snapshot_index >= self._ensemble.pace.snapshot_entries
+        return self.delivered - self._disk.snapshot_index >= self._ensemble.timing.snapshot_entries
 
     async def take_snapshot(self, view: SnapshotView) -> None:
         if view.index <= self._disk.snapshot_index:
@@ -305,36 +309,36 @@ class EnsembleMember:
         if not self.is_open:
             return
         self.is_open = False
-        settle(self.unanswered, OutcomeUnknown("the member stopped while the entry was being written"))
-        settle(self._barriers, Unavailable("raft.closed", "the Raft member is not running"))
-        self._committed.end()
-        self._role.end()
-        self._ensemble.look()
+        resolve_futures(self.pending_proposals, OutcomeUnknown("the member stopped while the entry was being written"))
+        resolve_futures(self._barriers, Unavailable("raft.closed", "the Raft member is not running"))
+        self._committed.close()
+        self._role.close()
+        self._ensemble.advance()
 
     # -- Callbacks from the ensemble
 
-    def lead(self, term: int) -> None:
+    def become_leader(self, term: int) -> None:
         self.term = term
         self.catch_up()
-        self._role.announce(Leadership(term, is_leader=True))
+        self._role.publish(Leadership(term, is_leader=True))
 
     def step_down(self) -> None:
         """Give up leadership, and fail pending proposals with OutcomeUnknown."""
         if self.leads:
-            self._role.announce(Leadership(self.term, is_leader=False))
-            settle(self.unanswered, OutcomeUnknown("leadership was lost while the entry was being written"))
-            settle(self._barriers, NotLeader())
+            self._role.publish(Leadership(self.term, is_leader=False))
+            resolve_futures(self.pending_proposals, OutcomeUnknown("leadership was lost while the entry was being written"))
+            resolve_futures(self._barriers, NotLeader())
 
-    def step_down_if_alone(self) -> None:
+    def step_down_without_quorum(self) -> None:
         """Step down if the leader still has no quorum after an election timeout."""
         if self.leads and not self._ensemble.has_quorum(self.name):
             self.step_down()
-            self._ensemble.look()
+            self._ensemble.advance()
 
-    def hear(self) -> None:
+    def receive_commits(self) -> None:
         """Deliver committed entries to this follower, unless it is stopped, partitioned or out of disk space."""
-        self.is_told = False
-        if self.is_open and not self._ensemble.is_cut(self.name) and not self._disk.full:
+        self.delivery_scheduled = False
+        if self.is_open and not self._ensemble.is_partitioned(self.name) and not self._disk.full:
             self.catch_up()
 
     def catch_up(self) -> None:
@@ -342,9 +346,9 @@ class EnsembleMember:
         self._disk.position = self._ensemble.last_index
         self._deliver(self._disk.position)
 
-    def answer_barriers(self) -> None:
+    def resolve_barriers(self) -> None:
         """Resolve the pending read barriers after the leader regains its quorum."""
-        settle(self._barriers, self._ensemble.last_index)
+        resolve_futures(self._barriers, self._ensemble.last_index)
 
     def _deliver(self, to: int) -> None:
         for entry in self._ensemble.entries[self.delivered : to]:
@@ -355,17 +359,17 @@ class EnsembleMember:
         if not self.is_open:
             raise Unavailable("raft.closed", "the Raft member is not running")
         if not self.leads or self.term != term:
-            if self._disk.full and not self.leads and not self._ensemble.is_led:
+            if self._disk.full and not self.leads and not self._ensemble.has_leader:
                 raise StorageFailed("the log is full")
             raise NotLeader(self.known_leader)
 
 
-def settle(questions: list[asyncio.Future[int]], answer: int | Exception) -> None:
+def resolve_futures(futures: list[asyncio.Future[int]], result: int | Exception) -> None:
     """Resolve every pending future with an index or an exception, and clear the list."""
-    for question in questions:
-        if not question.done():
-            if isinstance(answer, int):
-                question.set_result(answer)
+    for future in futures:
+        if not future.done():
+            if isinstance(result, int):
+                future.set_result(result)
             else:
-                question.set_exception(answer)
-    questions.clear()
+                future.set_exception(result)
+    futures.clear()

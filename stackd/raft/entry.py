@@ -26,7 +26,7 @@ class StorageFailed(StackdError):
         super().__init__("raft.storage_failed", why, hint=hint, retry=Retry.LATER)
 
 
-def check_size(data: bytes) -> None:
+def check_entry_size(data: bytes) -> None:
     """Raise StackdError("raft.entry.too_large") if `data` exceeds MAX_ENTRY_BYTES."""
     if len(data) > MAX_ENTRY_BYTES:
         raise StackdError("raft.entry.too_large", f"a Raft entry of {len(data)} bytes exceeds the limit of {MAX_ENTRY_BYTES}")

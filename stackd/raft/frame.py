@@ -43,15 +43,15 @@ The level required by the entries inside the file is separate, and is recorded i
 MAX_BODY_BYTES = MAX_ENTRY_BYTES + 1024
 """Maximum size of a record body. A larger length field is treated as corruption and is never allocated."""
 
-FROM_BACKUP = "nothing was changed; restore the data directory from a backup"
+RESTORE_HINT = "nothing was changed; restore the data directory from a backup"
 """Hint attached to errors about corrupt Raft files."""
 
 _HEADER = struct.Struct("<8sHHQQ32s32s32sI")
 _VERSION = struct.Struct("<8sHH")
 _RECORD = struct.Struct("<4sIIBQQQ")
-_CHECKED = struct.Struct("<IBQQQ")
-_PLACE = struct.Struct("<QBQQQ")
-_CHECKED_FROM = _RECORD.size - _CHECKED.size
+_CRC_FIELDS = struct.Struct("<IBQQQ")
+_ASSOCIATED_DATA = struct.Struct("<QBQQQ")
+_CRC_OFFSET = _RECORD.size - _CRC_FIELDS.size
 """Offset in a record at which the CRC starts. It covers everything except the marker and the CRC itself."""
 
 _MARKER = b"\xf5SRD"
@@ -85,7 +85,7 @@ class Kind(enum.IntEnum):
 _KINDS = {int(kind): kind for kind in Kind}
 
 
-class Record(msgspec.Struct, frozen=True):
+class FileRecord(msgspec.Struct, frozen=True):
     """A decrypted record of a WAL segment, snapshot or backup."""
 
     kind: Kind
@@ -94,16 +94,16 @@ class Record(msgspec.Struct, frozen=True):
     body: bytes = b""
 
 
-class Read(NamedTuple):
+class DecodedRecord(NamedTuple):
     """A record decoded from a file, with the offset of the next record."""
 
-    record: Record
+    record: FileRecord
     synced: int
     end: int
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class RaftIdentity:
     """The cluster ID and node ID that own a set of Raft files. Each is at most 32 ASCII characters."""
 
     cluster: str
@@ -111,13 +111,13 @@ class Identity:
 
 
 @dataclass(frozen=True, slots=True)
-class Header:
+class FileHeader:
     """The header of a Raft file. `number` is the segment number or the snapshot index."""
 
     magic: bytes
     number: int
     term: int
-    identity: Identity
+    identity: RaftIdentity
     key_id: str
 
     def encode(self) -> bytes:
@@ -135,7 +135,7 @@ class Header:
         return plain + _crc(plain)
 
 
-def read_header(path: str, data: bytes, magic: bytes) -> Header:
+def read_header(path: str, data: bytes, magic: bytes) -> FileHeader:
     """Parse and validate the header of the Raft file `path`.
 
     Raises StackdError with raft.file.foreign, .newer_version, .newer_feature_level or .damaged_header.
@@ -144,56 +144,62 @@ def read_header(path: str, data: bytes, magic: bytes) -> Header:
         raise StackdError("raft.file.foreign", f"{path} was not written by stackd", hint="move it out of the data directory")
     _, version, level = _VERSION.unpack_from(data)
     if version > FORMAT_VERSION:
-        why = f"{path} has format version {version}, but this stackd supports only versions up to {FORMAT_VERSION}"
-        raise StackdError("raft.file.newer_version", why, hint="upgrade stackd")
+        message = f"{path} has format version {version}, but this stackd supports only versions up to {FORMAT_VERSION}"
+        raise StackdError("raft.file.newer_version", message, hint="upgrade stackd")
     if (
         len(data) < HEADER_BYTES
         or zlib.crc32(data[: HEADER_BYTES - 4]).to_bytes(4, "little") != data[HEADER_BYTES - 4 : HEADER_BYTES]
     ):
-        raise StackdError("raft.file.damaged_header", f"the first {HEADER_BYTES} bytes of {path} are damaged", hint=FROM_BACKUP)
+        raise StackdError(
+            "raft.file.damaged_header", f"the first {HEADER_BYTES} bytes of {path} are damaged", hint=RESTORE_HINT
+        )
     if level > FILE_LEVEL:
-        why = f"{path} needs feature level {level}, but this stackd supports only level {FILE_LEVEL}"
-        raise StackdError("raft.file.newer_feature_level", why, hint="upgrade stackd")
+        message = f"{path} needs feature level {level}, but this stackd supports only level {FILE_LEVEL}"
+        raise StackdError("raft.file.newer_feature_level", message, hint="upgrade stackd")
     _, _, _, number, term, cluster, member, key_id, _ = _HEADER.unpack_from(data)
-    return Header(magic, number, term, Identity(_unpadded(cluster), _unpadded(member)), _unpadded(key_id))
+    return FileHeader(magic, number, term, RaftIdentity(_unpadded(cluster), _unpadded(member)), _unpadded(key_id))
 
 
-def check_owner(path: str, header: Header, identity: Identity, keys: Keyring) -> Sealer:
+def check_owner(path: str, header: FileHeader, identity: RaftIdentity, keys: Keyring) -> Sealer:
     """Check that a file belongs to this cluster and member, and return the sealer that decrypts it.
 
     Raises StackdError with raft.file.other_cluster, .other_member or .other_key.
     """
     if header.identity.cluster != identity.cluster:
-        why = f"{path} belongs to cluster {header.identity.cluster}, not to {identity.cluster}"
-        raise StackdError("raft.file.other_cluster", why, hint="use the data directory that this file came from")
+        message = f"{path} belongs to cluster {header.identity.cluster}, not to {identity.cluster}"
+        raise StackdError("raft.file.other_cluster", message, hint="use the data directory that this file came from")
     if header.identity.member != identity.member:
-        why = f"{path} belongs to node {header.identity.member}, not to {identity.member}"
+        message = f"{path} belongs to node {header.identity.member}, not to {identity.member}"
         raise StackdError(
-            "raft.file.other_member", why, hint="a Raft log cannot be copied between nodes; join this node to the cluster again"
+            "raft.file.other_member",
+            message,
+            hint="a Raft log cannot be copied between nodes; join this node to the cluster again",
         )
     sealer = keys.find(header.key_id)
     if sealer is None:
-        why = f"{path} is encrypted with key {header.key_id}, which is not available; the current key is {keys.current.key_id}"
-        raise StackdError("raft.file.other_key", why, hint="restore the key file that belongs to this data directory")
+        message = (
+            f"{path} is encrypted with key {header.key_id}, which is not available; the current key is {keys.current.key_id}"
+        )
+        raise StackdError("raft.file.other_key", message, hint="restore the key file that belongs to this data directory")
     return sealer
 
 
-class Codec:
+class RecordCodec:
     """Encodes and decodes the encrypted records of one file."""
 
-    def __init__(self, header: Header, sealer: Sealer) -> None:
+    def __init__(self, header: FileHeader, sealer: Sealer) -> None:
         self._sealer = sealer
         self._file = hashlib.sha256(header.encode()).digest()[:16]
 
-    def encode(self, record: Record, offset: int, synced: int) -> bytes:
+    def encode(self, record: FileRecord, offset: int, synced: int) -> bytes:
         """Encrypt and encode `record` for writing at `offset` in the file."""
-        place = _PLACE.pack(offset, record.kind, synced, record.index, record.term)
-        sealed = self._sealer.seal(record.body, self._file + place)
-        fields = _CHECKED.pack(len(sealed), record.kind, synced, record.index, record.term)
+        associated = _ASSOCIATED_DATA.pack(offset, record.kind, synced, record.index, record.term)
+        sealed = self._sealer.seal(record.body, self._file + associated)
+        fields = _CRC_FIELDS.pack(len(sealed), record.kind, synced, record.index, record.term)
         crc = zlib.crc32(sealed, zlib.crc32(fields))
         return b"".join((_MARKER, crc.to_bytes(4, "little"), fields, sealed))
 
-    def decode(self, data: bytes, offset: int, before: int = 0) -> Read | None:
+    def decode(self, data: bytes, offset: int, before: int = 0) -> DecodedRecord | None:
         """Decode the record at `offset` in `data`, or return None if it is invalid.
 
         `before` is the file offset at which `data` starts.
@@ -205,13 +211,15 @@ class Codec:
         end = start + length
         if marker != _MARKER or length > MAX_BODY_BYTES or end > len(data) or kind not in _KINDS:
             return None
-        if zlib.crc32(memoryview(data)[offset + _CHECKED_FROM : end]) != crc:
+        if zlib.crc32(memoryview(data)[offset + _CRC_OFFSET : end]) != crc:
             return None
         try:
-            body = self._sealer.open(data[start:end], self._file + _PLACE.pack(before + offset, kind, synced, index, term))
+            body = self._sealer.open(
+                data[start:end], self._file + _ASSOCIATED_DATA.pack(before + offset, kind, synced, index, term)
+            )
         except StackdError:  # the record was written for another file or offset
             return None
-        return Read(Record(_KINDS[kind], index, term, body), synced, end)
+        return DecodedRecord(FileRecord(_KINDS[kind], index, term, body), synced, end)
 
     def was_synced(self, data: bytes, offset: int) -> bool:
         """Return True if a later valid record shows that `offset` had been synced.

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from stackd.base.records import decoder
-from stackd.raft.credentials import Credentials
+from stackd.raft.credentials import PeerCredentials
 from stackd.raft.peers import Hello
 from stackd.raft.stream import StreamBroken
 
@@ -17,23 +17,25 @@ MAX_HELLO_BYTES = 4096
 _decode_hello = decoder(Hello).decode
 
 
-def name_in(certificate: Mapping[str, Any], credentials: Credentials, own: str, dialled: str | None) -> str:
+def verify_peer_certificate(
+    certificate: Mapping[str, Any], credentials: PeerCredentials, own_id: str, dialled: str | None
+) -> str:
     """Return the node ID in the peer's certificate. For an outbound connection, `dialled` is the expected ID.
 
     Raises StreamBroken with raft.peer.untrusted or .wrong_node.
     """
     try:
-        name = credentials.name_of(certificate)
+        name = credentials.node_id_of(certificate)
     except ValueError as exc:
         raise StreamBroken("raft.peer.untrusted", str(exc)) from exc
     if dialled is not None and name != dialled:
         raise StreamBroken("raft.peer.wrong_node", f"connected to node {name} at the address of node {dialled}")
-    if name == own:
+    if name == own_id:
         raise StreamBroken("raft.peer.wrong_node", f"the peer presented this node's own identity, {name}")
     return name
 
 
-def hello_in(frame: bytes, ours: Hello, name: str) -> Hello:
+def verify_hello(frame: bytes, ours: Hello, name: str) -> Hello:
     """Decode and validate the Hello message from node `name`.
 
     Raises StreamBroken with raft.peer.garbage, .protocol, .other_cluster or .wrong_node.
@@ -43,8 +45,8 @@ def hello_in(frame: bytes, ours: Hello, name: str) -> Hello:
     except msgspec.DecodeError as exc:
         raise StreamBroken("raft.peer.garbage", "the peer's first frame is not a hello message") from exc
     if hello.protocol != ours.protocol:
-        why = f"the peer uses protocol version {hello.protocol}, but this node uses version {ours.protocol}"
-        raise StreamBroken("raft.peer.protocol", why)
+        message = f"the peer uses protocol version {hello.protocol}, but this node uses version {ours.protocol}"
+        raise StreamBroken("raft.peer.protocol", message)
     if hello.cluster != ours.cluster:
         raise StreamBroken("raft.peer.other_cluster", f"the peer belongs to cluster {hello.cluster}")
     if hello.node != name:

@@ -16,20 +16,39 @@ import math
 from collections.abc import Collection
 from typing import Any
 
-from stackd.raft.library import Idle, Name, Post, Surroundings, SyncObj, SyncObjConf, drive
-from stackd.raft.message import AnyMessage, Append, Appended, AskPreVote, AskVote, Behind, LogEntry, PreVote, TakeOver, Vote
+from stackd.raft.library import (
+    CallbackTransport,
+    LibraryNodeId,
+    NullPoller,
+    RaftContext,
+    SyncObj,
+    SyncObjConf,
+    set_thread_clock,
+)
+from stackd.raft.message import (
+    AnyMessage,
+    AppendEntries,
+    AppendEntriesResponse,
+    LogEntry,
+    PreVoteRequest,
+    PreVoteResponse,
+    StaleTerm,
+    TimeoutNow,
+    VoteRequest,
+    VoteResponse,
+)
 
 _FOLLOWER, _CANDIDATE, _LEADER = 0, 1, 2
-_AT_ONCE = -math.inf
+_IMMEDIATELY = -math.inf
 
 
-class Hardened(SyncObj):  # type: ignore[misc]
+class HardenedSyncObj(SyncObj):  # type: ignore[misc]
     """The Raft core of one member. It has no state machine: committed entries are passed to `RaftContext.apply`."""
 
     _SyncObj__raftLeader: Any
     _SyncObj__raftElectionDeadline: Any
 
-    def __init__(self, context: Surroundings, *, applied: int) -> None:
+    def __init__(self, context: RaftContext, *, applied: int) -> None:
         """Initialize from the journal. `applied` is the last index that has already been applied."""
         self._context = context
         self._journal = context.journal
@@ -41,11 +60,16 @@ class Hardened(SyncObj):  # type: ignore[misc]
         self._may_campaign = False
         self._forced = False
         self._voted: tuple[int, set[str]] = (0, set())
-        self._leader_contact_at = _AT_ONCE
+        self._leader_contact_at = _IMMEDIATELY
         self._response_round = 0
         self.drive()
-        super().__init__(Name.of(self._context.me), [], self._configuration(), transport=Post(self.send_library_message))
-        self._poller = Idle()
+        super().__init__(
+            LibraryNodeId.of(self._context.me),
+            [],
+            self._configuration(),
+            transport=CallbackTransport(self.send_library_message),
+        )
+        self._poller = NullPoller()
         # The library starts at index 1 and treats earlier entries as applied, so set both indexes explicitly.
         self._SyncObj__raftLastApplied = applied
         self._SyncObj__raftCommitIndex = max(applied, self._journal.getRaftCommitIndex())
@@ -67,7 +91,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
 
     def drive(self) -> None:
         """Point the library at this node's clock. Call this first whenever another node may have run in this thread."""
-        drive(self._context.clock)
+        set_thread_clock(self._context.clock)
 
     # -- Queries
 
@@ -104,8 +128,8 @@ class Hardened(SyncObj):  # type: ignore[misc]
     def recently_active(self) -> set[str]:
         """Return the leader itself and the members that responded to it within the last election timeout."""
         since = self._context.clock() - self._context.settings.election_min_seconds
-        heard = {node.id for node, at in self._SyncObj__lastResponseTime.items() if at >= since}
-        return heard | {self._context.me}
+        active = {node.id for node, at in self._SyncObj__lastResponseTime.items() if at >= since}
+        return active | {self._context.me}
 
     # -- Used by `replication.py`
 
@@ -113,17 +137,17 @@ class Hardened(SyncObj):  # type: ignore[misc]
         return self._followers
 
     def next_index(self, peer: str) -> int:
-        return int(self._SyncObj__raftNextIndex[Name.of(peer)])
+        return int(self._SyncObj__raftNextIndex[LibraryNodeId.of(peer)])
 
     def set_next_index(self, peer: str, index: int) -> None:
-        self._SyncObj__raftNextIndex[Name.of(peer)] = index
+        self._SyncObj__raftNextIndex[LibraryNodeId.of(peer)] = index
 
     def match_index(self, peer: str) -> int:
-        return int(self._SyncObj__raftMatchIndex.get(Name.of(peer), 0))
+        return int(self._SyncObj__raftMatchIndex.get(LibraryNodeId.of(peer), 0))
 
     def record_response(self, peer: str) -> None:
         """Record a follower's response that the library does not see, such as a snapshot acknowledgement."""
-        self._SyncObj__lastResponseTime[Name.of(peer)] = self._context.clock()
+        self._SyncObj__lastResponseTime[LibraryNodeId.of(peer)] = self._context.clock()
 
     # -- Commands
 
@@ -140,8 +164,10 @@ class Hardened(SyncObj):  # type: ignore[misc]
         changes at every start, count a new member's vote immediately, and are decoded with pickle.
         """
         membership, me = self._journal.membership, self._context.me
-        others = {Name.of(member) for member in sorted(membership.voter_ids) if member != me}
-        learners = {Name.of(member) for member in sorted(membership.learner_ids | set(departing)) if member != me} - others
+        others = {LibraryNodeId.of(member) for member in sorted(membership.voter_ids) if member != me}
+        learners = {
+            LibraryNodeId.of(member) for member in sorted(membership.learner_ids | set(departing)) if member != me
+        } - others
         for left in set(self._SyncObj__raftNextIndex) - others - learners:
             for known in (self._SyncObj__raftNextIndex, self._SyncObj__raftMatchIndex, self._SyncObj__lastResponseTime):
                 known.pop(left, None)
@@ -153,14 +179,14 @@ class Hardened(SyncObj):  # type: ignore[misc]
         self._followers = sorted(node.id for node in others | learners)
 
     def connected(self, peer: str) -> None:
-        self._SyncObj__connectedNodes.add(Name.of(peer))
+        self._SyncObj__connectedNodes.add(LibraryNodeId.of(peer))
 
     def disconnected(self, peer: str) -> None:
-        self._SyncObj__connectedNodes.discard(Name.of(peer))
+        self._SyncObj__connectedNodes.discard(LibraryNodeId.of(peer))
         if self.leader() == peer and not self.is_leading():
             # A closed connection reveals a crashed leader long before the election timeout. If the leader is still alive, the
             # other members still hear from it and refuse to vote.
-            self._leader_contact_at = _AT_ONCE
+            self._leader_contact_at = _IMMEDIATELY
             soon = self._context.clock() + self._context.random.uniform(0, self._context.settings.election_min_seconds / 2)
             self._SyncObj__raftElectionDeadline = min(soon, self._SyncObj__raftElectionDeadline)
 
@@ -174,11 +200,11 @@ class Hardened(SyncObj):  # type: ignore[misc]
 
     def campaign(self) -> None:
         """Start an election on the next tick, without waiting for the election timeout."""
-        self._SyncObj__raftElectionDeadline = _AT_ONCE
+        self._SyncObj__raftElectionDeadline = _IMMEDIATELY
 
     def send_timeout_now(self, peer: str) -> None:
         """Send TimeoutNow to a fully caught-up member to transfer leadership to it."""
-        self._context.send(peer, TakeOver(epoch=self._epoch(), term=self.term()))
+        self._context.send(peer, TimeoutNow(epoch=self._epoch(), term=self.term()))
 
     def step_down(self) -> None:
         """Become a follower, and delay this member's next election so that other members campaign first."""
@@ -195,17 +221,17 @@ class Hardened(SyncObj):  # type: ignore[misc]
 
     def receive(self, peer: str, message: AnyMessage) -> None:
         """Handle an election or log replication message from a peer."""
-        if message.term < self.term() and not isinstance(message, AskPreVote | PreVote | Behind):
+        if message.term < self.term() and not isinstance(message, PreVoteRequest | PreVoteResponse | StaleTerm):
             # The library ignores messages from old terms, so a leader that was partitioned would never learn that it is
             # deposed. Its followers, which do not vote while they hear from a leader, could not elect another.
             self.send_stale_term(peer)
             return
         match message:
-            case AskPreVote():
+            case PreVoteRequest():
                 self._handle_pre_vote_request(peer, message)
-            case PreVote():
+            case PreVoteResponse():
                 self._handle_pre_vote_response(peer, message)
-            case AskVote():
+            case VoteRequest():
                 # Leader stickiness: a member that cannot reach the leader must not depose it.
                 if message.forced or not self._has_live_leader():
                     self._pass_to_library(
@@ -217,27 +243,27 @@ class Hardened(SyncObj):  # type: ignore[misc]
                             "last_log_term": message.last_term,
                         },
                     )
-            case Vote():
+            case VoteResponse():
                 self._handle_vote_response(peer, message)
-            case Append():
+            case AppendEntries():
                 self._handle_append_entries(peer, message)
-            case Appended():
+            case AppendEntriesResponse():
                 self._handle_append_response(peer, message)
-            case Behind():
+            case StaleTerm():
                 if message.term > self.term():
                     self._SyncObj__setCurrentTerm(message.term, None)
                     self._SyncObj__setState(_FOLLOWER)
                     self._SyncObj__raftLeader = None
-            case TakeOver():
+            case TimeoutNow():
                 if self.is_voter() and self.leader() == peer:
                     self._pass_to_library(peer, {"type": "timeout_now", "term": message.term})
                     # the library uses 0, which is not in the past on every clock
-                    self._SyncObj__raftElectionDeadline = _AT_ONCE
+                    self._SyncObj__raftElectionDeadline = _IMMEDIATELY
             case _:
                 raise ValueError(f"pysyncobj cannot handle a {type(message).__name__} message")
 
     def send_stale_term(self, peer: str) -> None:
-        self._context.send(peer, Behind(epoch=self._epoch(), term=self.term()))
+        self._context.send(peer, StaleTerm(epoch=self._epoch(), term=self.term()))
 
     def acknowledge_entries(self, peer: str, next_index: int, round_number: int) -> None:
         """Tell the leader that the local log matches its log below `next_index`. Those entries must be committed."""
@@ -255,7 +281,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
         self._pass_to_library(peer, {"type": "append_entries", "term": term, "commit_index": commit})
 
     def _pass_to_library(self, peer: str, message: dict[str, Any]) -> None:
-        self._SyncObj__onMessageReceived(Name.of(peer), message)
+        self._SyncObj__onMessageReceived(LibraryNodeId.of(peer), message)
 
     def send_library_message(self, peer: str, message: dict[str, Any]) -> None:
         """Convert an outgoing library message to stackd's format and send it.
@@ -267,13 +293,13 @@ class Hardened(SyncObj):  # type: ignore[misc]
         match message["type"]:
             case "request_vote":
                 last = self._journal.last
-                outgoing: AnyMessage = AskVote(
+                outgoing: AnyMessage = VoteRequest(
                     epoch=epoch, term=term, last_index=last.index, last_term=last.term, forced=self._forced
                 )
             case "response_vote":
-                outgoing = Vote(epoch=epoch, term=term)
+                outgoing = VoteResponse(epoch=epoch, term=term)
             case "next_node_idx":
-                outgoing = Appended(
+                outgoing = AppendEntriesResponse(
                     epoch=epoch,
                     term=term,
                     next_index=message["next_node_idx"],
@@ -287,7 +313,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
 
     # -- Log replication
 
-    def _handle_append_entries(self, peer: str, message: Append) -> None:
+    def _handle_append_entries(self, peer: str, message: AppendEntries) -> None:
         """Handle AppendEntries from the leader.
 
         The library always truncates its log after the entry that precedes the batch, so a delayed or duplicate batch, or even a
@@ -331,7 +357,7 @@ class Hardened(SyncObj):  # type: ignore[misc]
             },
         )
 
-    def _reject_entries(self, peer: str, message: Append, next_index: int) -> None:
+    def _reject_entries(self, peer: str, message: AppendEntries, next_index: int) -> None:
         self.acknowledge_leader(peer, message.term, self.commit_index())
         self._send_append_response(peer, next_index, success=False)
 
@@ -340,12 +366,12 @@ class Hardened(SyncObj):  # type: ignore[misc]
             peer, {"type": "next_node_idx", "next_node_idx": next_index, "success": success, "reset": not success}
         )
 
-    def _handle_append_response(self, peer: str, message: Appended) -> None:
+    def _handle_append_response(self, peer: str, message: AppendEntriesResponse) -> None:
         """Pass an AppendEntries response to the library, which does not validate it.
 
         Responses from another term, from non-members, or about nonexistent entries are dropped.
         """
-        if not self.is_leading() or message.term != self.term() or Name.of(peer) not in self._SyncObj__raftNextIndex:
+        if not self.is_leading() or message.term != self.term() or LibraryNodeId.of(peer) not in self._SyncObj__raftNextIndex:
             return
         if not 1 <= message.next_index <= self._journal.last.index + 1:
             return
@@ -384,19 +410,21 @@ class Hardened(SyncObj):  # type: ignore[misc]
         last, next_term = self._journal.last, self.term() + 1
         self._SyncObj__raftElectionDeadline = self._context.clock() + self._SyncObj__generateRaftTimeout()
         self._pre_votes = {self._context.me}
-        ask = AskPreVote(epoch=self._epoch(), term=self.term(), next_term=next_term, last_index=last.index, last_term=last.term)
+        request = PreVoteRequest(
+            epoch=self._epoch(), term=self.term(), next_term=next_term, last_index=last.index, last_term=last.term
+        )
         for node in self._SyncObj__otherNodes:
-            self._context.send(node.id, ask)
+            self._context.send(node.id, request)
         self._campaign_if_pre_vote_won()
 
-    def _handle_pre_vote_request(self, peer: str, message: AskPreVote) -> None:
+    def _handle_pre_vote_request(self, peer: str, message: PreVoteRequest) -> None:
         last = self._journal.last
         if message.next_term <= self.term():
             self.send_stale_term(peer)
         elif not self._has_live_leader() and (message.last_term, message.last_index) >= (last.term, last.index):
-            self._context.send(peer, PreVote(epoch=self._epoch(), term=self.term(), next_term=message.next_term))
+            self._context.send(peer, PreVoteResponse(epoch=self._epoch(), term=self.term(), next_term=message.next_term))
 
-    def _handle_pre_vote_response(self, peer: str, message: PreVote) -> None:
+    def _handle_pre_vote_response(self, peer: str, message: PreVoteResponse) -> None:
         if self._pre_votes is not None and message.next_term == self.term() + 1:
             self._pre_votes.add(peer)
             self._campaign_if_pre_vote_won()
@@ -404,9 +432,9 @@ class Hardened(SyncObj):  # type: ignore[misc]
     def _campaign_if_pre_vote_won(self) -> None:
         if self._pre_votes is not None and self._journal.membership.is_quorum(self._pre_votes):
             self._pre_votes, self._may_campaign = None, True
-            self._SyncObj__raftElectionDeadline = _AT_ONCE
+            self._SyncObj__raftElectionDeadline = _IMMEDIATELY
 
-    def _handle_vote_response(self, peer: str, message: Vote) -> None:
+    def _handle_vote_response(self, peer: str, message: VoteResponse) -> None:
         """Count at most one vote per voter and term. The library would count duplicate messages."""
         if message.term != self.term() or peer not in self._journal.membership.voter_ids:
             return

@@ -15,11 +15,11 @@ from __future__ import annotations
 from typing import overload
 
 from stackd.base.errors import StackdError
-from stackd.raft.frame import Kind, Record
+from stackd.raft.frame import FileRecord, Kind
 from stackd.raft.membership import Membership, decode_membership
 from stackd.raft.message import LogEntry
-from stackd.raft.state import Position
-from stackd.raft.wal import Log
+from stackd.raft.state import EntryPosition
+from stackd.raft.wal import WriteAheadLog
 
 KEPT_BYTES = 8 * 1024 * 1024
 """Maximum size of the entries kept in memory below a snapshot, for slightly lagging followers."""
@@ -36,7 +36,9 @@ write.
 class Journal:
     """The log entries after `anchor`, with the member's term and vote. Used only from the node's thread."""
 
-    def __init__(self, log: Log, snapshot: Position, entries: list[LogEntry], membership: Membership, told: Membership) -> None:
+    def __init__(
+        self, log: WriteAheadLog, snapshot: EntryPosition, entries: list[LogEntry], membership: Membership, initial: Membership
+    ) -> None:
         """Initialize the journal with the `entries` that follow `snapshot`, and the `membership` at the snapshot.
 
         `initial` is the membership received on joining, which applies until the log catches up with it.
@@ -46,13 +48,13 @@ class Journal:
         self._log = log
         self._entries = [LogEntry(b"", snapshot.index, snapshot.term), *entries]
         self._memberships = [(snapshot.index, membership), *_memberships_in(entries)]
-        self._told = told
+        self._initial = initial
         self.membership = self._latest_membership()
         """The latest membership, whether or not it is committed."""
         self._commit = max(log.state.commit, snapshot.index)
-        self._records: list[Record] = []
+        self._records: list[FileRecord] = []
         self._unwritten_from = len(self._entries)
-        self._cut: list[LogEntry] = []
+        self._truncated: list[LogEntry] = []
         """Entries truncated since the last write, starting at `_unwritten_from`. They are restored if the write fails."""
 
     # -- The pysyncobj Journal interface
@@ -62,15 +64,15 @@ class Journal:
         if kind == Kind.MEMBERS:
             self._memberships.append((index, decode_membership(data)))
             self.membership = self._latest_membership()
-        self._records.append(Record(Kind(kind), index, term, data))
+        self._records.append(FileRecord(Kind(kind), index, term, data))
 
-    def deleteEntriesFrom(self, place: int) -> None:
+    def deleteEntriesFrom(self, offset: int) -> None:
         """Truncate the entries that conflict with the leader's log.
 
         Raises StackdError("raft.log.contradicted") instead of truncating a committed entry. That means a member has lost
         acknowledged data, and continuing would spread the loss.
         """
-        first = self._entries[place]
+        first = self._entries[offset]
         if first.index <= self._commit:
             why = f"the leader's log conflicts with entry {first.index}, but entries up to {self._commit} are committed"
             raise StackdError(
@@ -78,19 +80,19 @@ class Journal:
                 why,
                 hint="a member was restored from a backup or wiped; join this node to the cluster again",
             )
-        if place < self._unwritten_from:
-            self._cut = self._entries[place : self._unwritten_from] + self._cut
-            self._unwritten_from = place
-        del self._entries[place:]
+        if offset < self._unwritten_from:
+            self._truncated = self._entries[offset : self._unwritten_from] + self._truncated
+            self._unwritten_from = offset
+        del self._entries[offset:]
         self._forget_memberships_from(first.index)
-        self._records.append(Record(Kind.TRUNCATE, first.index))
+        self._records.append(FileRecord(Kind.TRUNCATE, first.index))
 
     @overload
     def __getitem__(self, place: int) -> LogEntry: ...
     @overload
     def __getitem__(self, place: slice) -> list[LogEntry]: ...
-    def __getitem__(self, place: int | slice) -> LogEntry | list[LogEntry]:
-        return self._entries[place]
+    def __getitem__(self, offset: int | slice) -> LogEntry | list[LogEntry]:
+        return self._entries[offset]
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -103,7 +105,7 @@ class Journal:
         return self._commit
 
     def setCurrentTerm(self, term: int, vote: str | None) -> None:
-        self._records.append(Record(Kind.VOTE, term=term, body=(vote or "").encode()))
+        self._records.append(FileRecord(Kind.VOTE, term=term, body=(vote or "").encode()))
 
     def getCurrentTerm(self) -> int:
         return self._log.state.term
@@ -117,12 +119,12 @@ class Journal:
     # -- Used by the node
 
     @property
-    def anchor(self) -> Position:
-        return Position(self._entries[0].index, self._entries[0].term)
+    def anchor(self) -> EntryPosition:
+        return EntryPosition(self._entries[0].index, self._entries[0].term)
 
     @property
-    def last(self) -> Position:
-        return Position(self._entries[-1].index, self._entries[-1].term)
+    def last(self) -> EntryPosition:
+        return EntryPosition(self._entries[-1].index, self._entries[-1].term)
 
     @property
     def written_index(self) -> int:
@@ -137,8 +139,8 @@ class Journal:
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry at `index`, or None if that entry is not in memory."""
-        place = index - self._entries[0].index
-        return self._entries[place].term if 0 <= place < len(self._entries) else None
+        offset = index - self._entries[0].index
+        return self._entries[offset].term if 0 <= offset < len(self._entries) else None
 
     def first_of_term(self, index: int) -> int:
         """Return the first uncommitted index that has the same term as the entry at `index`."""
@@ -159,7 +161,7 @@ class Journal:
     # -- Persistence
 
     @property
-    def changes(self) -> int:
+    def pending_records(self) -> int:
         """Return the number of records not yet written to the WAL."""
         return len(self._records)
 
@@ -169,9 +171,9 @@ class Journal:
             return
         records = self._records
         if self._commit - self._log.state.commit >= COMMIT_EVERY:
-            records = [*records, Record(Kind.COMMIT, min(self._commit, self.last.index))]
+            records = [*records, FileRecord(Kind.COMMIT, min(self._commit, self.last.index))]
         self.bytes_since_snapshot += self._log.write(records)
-        self._settle()
+        self._mark_written()
 
     def sync(self) -> None:
         """Sync the WAL to disk. Raises LogUnusable."""
@@ -183,12 +185,12 @@ class Journal:
         # The commit index may refer to the discarded entries; it must not cover the entries restored below.
         self._commit = min(self._commit, self._entries[-1].index)
         self._forget_memberships_from(self._entries[-1].index + 1)
-        self._entries += self._cut
-        self._memberships += _memberships_in(self._cut)
+        self._entries += self._truncated
+        self._memberships += _memberships_in(self._truncated)
         self.membership = self._latest_membership()
-        self._settle()
+        self._mark_written()
 
-    def compact(self, position: Position, kept_entries: int) -> None:
+    def compact(self, position: EntryPosition, kept_entries: int) -> None:
         """Discard the log prefix covered by a durable local snapshot at `position`. Raises StorageFailed or LogUnusable."""
         self._log.drop_through(position.index)
         self.snapshot = position
@@ -202,16 +204,16 @@ class Journal:
                 break
         self._drop_through(first)
 
-    def install(self, position: Position, membership: Membership) -> None:
+    def install(self, position: EntryPosition, membership: Membership) -> None:
         """Replace the log up to `position` with a durable snapshot from the leader, and sync that change to the WAL.
 
         `position` must be above the local commit index. Later entries are kept only if the log matches the snapshot at
         `position`. Raises StorageFailed, after which `roll_back` restores the previous state, or LogUnusable.
         """
-        records = [*self._records, Record(Kind.SNAPSHOT, position.index, position.term)]
+        records = [*self._records, FileRecord(Kind.SNAPSHOT, position.index, position.term)]
         continues = self.term_at(position.index) == position.term
         if not continues and position.index <= self.last.index:
-            records.insert(-1, Record(Kind.TRUNCATE, position.index))
+            records.insert(-1, FileRecord(Kind.TRUNCATE, position.index))
         self._log.append(records)
         self._log.remove_before(position.index)
         later = [kept for kept in self._memberships if continues and kept[0] > position.index]
@@ -224,21 +226,21 @@ class Journal:
         self._commit = position.index
         self.snapshot = position
         self.bytes_since_snapshot = 0
-        self._settle()
+        self._mark_written()
 
     def close(self) -> None:
         self._log.close()
 
-    def _settle(self) -> None:
+    def _mark_written(self) -> None:
         self._records = []
-        self._unwritten_from, self._cut = len(self._entries), []
+        self._unwritten_from, self._truncated = len(self._entries), []
 
     def _drop_through(self, index: int) -> None:
         """Drop the in-memory entries up to `index`, which becomes the new anchor."""
-        place = index - self._entries[0].index
-        dropped = self._entries[place]
-        self._entries[: place + 1] = [LogEntry(b"", dropped.index, dropped.term)]
-        self._unwritten_from -= place
+        offset = index - self._entries[0].index
+        dropped = self._entries[offset]
+        self._entries[: offset + 1] = [LogEntry(b"", dropped.index, dropped.term)]
+        self._unwritten_from -= offset
         while len(self._memberships) > 1 and self._memberships[1][0] <= index:
             del self._memberships[0]
 
@@ -249,7 +251,7 @@ class Journal:
 
     def _latest_membership(self) -> Membership:
         latest = self._memberships[-1][1]
-        return latest if latest.is_newer_than(self._told) else self._told
+        return latest if latest.is_newer_than(self._initial) else self._initial
 
 
 def _memberships_in(entries: list[LogEntry]) -> list[tuple[int, Membership]]:

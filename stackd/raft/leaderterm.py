@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from stackd.base.errors import StackdError
 from stackd.raft.consensus import Leadership, NotLeader, OutcomeUnknown
-from stackd.raft.reads import Reads
+from stackd.raft.reads import ReadIndexQueue
 from stackd.raft.ticket import Ticket
 
 
@@ -17,7 +17,7 @@ class LeaderTerm:
     """The leadership state and pending requests of one Raft node, reused from term to term."""
 
     def __init__(self) -> None:
-        self.reads = Reads()
+        self.reads = ReadIndexQueue()
         self.roles: list[Leadership] = []
         """Leadership changes to report to the application, in order."""
         self.done: list[Ticket] = []
@@ -30,7 +30,7 @@ class LeaderTerm:
         self._unwritten: list[int] = []
 
     @property
-    def is_deciding(self) -> bool:
+    def is_announced(self) -> bool:
         """Return True if leadership has been announced to the application."""
         return self._announced > 0
 
@@ -50,41 +50,41 @@ class LeaderTerm:
     def resume(self) -> None:
         self._announce(self.term)
 
-    def end(self, why: str, leader: str) -> None:
+    def end(self, reason: str, leader: str) -> None:
         """End this member's leadership and fail all pending requests. `leader` is the new leader, if known."""
         self._announce(0)
         self.term = 0
         for ticket in self._waiting.values():
-            self.refuse(ticket, OutcomeUnknown(why))
+            self.reject(ticket, OutcomeUnknown(reason))
         self._waiting.clear()
         self._unwritten.clear()
-        for ticket in self.reads.give_up():
-            self.refuse(ticket, NotLeader(leader))
+        for ticket in self.reads.take_all():
+            self.reject(ticket, NotLeader(leader))
 
-    def expect(self, index: int) -> Ticket:
+    def track(self, index: int) -> Ticket:
         """Return a ticket for the proposed entry at `index`, which is appended but not yet written."""
         self._waiting[index] = ticket = Ticket()
         self._unwritten.append(index)
         return ticket
 
-    def written(self) -> None:
+    def on_written(self) -> None:
         self._unwritten.clear()
 
-    def not_written(self, error: StackdError) -> None:
+    def on_write_failed(self, error: StackdError) -> None:
         """Fail the proposals whose entries were rolled back after a failed write."""
         for index in self._unwritten:
-            self.refuse(self._waiting.pop(index), error)
+            self.reject(self._waiting.pop(index), error)
         self._unwritten.clear()
 
-    def applied(self, index: int) -> None:
+    def on_applied(self, index: int) -> None:
         if ticket := self._waiting.pop(index, None):
-            self.answer(ticket, index)
+            self.resolve(ticket, index)
 
-    def answer(self, ticket: Ticket, index: int) -> None:
+    def resolve(self, ticket: Ticket, index: int) -> None:
         ticket.index = index
         self.done.append(ticket)
 
-    def refuse(self, ticket: Ticket, error: StackdError) -> Ticket:
+    def reject(self, ticket: Ticket, error: StackdError) -> Ticket:
         ticket.error = error
         self.done.append(ticket)
         return ticket

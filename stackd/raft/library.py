@@ -28,16 +28,16 @@ LIBRARY_VERSION = "0.3.17"
 if VERSION != LIBRARY_VERSION:
     raise ImportError(f"stackd requires pysyncobj {LIBRARY_VERSION}, but {VERSION} is installed")
 
-_driven = threading.local()
+_thread_state = threading.local()
 
 
-def drive(clock: Callable[[], float]) -> None:
+def set_thread_clock(clock: Callable[[], float]) -> None:
     """Set the clock that pysyncobj uses in the current thread."""
-    _driven.clock = clock
+    _thread_state.clock = clock
 
 
 def _now() -> float:
-    return float(_driven.clock())
+    return float(_thread_state.clock())
 
 
 class _NoPickle:
@@ -70,7 +70,7 @@ SyncObj: Any = _module.SyncObj
 SyncObjConf: Any = _module.SyncObjConf
 
 
-class Name(LibraryNode):  # type: ignore[misc]
+class LibraryNodeId(LibraryNode):  # type: ignore[misc]
     """A pysyncobj node whose hash is the same in every process, so that sets of nodes iterate in a reproducible order."""
 
     def __init__(self, node: str) -> None:
@@ -82,12 +82,12 @@ class Name(LibraryNode):  # type: ignore[misc]
 
     @staticmethod
     @functools.cache
-    def of(node: str) -> Name:
+    def of(node: str) -> LibraryNodeId:
         """Return the cached instance for a node ID. Handling each message takes several such lookups."""
-        return Name(node)
+        return LibraryNodeId(node)
 
 
-class Post(Transport):  # type: ignore[misc]
+class CallbackTransport(Transport):  # type: ignore[misc]
     """A pysyncobj transport that passes outgoing messages to a callback."""
 
     def __init__(self, on_send: Callable[[str, dict[str, Any]], None]) -> None:
@@ -99,7 +99,7 @@ class Post(Transport):  # type: ignore[misc]
         return True
 
 
-class Idle:
+class NullPoller:
     """A pysyncobj poller that does nothing, because the Raft node polls the network itself."""
 
     def poll(self, timeout: float) -> None:
@@ -107,7 +107,7 @@ class Idle:
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class RaftContext:
     """The dependencies and callbacks of `HardenedSyncObj`."""
 
     me: str

@@ -8,7 +8,7 @@ from stackd.raft.stream import Stream
 
 
 @dataclass(slots=True)
-class Link:
+class PeerLink:
     """The connection and redial state of one peer. A link without an address is inbound only and is never dialled."""
 
     address: str | None
@@ -18,25 +18,25 @@ class Link:
     opened_at: float = 0.0
     dialling: bool = False
     """True while a DNS lookup or an outbound connection attempt is in progress."""
-    place: str = ""
+    dialled_address: str = ""
     """The address that was dialled last. Reset to "" when a connection is established."""
     next_dial: float = 0.0
     attempts: int = 0
-    trouble: str = ""
+    error: str = ""
 
     @property
-    def is_to_dial(self) -> bool:
+    def needs_dial(self) -> bool:
         return self.address is not None and self.stream is None and not self.dialling
 
 
 @dataclass(slots=True)
-class Opening:
+class PendingConnection:
     """A connection whose handshake is incomplete. `dialled` is the expected peer (None if inbound); `until` is the deadline."""
 
     stream: Stream
     dialled: str | None
     until: float
-    caller: str = ""
+    remote_address: str = ""
     """Remote address of an inbound connection."""
     name: str = ""
     """Node ID from the peer's certificate, set after the TLS handshake."""

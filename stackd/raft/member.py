@@ -23,18 +23,18 @@ from typing import TypeVar
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.records import encode
 from stackd.raft.backup import Content
-from stackd.raft.channel import Announcements, Channel
-from stackd.raft.consensus import Installed, Leadership, Member, SnapshotView
+from stackd.raft.channel import Broadcast, Channel
+from stackd.raft.consensus import InstalledSnapshot, Leadership, Member, SnapshotView
 from stackd.raft.disk import Disk
-from stackd.raft.entry import Entry, StorageFailed, check_size
-from stackd.raft.frame import Identity
+from stackd.raft.entry import Entry, StorageFailed, check_entry_size
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.membership import Membership
 from stackd.raft.node import Node
-from stackd.raft.peers import Alone, Peers
+from stackd.raft.peers import NoPeers, Peers
 from stackd.raft.sealing import Keyring
 from stackd.raft.settings import DEFAULT_SETTINGS, Settings
 from stackd.raft.snapshot import SnapshotJob
-from stackd.raft.ticket import Output, Ticket
+from stackd.raft.ticket import NodeOutput, Ticket
 
 T = TypeVar("T")
 
@@ -43,7 +43,7 @@ T = TypeVar("T")
 class _Request:
     """A request to run in the node's thread. `abandon` fails the request if it will never run."""
 
-    ask: Callable[[], None]
+    run: Callable[[], None]
     abandon: Callable[[], None]
     size: int = 0
 
@@ -65,7 +65,7 @@ class ClusterMember:
         self,
         disk: Disk,
         keys: Keyring,
-        identity: Identity,
+        identity: RaftIdentity,
         *,
         peers: Peers | None = None,
         initial: Membership | None = None,
@@ -76,7 +76,7 @@ class ClusterMember:
         `initial` is the membership to use until the directory contains one. The default bootstraps a single-member cluster.
         """
         self._me = identity.member
-        self._peers = peers or Alone()
+        self._peers = peers or NoPeers()
         self._node = Node(
             disk,
             keys,
@@ -90,16 +90,16 @@ class ClusterMember:
         self._settings = settings
         self._requests: deque[_Request] = deque()
         self._futures: dict[Ticket, asyncio.Future[int]] = {}
-        self._unanswered = 0
+        self._pending_proposals = 0
         self._thread = threading.Thread(target=self._run, name="raft", daemon=True)
         self._snapshot_thread = ThreadPoolExecutor(1, "raft-snapshot")
         self._loop: asyncio.AbstractEventLoop | None = None
         self._is_open = False
         self._stopping = False
-        self._committed: Channel[Entry | Installed] = Channel()
-        self._role = Announcements(Leadership(0, is_leader=False))
+        self._committed: Channel[Entry | InstalledSnapshot] = Channel()
+        self._role = Broadcast(Leadership(0, is_leader=False))
         self._snapshotting = False
-        self._ended = asyncio.Event()
+        self._failed = asyncio.Event()
 
     async def start(self) -> bytes | None:
         """Implement `Consensus.start`. A sole voter is the leader on return, unless `storage_error` is set.
@@ -112,7 +112,7 @@ class ClusterMember:
         except BaseException:
             await self.close()
             raise
-        self._deliver(self._node.take(), [])
+        self._deliver(self._node.take_output(), [])
         self._is_open = True
         self._thread.start()
         return content
@@ -123,25 +123,25 @@ class ClusterMember:
         Also raises Unavailable with raft.closed or raft.overloaded, or the error that stopped the node, such as LogUnusable or
         raft.member.removed.
         """
-        check_size(data)
+        check_entry_size(data)
         self._check_running()
-        if self._unanswered >= self._settings.waiting_proposals:
+        if self._pending_proposals >= self._settings.waiting_proposals:
             raise Unavailable("raft.overloaded", "too many proposals are waiting for the Raft log")
-        self._unanswered += 1
+        self._pending_proposals += 1
         try:
-            return await self._answer(lambda: self._node.propose(data, term), len(data))
+            return await self._submit(lambda: self._node.propose(data, term), len(data))
         finally:
-            self._unanswered -= 1
+            self._pending_proposals -= 1
 
     async def read_barrier(self) -> int:
         """Implement `Consensus.read_barrier`. Raises NotLeader and the errors of `propose`."""
         self._check_running()
-        return await self._answer(self._node.read)
+        return await self._submit(self._node.read)
 
     def leadership(self) -> AsyncIterator[Leadership]:
-        return self._role.follow()
+        return self._role.subscribe()
 
-    def committed(self) -> AsyncIterator[Entry | Installed]:
+    def committed(self) -> AsyncIterator[Entry | InstalledSnapshot]:
         return self._committed.items()
 
     @property
@@ -195,18 +195,18 @@ class ClusterMember:
     async def add(self, member: str, address: str) -> bytes:
         """Implement `Cluster.add`. Raises NotLeader, StorageFailed, OutcomeUnknown or raft.member.change_pending."""
         self._check_running()
-        await self._answer(lambda: self._node.add(member, address))
+        await self._submit(lambda: self._node.add(member, address))
         return await self._call(lambda: encode(self._node.membership))
 
     async def remove(self, member: str) -> None:
         """Implement `Cluster.remove`. Raises the errors of `add`, or raft.member.unknown, .leads, .last or .quorum."""
         self._check_running()
-        await self._answer(lambda: self._node.remove(member))
+        await self._submit(lambda: self._node.remove(member))
 
     async def transfer_leadership(self, to: str = "") -> None:
         """Implement `Cluster.transfer_leadership`. Raises NotLeader, raft.transfer.impossible or raft.transfer.failed."""
         self._check_running()
-        await self._answer(lambda: self._node.transfer_leadership(to))
+        await self._submit(lambda: self._node.transfer_leadership(to))
 
     def snapshot_due(self) -> bool:
         return not self._snapshotting and self._node.snapshot_due()
@@ -237,9 +237,9 @@ class ClusterMember:
             )
         return content
 
-    async def ended(self) -> StackdError:
+    async def wait_failed(self) -> StackdError:
         """Wait until the Raft node fails, and return the error. The node cannot recover without a restart."""
-        await self._ended.wait()
+        await self._failed.wait()
         assert self._node.failure is not None
         return self._node.failure
 
@@ -251,8 +251,8 @@ class ClusterMember:
         await asyncio.to_thread(self._join)
         while self._requests:
             self._requests.popleft().abandon()
-        self._committed.end()
-        self._role.end()
+        self._committed.close()
+        self._role.close()
 
     def _check_running(self) -> None:
         if not self._is_open:
@@ -273,11 +273,11 @@ class ClusterMember:
 
     def _run(self) -> None:
         while not self._stopping:
-            self._node.tick(self._wait_seconds(), self._gather)
-            self._hand_out()
-        self._node.tick(0.0, self._gather)
+            self._node.tick(self._wait_seconds(), self._run_requests)
+            self._forward_output()
+        self._node.tick(0.0, self._run_requests)
         self._node.close()
-        self._hand_out()
+        self._forward_output()
 
     def _wait_seconds(self) -> float | None:
         """Return how long the next tick may wait for peer messages.
@@ -288,21 +288,21 @@ class ClusterMember:
         if self._requests:
             return 0.0
         seconds = self._node.due_in()
-        return 0.0 if self._node.awaits_nothing and self._peers.rest(seconds) else seconds
+        return 0.0 if self._node.is_idle_leader and self._peers.idle(seconds) else seconds
 
-    def _gather(self) -> None:
+    def _run_requests(self) -> None:
         """Pass queued requests to the node, up to one write batch of proposals."""
         size = 0
         while self._requests and size < self._settings.batch_bytes:
             request = self._requests.popleft()
-            request.ask()
+            request.run()
             size += request.size
 
-    def _hand_out(self) -> None:
-        output = self._node.take()
+    def _forward_output(self) -> None:
+        output = self._node.take_output()
         if output.items or output.roles or output.done or self._node.failure is not None:
-            answered = [(ticket, future) for ticket in output.done if (future := self._futures.pop(ticket, None))]
-            self._to_loop(lambda: self._deliver(output, answered))
+            completed = [(ticket, future) for ticket in output.done if (future := self._futures.pop(ticket, None))]
+            self._to_loop(lambda: self._deliver(output, completed))
 
     def _to_loop(self, callback: Callable[[], None]) -> None:
         assert self._loop is not None
@@ -320,14 +320,14 @@ class ClusterMember:
 
     # -- Runs in the event loop
 
-    def _answer(self, ask: Callable[[], Ticket], size: int = 0) -> asyncio.Future[int]:
+    def _submit(self, request_ticket: Callable[[], Ticket], size: int = 0) -> asyncio.Future[int]:
         """Queue a request for the node, and return a future that resolves when its ticket is done."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
         def register() -> None:
-            self._futures[ask()] = future
+            self._futures[request_ticket()] = future
 
-        self._ask(_Request(register, lambda: _fail(future, _not_running()), size))
+        self._enqueue(_Request(register, lambda: _fail(future, _not_running()), size))
         return future
 
     def _call(self, function: Callable[[], T]) -> asyncio.Future[T]:
@@ -342,10 +342,10 @@ class ClusterMember:
             else:
                 self._to_loop(lambda: None if future.done() else future.set_result(result))
 
-        self._ask(_Request(call, lambda: _fail(future, _not_running())))
+        self._enqueue(_Request(call, lambda: _fail(future, _not_running())))
         return future
 
-    def _ask(self, request: _Request) -> None:
+    def _enqueue(self, request: _Request) -> None:
         self._requests.append(request)
         self._peers.wake()
 
@@ -355,18 +355,18 @@ class ClusterMember:
         if self._is_open:
             await self._call(lambda: self._node.finish_snapshot(job))
 
-    def _deliver(self, output: Output, answered: list[tuple[Ticket, asyncio.Future[int]]]) -> None:
+    def _deliver(self, output: NodeOutput, completed: list[tuple[Ticket, asyncio.Future[int]]]) -> None:
         for item in output.items:
             self._committed.put(item)
         for role in output.roles if not self._stopping else ():  # don't announce the step-down caused by close()
-            self._role.announce(role)
-        for ticket, future in answered:
+            self._role.publish(role)
+        for ticket, future in completed:
             if ticket.index is None:
                 _fail(future, ticket.error or _not_running())
             elif not future.done():  # the caller may have been cancelled
                 future.set_result(ticket.index)
         if self._node.failure is not None and self._is_open:
-            self._ended.set()
+            self._failed.set()
 
 
 def _not_running() -> Unavailable:

@@ -69,13 +69,13 @@ class Membership(Record):
             return replace(self, voters=pairs({**dict(self.voters), member: address}))
         return replace(self, learners=pairs({**dict(self.learners), member: address}))
 
-    def with_vote(self, member: str) -> Membership:
+    def with_voter(self, member: str) -> Membership:
         """Return a copy with the learner `member` promoted to voter. Raises NotFound or
         Refused("raft.member.too_many_voters").
         """
         learners = dict(self.learners)
         if member not in learners:
-            raise _unknown(member)
+            raise _unknown_member_error(member)
         if len(self.voters) >= MAX_VOTERS:
             raise Refused("raft.member.too_many_voters", f"the cluster already has the maximum of {MAX_VOTERS} voting members")
         address = learners.pop(member)
@@ -84,7 +84,7 @@ class Membership(Record):
     def without(self, member: str) -> Membership:
         """Return a copy without `member`. Raises NotFound, or Refused("raft.member.last") if it is the only voter."""
         if member not in self.addresses:
-            raise _unknown(member)
+            raise _unknown_member_error(member)
         if self.voter_ids == {member}:
             raise Refused("raft.member.last", f"cannot remove {member}: it is the only voting member")
         voters, learners = dict(self.voters), dict(self.learners)
@@ -92,7 +92,7 @@ class Membership(Record):
         learners.pop(member, None)
         return replace(self, voters=pairs(voters), learners=pairs(learners))
 
-    def said_at(self, index: int) -> Membership:
+    def at_index(self, index: int) -> Membership:
         return replace(self, index=index)
 
     def at_level(self, feature_level: int) -> Membership:
@@ -108,12 +108,14 @@ def decode_membership(data: bytes) -> Membership:
     return membership
 
 
-def check_level(membership: Membership, readable: int) -> None:
+def check_level(membership: Membership, supported_level: int) -> None:
     """Raise StackdError("raft.feature_level.newer") if the cluster's feature level is higher than this member supports."""
-    if membership.feature_level > readable:
-        why = f"the cluster is at feature level {membership.feature_level}, but this stackd supports only level {readable}"
-        raise StackdError("raft.feature_level.newer", why, hint="upgrade stackd")
+    if membership.feature_level > supported_level:
+        message = (
+            f"the cluster is at feature level {membership.feature_level}, but this stackd supports only level {supported_level}"
+        )
+        raise StackdError("raft.feature_level.newer", message, hint="upgrade stackd")
 
 
-def _unknown(member: str) -> NotFound:
+def _unknown_member_error(member: str) -> NotFound:
     return NotFound("raft.member.unknown", f"{member} is not a member of the cluster")

@@ -37,7 +37,7 @@ class Message(Record):
     term: _Count
 
 
-class AskPreVote(Message, tag=1):
+class PreVoteRequest(Message, tag=1):
     """Asks whether the receiver would vote for the sender in `next_term`. Changes no state on either side."""
 
     next_term: _Count
@@ -45,13 +45,13 @@ class AskPreVote(Message, tag=1):
     last_term: _Count
 
 
-class PreVote(Message, tag=2):
+class PreVoteResponse(Message, tag=2):
     """Grants a pre-vote for `next_term`. The grant is not binding."""
 
     next_term: _Count
 
 
-class AskVote(Message, tag=3):
+class VoteRequest(Message, tag=3):
     """Requests a vote in the sender's term. `forced` marks a leadership transfer, which bypasses leader stickiness."""
 
     last_index: _Count
@@ -59,11 +59,11 @@ class AskVote(Message, tag=3):
     forced: bool = False
 
 
-class Vote(Message, tag=4):
+class VoteResponse(Message, tag=4):
     """Grants the sender's vote for this term."""
 
 
-class Append(Message, tag=5):
+class AppendEntries(Message, tag=5):
     """The leader's entries after `previous_index`, or a heartbeat if there are none.
 
     The response echoes `round`, which confirms that the sender was still the leader when that ReadIndex round began.
@@ -76,7 +76,7 @@ class Append(Message, tag=5):
     entries: tuple[LogEntry, ...] = ()
 
 
-class Appended(Message, tag=6):
+class AppendEntriesResponse(Message, tag=6):
     """The response to AppendEntries.
 
     With `success`, the follower's log matches the leader's below `next_index`. With `reset`, it does not match, and the leader
@@ -89,7 +89,7 @@ class Appended(Message, tag=6):
     reset: bool
 
 
-class Piece(Message, tag=7):
+class InstallSnapshot(Message, tag=7):
     """Chunk `number` of the leader's snapshot, whose last included entry has `index` and `snapshot_term`."""
 
     index: _Count
@@ -101,7 +101,7 @@ class Piece(Message, tag=7):
     round: _Count
 
 
-class PieceTaken(Message, tag=8):
+class InstallSnapshotResponse(Message, tag=8):
     """The response to InstallSnapshot: the follower expects chunk `next_number` of the snapshot at `index`."""
 
     index: _Count
@@ -109,15 +109,26 @@ class PieceTaken(Message, tag=8):
     round: _Count
 
 
-class Behind(Message, tag=9):
+class StaleTerm(Message, tag=9):
     """Tells the receiver that its term is older than the term in this message."""
 
 
-class TakeOver(Message, tag=10):
+class TimeoutNow(Message, tag=10):
     """Tells a fully caught-up follower to start an election immediately, to transfer leadership to it."""
 
 
-AnyMessage = AskPreVote | PreVote | AskVote | Vote | Append | Appended | Piece | PieceTaken | Behind | TakeOver
+AnyMessage = (
+    PreVoteRequest
+    | PreVoteResponse
+    | VoteRequest
+    | VoteResponse
+    | AppendEntries
+    | AppendEntriesResponse
+    | InstallSnapshot
+    | InstallSnapshotResponse
+    | StaleTerm
+    | TimeoutNow
+)
 
 _decode = msgspec.msgpack.Decoder(AnyMessage).decode
 
@@ -132,12 +143,12 @@ def decode_message(data: bytes) -> AnyMessage:
         message: AnyMessage = _decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as exc:
         raise StackdError("raft.message.malformed", f"cannot decode a Raft message of {len(data)} bytes: {exc}") from exc
-    if isinstance(message, Append):
+    if isinstance(message, AppendEntries):
         _check_entries(message)
     return message
 
 
-def _check_entries(message: Append) -> None:
+def _check_entries(message: AppendEntries) -> None:
     """Check that the entries have consecutive indexes, valid kinds, and non-decreasing terms up to the sender's term."""
     index, term = message.previous_index, message.previous_term
     for entry in message.entries:

@@ -21,34 +21,42 @@ from typing import assert_never
 
 from stackd.base.errors import StackdError, Unavailable
 from stackd.raft.backup import Content
-from stackd.raft.changes import Changes
+from stackd.raft.changes import MembershipChanges
 from stackd.raft.compaction import Compaction
-from stackd.raft.consensus import Installed, NotLeader, SnapshotView
-from stackd.raft.contacts import Contacts
+from stackd.raft.consensus import InstalledSnapshot, NotLeader, SnapshotView
+from stackd.raft.contacts import ConnectedPeers
 from stackd.raft.disk import Disk
-from stackd.raft.entry import Entry, StorageFailed, check_size
-from stackd.raft.frame import Identity, Kind
-from stackd.raft.hardened import Hardened
-from stackd.raft.installation import Installation
+from stackd.raft.entry import Entry, StorageFailed, check_entry_size
+from stackd.raft.frame import Kind, RaftIdentity
+from stackd.raft.hardened import HardenedSyncObj
+from stackd.raft.installation import SnapshotReceiver
 from stackd.raft.journal import Journal
 from stackd.raft.leaderterm import LeaderTerm
-from stackd.raft.library import Surroundings
+from stackd.raft.library import RaftContext
 from stackd.raft.membership import Membership
-from stackd.raft.message import AnyMessage, Appended, LogEntry, Piece, PieceTaken, decode_message, encode_message
+from stackd.raft.message import (
+    AnyMessage,
+    AppendEntriesResponse,
+    InstallSnapshot,
+    InstallSnapshotResponse,
+    LogEntry,
+    decode_message,
+    encode_message,
+)
 from stackd.raft.peers import Connected, Disconnected, PeerEvent, Peers, Received
 from stackd.raft.replication import Replication
 from stackd.raft.sealing import Keyring
 from stackd.raft.settings import DEFAULT_SETTINGS, Settings
 from stackd.raft.snapshot import SnapshotJob
-from stackd.raft.state import Position
+from stackd.raft.state import EntryPosition
 from stackd.raft.storage import open_storage
-from stackd.raft.ticket import Output, Ticket
-from stackd.raft.transfer import Transfer
+from stackd.raft.ticket import NodeOutput, Ticket
+from stackd.raft.transfer import LeadershipTransfer
 from stackd.raft.wal import LogUnusable
 
 log = logging.getLogger(__name__)
 
-_A_MOMENT = 0.001
+_DEADLINE_MARGIN_SECONDS = 0.001
 """Seconds added to each deadline, because pysyncobj acts only when a deadline is strictly in the past."""
 
 
@@ -59,7 +67,7 @@ class Node:
         self,
         disk: Disk,
         keys: Keyring,
-        identity: Identity,
+        identity: RaftIdentity,
         peers: Peers,
         *,
         initial: Membership,
@@ -88,9 +96,9 @@ class Node:
         self._held: list[tuple[str, AnyMessage]] = []
         """Outgoing messages held until the next WAL sync."""
         self._leader_term = LeaderTerm()
-        self._staged: list[Entry | Installed] = []
+        self._staged: list[Entry | InstalledSnapshot] = []
         """Entries that are applied but may not be durable yet."""
-        self._published: list[Entry | Installed] = []
+        self._published: list[Entry | InstalledSnapshot] = []
         self._published_index = 0
         self._synced_term = 0
         self._led_term = 0
@@ -106,32 +114,36 @@ class Node:
             # A sole voter is its own majority, so every durable entry is committed, even if the disk is too full to start a
             # term.
             self._journal.setRaftCommitIndex(self._journal.last.index)
-        self._make_parts()
-        self._changes.follow()
+        self._create_components()
+        self._changes.apply_if_changed()
         self._is_open = True
         if self.is_sole_voter:
             self._raft.campaign()
         return opened.content
 
-    def _make_parts(self) -> None:
+    def _create_components(self) -> None:
         me, journal, clock, settings = self._me, self._journal, self._clock, self._settings
-        around = Surroundings(
+        context = RaftContext(
             me=me,
             journal=journal,
             settings=settings,
             clock=clock,
             random=self._random,
-            send=self._hold,
+            send=self._send_after_sync,
             apply=self._apply,
             replicate=self._replicate,
         )
-        self._raft = Hardened(around, applied=self._published_index)
+        self._raft = HardenedSyncObj(context, applied=self._published_index)
         self._replication = Replication(self._raft, journal, self._snapshots, clock, self._peers.send)
-        self._contacts = Contacts(self._raft, journal, self._replication)
+        self._connected_peers = ConnectedPeers(self._raft, journal, self._replication)
         self._compaction = Compaction(journal, self._snapshots, settings)
-        self._installation = Installation(self._raft, journal, self._snapshots, settings.feature_level, self._hold)
-        self._transfer = Transfer(me, self._raft, journal, self._leader_term, clock, settings)
-        self._changes = Changes(me, self._raft, journal, self._leader_term, self._peers, self._contacts, clock, settings)
+        self._snapshot_receiver = SnapshotReceiver(
+            self._raft, journal, self._snapshots, settings.feature_level, self._send_after_sync
+        )
+        self._transfer = LeadershipTransfer(me, self._raft, journal, self._leader_term, clock, settings)
+        self._changes = MembershipChanges(
+            me, self._raft, journal, self._leader_term, self._peers, self._connected_peers, clock, settings
+        )
 
     # -- Status
 
@@ -142,7 +154,7 @@ class Node:
     @property
     def leads(self) -> bool:
         """Return True if this member is the leader and has applied all entries from earlier terms."""
-        return self._leader_term.is_deciding
+        return self._leader_term.is_announced
 
     @property
     def leader(self) -> str:
@@ -150,7 +162,7 @@ class Node:
         return self._raft.leader()
 
     @property
-    def last(self) -> Position:
+    def last(self) -> EntryPosition:
         return self._journal.last
 
     @property
@@ -173,7 +185,7 @@ class Node:
 
     @property
     def connected(self) -> frozenset[str]:
-        return frozenset(self._contacts.levels)
+        return frozenset(self._connected_peers.levels)
 
     @property
     def snapshot_index(self) -> int:
@@ -181,7 +193,7 @@ class Node:
 
     # -- Driving the node
 
-    def tick(self, timeout: float | None = 0.0, gather: Callable[[], None] | None = None) -> None:
+    def tick(self, timeout: float | None = 0.0, submit_requests: Callable[[], None] | None = None) -> None:
         """Wait up to `timeout` seconds (None for no limit) for peer events, then do all pending work. Never raises.
 
         `submit_requests` is called after the wait, and its requests are processed in the same tick.
@@ -189,17 +201,17 @@ class Node:
         try:
             events = self._peers.poll(timeout)
             self._raft.drive()
-            if gather is not None:
-                gather()
+            if submit_requests is not None:
+                submit_requests()
             if self.failure is not None:
                 return
             for event in events:
                 self._handle(event)
             self._flush()
             self._raft.advance()
-            self._changes.tend()
-            self._transfer.go_on()
-            if self._journal.changes or self._held:
+            self._changes.advance()
+            self._transfer.advance()
+            if self._journal.pending_records or self._held:
                 self._flush()
             self._publish()
         except StackdError as error:
@@ -213,25 +225,25 @@ class Node:
         if self.failure is not None:
             return None
         at = min(self._raft.due_at(), self._changes.due_at(), self._transfer.due_at())
-        return None if at == math.inf else max(0.0, at - self._clock()) + _A_MOMENT
+        return None if at == math.inf else max(0.0, at - self._clock()) + _DEADLINE_MARGIN_SECONDS
 
     @property
-    def awaits_nothing(self) -> bool:
+    def is_idle_leader(self) -> bool:
         """Return True if this member is the leader, all connected followers are caught up, and no request is pending.
 
         Incoming messages can then wait until the next heartbeat.
         """
-        last, contacts = self._journal.last.index, self._contacts.levels
-        if not self._raft.is_leading() or self._published_index != last or self._leader_term.reads.are_waiting:
+        last, connected = self._journal.last.index, self._connected_peers.levels
+        if not self._raft.is_leading() or self._published_index != last or self._leader_term.reads.has_pending:
             return False
-        followers = [peer for peer in self._raft.followers() if peer in contacts]
+        followers = [peer for peer in self._raft.followers() if peer in connected]
         return self._transfer.due_at() == math.inf and all(self._raft.match_index(peer) == last for peer in followers)
 
-    def take(self) -> Output:
+    def take_output(self) -> NodeOutput:
         """Return and clear the entries, leadership changes and completed requests published since the last call."""
-        taken = Output(self._published, self._leader_term.roles, self._leader_term.done)
+        output = NodeOutput(self._published, self._leader_term.roles, self._leader_term.done)
         self._published, self._leader_term.roles, self._leader_term.done = [], [], []
-        return taken
+        return output
 
     def close(self) -> None:
         """Fail all pending requests and close the log. No acknowledged entry is lost."""
@@ -252,10 +264,10 @@ class Node:
         """
 
         def append() -> Ticket:
-            check_size(data)
+            check_entry_size(data)
             if term != self.term:
                 raise NotLeader
-            return self._leader_term.expect(self._raft.append(data, Kind.ENTRY).index)
+            return self._leader_term.track(self._raft.append(data, Kind.ENTRY).index)
 
         return self._if_leading(append)
 
@@ -265,7 +277,7 @@ class Node:
         The ticket gets a published index that covers every entry acknowledged before this call. It gets NotLeader if this
         member is not the leader, or later turns out to have been deposed.
         """
-        return self._if_leading(self._leader_term.reads.ask)
+        return self._if_leading(self._leader_term.reads.enqueue)
 
     def add(self, member: str, address: str) -> Ticket:
         """Add `member` as a learner, or change its address. A learner is promoted to voter once it has caught up.
@@ -288,19 +300,19 @@ class Node:
         The ticket gets the last log index once this member has stepped down. It can get NotLeader, or raft.transfer.impossible
         or raft.transfer.failed, in which case this member remains the leader.
         """
-        return self._if_leading(lambda: self._transfer.begin(to, self._contacts.levels.keys()))
+        return self._if_leading(lambda: self._transfer.begin(to, self._connected_peers.levels.keys()))
 
-    def _if_leading(self, ask: Callable[[], Ticket]) -> Ticket:
+    def _if_leading(self, request: Callable[[], Ticket]) -> Ticket:
         try:
             if self.failure is not None:
                 raise self.failure
             if not self.leads:
-                raise self._why_not_leading()
-            return ask()
+                raise self._not_leader_error()
+            return request()
         except StackdError as error:
-            return self._leader_term.refuse(Ticket(), error)
+            return self._leader_term.reject(Ticket(), error)
 
-    def _why_not_leading(self) -> StackdError:
+    def _not_leader_error(self) -> StackdError:
         if not self.leader and self.storage_error is not None:
             return self.storage_error
         return NotLeader(self.leader if self.leader != self._me else "")
@@ -316,7 +328,7 @@ class Node:
 
     def content(self, view: SnapshotView) -> Content | None:
         """Return the backup contents for `view`, or None if its log entry has been compacted."""
-        return self._compaction.content(self._identity, view)
+        return self._compaction.backup_content(self._identity, view)
 
     def finish_snapshot(self, job: SnapshotJob) -> None:
         """Compact the log once the job's snapshot is durable. Raises StorageFailed or LogUnusable."""
@@ -330,19 +342,19 @@ class Node:
 
     def snapshot_failed(self) -> None:
         """Postpone the next snapshot attempt after a failure."""
-        self._compaction.failed(self._published_index)
+        self._compaction.on_failure(self._published_index)
 
     # -- Incoming messages
 
     def _handle(self, event: PeerEvent) -> None:
         match event:
             case Connected(peer=peer, hello=hello):
-                self._contacts.connected(peer, hello)
+                self._connected_peers.connected(peer, hello)
             case Received(peer=peer, message=data):
-                if peer in self._contacts.levels:
+                if peer in self._connected_peers.levels:
                     self._receive(peer, data)
             case Disconnected(peer=peer):
-                self._contacts.disconnected(peer)
+                self._connected_peers.disconnected(peer)
             case _:
                 assert_never(event)
 
@@ -355,37 +367,37 @@ class Node:
         if message.epoch != self.membership.epoch:
             return  # sent before a quorum recovery, or after one that this member missed
         match message:
-            case Piece():
-                self._take_piece(peer, message)
-            case Appended() | PieceTaken():
-                self._take_answer(peer, message)
+            case InstallSnapshot():
+                self._handle_snapshot_chunk(peer, message)
+            case AppendEntriesResponse() | InstallSnapshotResponse():
+                self._handle_response(peer, message)
             case _:
                 self._raft.receive(peer, message)
-        self._changes.follow()
+        self._changes.apply_if_changed()
 
-    def _take_answer(self, peer: str, message: Appended | PieceTaken) -> None:
+    def _handle_response(self, peer: str, message: AppendEntriesResponse | InstallSnapshotResponse) -> None:
         if not self._raft.is_leading() or message.term != self.term or peer not in self._raft.followers():
             return
-        self._leader_term.reads.answered(peer, message.round)
-        if isinstance(message, Appended):
+        self._leader_term.reads.on_response(peer, message.round)
+        if isinstance(message, AppendEntriesResponse):
             self._raft.receive(peer, message)
-            self._replication.answered(peer, message)
+            self._replication.on_append_response(peer, message)
         else:
             self._raft.record_response(peer)
-            self._replication.piece_taken(peer, message)
+            self._replication.on_snapshot_response(peer, message)
 
-    def _take_piece(self, peer: str, piece: Piece) -> None:
+    def _handle_snapshot_chunk(self, peer: str, chunk: InstallSnapshot) -> None:
         try:
-            installed = self._installation.take(peer, piece)
+            installed = self._snapshot_receiver.receive(peer, chunk)
         except StorageFailed as error:
-            self._undo(error)
+            self._roll_back(error)
             return
         if installed is not None:
             self._staged.append(installed)
 
     # -- Persisting, sending and publishing
 
-    def _hold(self, peer: str, message: AnyMessage) -> None:
+    def _send_after_sync(self, peer: str, message: AnyMessage) -> None:
         self._held.append((peer, message))
 
     def _replicate(self, heartbeat: bool) -> None:
@@ -401,13 +413,13 @@ class Node:
 
     def _flush(self) -> None:
         """Write and sync the pending log changes, then send the messages that depend on them."""
-        has_changed = self._journal.changes > 0
+        has_changed = self._journal.pending_records > 0
         try:
             self._journal.write()
         except StorageFailed as error:
-            self._undo(error)
+            self._roll_back(error)
             return
-        self._leader_term.written()
+        self._leader_term.on_written()
         is_new_round = self._leader_term.reads.begin_round(self._replication.round + 1, self.commit_index)
         self._replication.round += is_new_round
         self._replicate(heartbeat=is_new_round)
@@ -423,14 +435,14 @@ class Node:
             self._peers.send(peer, encode_message(message))
         self._held.clear()
 
-    def _undo(self, error: StorageFailed) -> None:
+    def _roll_back(self, error: StorageFailed) -> None:
         """Roll back to the durable state after a failed log write, as a crash and restart would."""
         if self.storage_error is None:
             log.warning("failed to write the Raft log, rejecting all changes: reason=%s", error.message)
         self.storage_error = error
-        only_requests = self._raft.is_leading() and self._leader_term.unwritten == self._journal.changes
+        only_requests = self._raft.is_leading() and self._leader_term.unwritten == self._journal.pending_records
         self._journal.roll_back()
-        self._leader_term.not_written(error)
+        self._leader_term.on_write_failed(error)
         if only_requests:
             # No follower has seen these entries, so this member could stay leader. But another voter may have disk space.
             if len(self.membership.voters) > 1:
@@ -440,8 +452,8 @@ class Node:
             last = self._journal.last.index
             self._staged = [item for item in self._staged if item.index <= last]
             self._raft.restart(max([self._published_index, *(item.index for item in self._staged)]))
-            self._contacts.tell_again()
-        self._changes.undone()
+            self._connected_peers.replay_connections()
+        self._changes.on_rollback()
 
     def _apply(self, entry: LogEntry) -> None:
         self._staged.append(Entry(entry.index, entry.term, entry.data if entry.kind == Kind.ENTRY else b""))
@@ -451,20 +463,20 @@ class Node:
         leader_term, is_leading = self._leader_term, self._raft.is_leading()
         # End the term first, so that another leader's entry at the same index cannot complete one of our proposals.
         if leader_term.term and not (is_leading and leader_term.term == self.term):
-            self._end_tenure("leadership was lost before the entry was committed")
+            self._end_leadership("leadership was lost before the entry was committed")
         for item in self._staged:
             self._published_index = item.index
-            leader_term.applied(item.index)
+            leader_term.on_applied(item.index)
         self._published += self._staged
         self._staged = []
         if is_leading and not leader_term.term and self._published_index >= self._raft.term_start_index():
             leader_term.begin(self.term)
-        for index, ticket in leader_term.reads.confirmed(self._me, self.membership):
-            leader_term.answer(ticket, index)
+        for index, ticket in leader_term.reads.take_confirmed(self._me, self.membership):
+            leader_term.resolve(ticket, index)
 
-    def _end_tenure(self, why: str) -> None:
+    def _end_leadership(self, reason: str) -> None:
         self._transfer.end()
-        self._leader_term.end(why, self.leader)
+        self._leader_term.end(reason, self.leader)
 
     def _fail(self, error: StackdError) -> None:
         """Stop the node permanently with `error`. A requested shutdown or removal is not logged."""
@@ -472,5 +484,5 @@ class Node:
             log.error("the Raft node has stopped: code=%s reason=%s", error.code, error.message)
         self.failure = error
         self._held.clear()
-        self._end_tenure(error.message)
+        self._end_leadership(error.message)
         self._peers.set_peers({})

@@ -93,7 +93,7 @@ class Peers(Protocol):
         """
         ...
 
-    def rest(self, timeout: float | None) -> bool:
+    def idle(self, timeout: float | None) -> bool:
         """Sleep until `timeout` or `wake`, leaving incoming messages for the next `poll`.
 
         Return False immediately if the transport has pending work, such as a handshake.
@@ -109,7 +109,7 @@ class Peers(Protocol):
         ...
 
 
-class Alone:
+class NoPeers:
     """The `Peers` implementation for a single-member cluster. It has no connections and uses no CPU while idle."""
 
     def __init__(self) -> None:
@@ -126,7 +126,7 @@ class Alone:
         self._asleep.acquire(timeout=-1 if timeout is None else timeout)
         return ()
 
-    def rest(self, timeout: float | None) -> bool:
+    def idle(self, timeout: float | None) -> bool:
         return False
 
     def wake(self) -> None:

@@ -21,21 +21,21 @@ class _Round:
     tickets: list[Ticket]
 
 
-class Reads:
+class ReadIndexQueue:
     """The pending ReadIndex requests of a leader's term."""
 
     def __init__(self) -> None:
         self._new: list[Ticket] = []
         self._rounds: deque[_Round] = deque()
-        self._heard: dict[str, int] = {}
+        self._acknowledged_rounds: dict[str, int] = {}
 
-    def ask(self) -> Ticket:
+    def enqueue(self) -> Ticket:
         ticket = Ticket()
         self._new.append(ticket)
         return ticket
 
     @property
-    def are_waiting(self) -> bool:
+    def has_pending(self) -> bool:
         return bool(self._new or self._rounds)
 
     def begin_round(self, number: int, commit_index: int) -> bool:
@@ -46,23 +46,23 @@ class Reads:
         self._new = []
         return True
 
-    def answered(self, peer: str, number: int) -> None:
-        self._heard[peer] = max(number, self._heard.get(peer, 0))
+    def on_response(self, peer: str, number: int) -> None:
+        self._acknowledged_rounds[peer] = max(number, self._acknowledged_rounds.get(peer, 0))
 
-    def confirmed(self, me: str, membership: Membership) -> list[tuple[int, Ticket]]:
+    def take_confirmed(self, me: str, membership: Membership) -> list[tuple[int, Ticket]]:
         """Remove and return the reads that a majority has confirmed, each with its read index."""
-        found = []
+        confirmed = []
         while self._rounds:
             first = self._rounds[0]
-            heard = {peer for peer, number in self._heard.items() if number >= first.number}
-            if not membership.is_quorum(heard | {me}):
+            acknowledged = {peer for peer, number in self._acknowledged_rounds.items() if number >= first.number}
+            if not membership.is_quorum(acknowledged | {me}):
                 break
             self._rounds.popleft()
-            found += [(first.index, ticket) for ticket in first.tickets]
-        return found
+            confirmed += [(first.index, ticket) for ticket in first.tickets]
+        return confirmed
 
-    def give_up(self) -> list[Ticket]:
+    def take_all(self) -> list[Ticket]:
         """Remove and return all unconfirmed reads when the leader's term ends."""
         tickets = [ticket for waiting in self._rounds for ticket in waiting.tickets] + self._new
-        self._new, self._rounds, self._heard = [], deque(), {}
+        self._new, self._rounds, self._acknowledged_rounds = [], deque(), {}
         return tickets

@@ -15,7 +15,17 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.raft.disk import Disk
 from stackd.raft.entry import Entry
-from stackd.raft.frame import FROM_BACKUP, HEADER_BYTES, LOG_MAGIC, Codec, Identity, Kind, Record, check_owner, read_header
+from stackd.raft.frame import (
+    HEADER_BYTES,
+    LOG_MAGIC,
+    RESTORE_HINT,
+    FileRecord,
+    Kind,
+    RaftIdentity,
+    RecordCodec,
+    check_owner,
+    read_header,
+)
 from stackd.raft.sealing import Keyring, Sealer
 from stackd.raft.state import LogState
 
@@ -33,14 +43,14 @@ class Segment:
     def name(self) -> str:
         return f"log-{self.number:016d}"
 
-    def note(self, record: Record) -> None:
+    def track(self, record: FileRecord) -> None:
         """Update `last_index` for a record stored in this segment."""
         if record.kind in (Kind.ENTRY, Kind.MEMBERS) and record.index > self.last_index:
             self.last_index = record.index
 
 
 @dataclass(slots=True)
-class Recovered:
+class RecoveredLog:
     """The contents of a write-ahead log, as read from disk."""
 
     state: LogState
@@ -51,27 +61,27 @@ class Recovered:
     segments: list[Segment]
     sealer: Sealer
     """The sealer that encrypts the last segment."""
-    good_bytes: int
+    valid_bytes: int
     """Offset of the end of the last valid record in the last segment. Data after it was never acknowledged."""
-    leftovers: list[str]
+    obsolete_segments: list[str]
     """Names of old segments that a snapshot covers, but whose deletion was interrupted by a crash."""
 
 
-def read_log(disk: Disk, keys: Keyring, identity: Identity) -> Recovered:
+def read_log(disk: Disk, keys: Keyring, identity: RaftIdentity) -> RecoveredLog:
     """Read and verify the whole write-ahead log.
 
     Raises StackdError with raft.log.missing, .missing_segment, .damaged or raft.file.*, or OSError on a read error.
     """
     numbers = sorted(int(match[1]) for name in disk.names() if (match := _NAME.fullmatch(name)))
     if not numbers:
-        raise StackdError("raft.log.missing", f"no Raft log found in {disk.path_of('')}", hint=FROM_BACKUP)
-    first = _first_of_the_unbroken(numbers)
+        raise StackdError("raft.log.missing", f"no Raft log found in {disk.path_of('')}", hint=RESTORE_HINT)
+    first = _first_contiguous_segment(numbers)
     recovery = _Recovery(disk, keys, identity)
     for number in range(first, numbers[-1] + 1):
         recovery.read(Segment(number), is_last=number == numbers[-1])
     recovery.check_reaches_snapshot()
     entries = [entry for entry in recovery.entries if entry.index > recovery.state.snapshot.index]
-    return Recovered(
+    return RecoveredLog(
         state=recovery.state,
         entries=entries,
         memberships={
@@ -79,12 +89,12 @@ def read_log(disk: Disk, keys: Keyring, identity: Identity) -> Recovered:
         },
         segments=recovery.segments,
         sealer=recovery.sealer,
-        good_bytes=recovery.good_bytes,
-        leftovers=[Segment(number).name for number in numbers if number < first],
+        valid_bytes=recovery.valid_bytes,
+        obsolete_segments=[Segment(number).name for number in numbers if number < first],
     )
 
 
-def _first_of_the_unbroken(numbers: list[int]) -> int:
+def _first_contiguous_segment(numbers: list[int]) -> int:
     """Return the first number of the last run of consecutive segment numbers."""
     first = numbers[-1]
     for number in reversed(numbers[:-1]):
@@ -97,7 +107,7 @@ def _first_of_the_unbroken(numbers: list[int]) -> int:
 class _Recovery:
     """Replays WAL segments in order to rebuild the log state."""
 
-    def __init__(self, disk: Disk, keys: Keyring, identity: Identity) -> None:
+    def __init__(self, disk: Disk, keys: Keyring, identity: RaftIdentity) -> None:
         self._disk = disk
         self._keys = keys
         self._identity = identity
@@ -106,7 +116,7 @@ class _Recovery:
         self.memberships: dict[int, bytes] = {}
         self.segments: list[Segment] = []
         self.sealer = keys.current
-        self.good_bytes = 0
+        self.valid_bytes = 0
         self._first_start = 0
 
     def read(self, segment: Segment, *, is_last: bool) -> None:
@@ -116,40 +126,40 @@ class _Recovery:
         header = read_header(path, data, LOG_MAGIC)
         self.sealer = check_owner(path, header, self._identity, self._keys)
         if header.number != segment.number:
-            raise _damaged(path, 0, f"its header has segment number {header.number}")
-        codec = Codec(header, self.sealer)
+            raise _damaged_error(path, 0, f"its header has segment number {header.number}")
+        codec = RecordCodec(header, self.sealer)
         offset = HEADER_BYTES
         while offset < len(data) or offset == HEADER_BYTES:
-            found = codec.decode(data, offset)
-            if found is None:
+            decoded = codec.decode(data, offset)
+            if decoded is None:
                 # The START record is synced before the segment is renamed into place, so it cannot be torn.
                 if not is_last or offset == HEADER_BYTES or codec.was_synced(data, offset):
-                    raise _damaged(path, offset, "invalid record")
+                    raise _damaged_error(path, offset, "invalid record")
                 break
             try:
-                self._note(found.record, segment, opens_log=not self.segments and offset == HEADER_BYTES)
+                self._replay(decoded.record, segment, opens_log=not self.segments and offset == HEADER_BYTES)
             except (ValueError, msgspec.DecodeError) as exc:
-                raise _damaged(path, offset, str(exc)) from exc
-            offset = found.end
+                raise _damaged_error(path, offset, str(exc)) from exc
+            offset = decoded.end
         self.segments.append(segment)
-        self.good_bytes = offset
+        self.valid_bytes = offset
 
     def check_reaches_snapshot(self) -> None:
         """Check that there is no gap between the snapshot (or index 0) and the first segment."""
         if self._first_start > self.state.snapshot.index:
             missing = Segment(self.segments[0].number - 1)
-            why = f"log segment {self._disk.path_of(missing.name)} is missing, and no snapshot covers its entries"
-            raise StackdError("raft.log.missing_segment", why, hint=FROM_BACKUP)
+            detail = f"log segment {self._disk.path_of(missing.name)} is missing, and no snapshot covers its entries"
+            raise StackdError("raft.log.missing_segment", detail, hint=RESTORE_HINT)
 
-    def _note(self, record: Record, segment: Segment, *, opens_log: bool) -> None:
+    def _replay(self, record: FileRecord, segment: Segment, *, opens_log: bool) -> None:
         if opens_log:
             if record.kind is not Kind.START:
                 raise ValueError("the segment does not begin with a START record")
-            self.state = LogState.opened_by(record)
+            self.state = LogState.from_start_record(record)
             self._first_start = record.index
         else:
-            self.state.note(record)
-        segment.note(record)
+            self.state.apply(record)
+        segment.track(record)
         if record.kind is Kind.ENTRY:
             self.entries.append(Entry(record.index, record.term, record.body))
         elif record.kind is Kind.MEMBERS:
@@ -162,5 +172,5 @@ class _Recovery:
             self.entries.clear()
 
 
-def _damaged(path: str, offset: int, why: str) -> StackdError:
-    return StackdError("raft.log.damaged", f"{path} is damaged at byte {offset}: {why}", hint=FROM_BACKUP)
+def _damaged_error(path: str, offset: int, detail: str) -> StackdError:
+    return StackdError("raft.log.damaged", f"{path} is damaged at byte {offset}: {detail}", hint=RESTORE_HINT)

@@ -18,10 +18,10 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from stackd.base.errors import StackdError
-from stackd.raft.hardened import Hardened
+from stackd.raft.hardened import HardenedSyncObj
 from stackd.raft.journal import Journal
-from stackd.raft.message import Append, Appended, Piece, PieceTaken, encode_message
-from stackd.raft.snapshot import SnapshotReader, Snapshots
+from stackd.raft.message import AppendEntries, AppendEntriesResponse, InstallSnapshot, InstallSnapshotResponse, encode_message
+from stackd.raft.snapshot import SnapshotReader, SnapshotStore
 
 log = logging.getLogger(__name__)
 
@@ -31,7 +31,7 @@ BATCH_BYTES = 1024 * 1024
 WINDOW_BYTES = 4 * 1024 * 1024
 """Maximum unacknowledged entry bytes per follower: enough to keep a fast link busy during a slow sync."""
 
-WINDOW_PIECES = 8
+WINDOW_CHUNKS = 8
 """Maximum unacknowledged snapshot chunks (256 KiB each) per follower."""
 
 STALLED_SECONDS = 2.0
@@ -39,33 +39,33 @@ STALLED_SECONDS = 2.0
 
 
 @dataclass(slots=True)
-class _Shipment:
+class _SnapshotTransfer:
     """A snapshot transfer in progress to one follower."""
 
     reader: SnapshotReader
     chunks: Iterator[bytes]
-    following: bytes | None
+    next_chunk: bytes | None
     """The next chunk, read ahead so that the last chunk can be flagged."""
-    taken_at: float
+    acknowledged_at: float
     sent: int = 0
-    taken: int = 0
+    acknowledged: int = 0
 
 
 @dataclass(slots=True)
-class _Follower:
+class _FollowerProgress:
     """The replication progress and in-flight data of one follower."""
 
     probing: bool = True
     window: deque[tuple[int, int]] = field(default_factory=deque)
     """Last index and size of each unacknowledged batch."""
     window_bytes: int = 0
-    shipment: _Shipment | None = None
+    snapshot_transfer: _SnapshotTransfer | None = None
 
     def sent(self, last_index: int, size: int) -> None:
         self.window.append((last_index, size))
         self.window_bytes += size
 
-    def answered(self, index: int) -> None:
+    def acknowledge(self, index: int) -> None:
         """Remove the batches acknowledged up to `index` from the in-flight window."""
         while self.window and self.window[0][0] <= index:
             self.window_bytes -= self.window.popleft()[1]
@@ -88,9 +88,9 @@ class Replication:
 
     def __init__(
         self,
-        raft: Hardened,
+        raft: HardenedSyncObj,
         journal: Journal,
-        snapshots: Snapshots,
+        snapshots: SnapshotStore,
         clock: Callable[[], float],
         send: Callable[[str, bytes], None],
     ) -> None:
@@ -101,11 +101,11 @@ class Replication:
         self._snapshots = snapshots
         self._clock = clock
         self._send = send
-        self._followers: dict[str, _Follower] = {}
+        self._followers: dict[str, _FollowerProgress] = {}
         self._encoded: dict[tuple[int, int], _Encoded] = {}
 
     def connected(self, peer: str) -> None:
-        self._followers[peer] = _Follower()
+        self._followers[peer] = _FollowerProgress()
 
     def disconnected(self, peer: str) -> None:
         """Discard a follower's in-flight state, and rewind its next index to just after its match index."""
@@ -115,7 +115,7 @@ class Replication:
 
     def begin_term(self) -> None:
         """Reset every follower to the probe state when this member becomes the leader."""
-        self._followers = {peer: _Follower() for peer in self._followers}
+        self._followers = {peer: _FollowerProgress() for peer in self._followers}
 
     def send(self, *, heartbeat: bool) -> None:
         """Send each follower the entries that it lacks, as its window allows. With `heartbeat`, send every follower a
@@ -127,35 +127,35 @@ class Replication:
             if follower is not None and (heartbeat or self._raft.next_index(peer) <= self._journal.written_index):
                 self._send_to(peer, follower, heartbeat=heartbeat)
 
-    def answered(self, peer: str, message: Appended) -> None:
+    def on_append_response(self, peer: str, message: AppendEntriesResponse) -> None:
         """Update a follower's progress after pysyncobj has processed its AppendEntries response."""
         follower = self._followers.get(peer)
         if follower is None:
             return
         if message.success:
             follower.probing = False
-            follower.shipment = None
-            follower.answered(message.next_index - 1)
-        elif follower.shipment is None:
+            follower.snapshot_transfer = None
+            follower.acknowledge(message.next_index - 1)
+        elif follower.snapshot_transfer is None:
             follower.probe()
             self._encoded.clear()
             self._send_to(peer, follower, heartbeat=True)
 
-    def piece_taken(self, peer: str, message: PieceTaken) -> None:
+    def on_snapshot_response(self, peer: str, message: InstallSnapshotResponse) -> None:
         follower = self._followers.get(peer)
-        shipment = follower.shipment if follower else None
-        if follower is None or shipment is None or shipment.reader.position.index != message.index:
+        transfer = follower.snapshot_transfer if follower else None
+        if follower is None or transfer is None or transfer.reader.position.index != message.index:
             return
-        if message.next_number < shipment.taken:  # the follower restarted the transfer
-            follower.shipment = None
+        if message.next_number < transfer.acknowledged:  # the follower restarted the transfer
+            follower.snapshot_transfer = None
         else:
-            shipment.taken, shipment.taken_at = message.next_number, self._clock()
-        self._ship(peer, follower)
+            transfer.acknowledged, transfer.acknowledged_at = message.next_number, self._clock()
+        self._send_snapshot(peer, follower)
 
-    def _send_to(self, peer: str, follower: _Follower, *, heartbeat: bool) -> None:
+    def _send_to(self, peer: str, follower: _FollowerProgress, *, heartbeat: bool) -> None:
         next_index = self._raft.next_index(peer)
         if next_index <= self._journal.anchor.index:
-            self._ship(peer, follower)
+            self._send_snapshot(peer, follower)
             if heartbeat:
                 self._append(peer, self._journal.anchor.index + 1, 0)
         elif follower.probing:
@@ -164,7 +164,7 @@ class Replication:
         elif not self._send_entries(peer, follower, next_index) and heartbeat:
             self._append(peer, next_index, 0)
 
-    def _send_entries(self, peer: str, follower: _Follower, next_index: int) -> bool:
+    def _send_entries(self, peer: str, follower: _FollowerProgress, next_index: int) -> bool:
         """Send batches of entries until none remain or the window is full. Return True if any was sent."""
         first = next_index
         while next_index <= self._journal.written_index and follower.window_bytes < WINDOW_BYTES:
@@ -182,7 +182,7 @@ class Replication:
         key = (next_index, batch_bytes)
         if key not in self._encoded:
             entries = tuple(self._journal.batch(next_index, batch_bytes))
-            message = Append(
+            message = AppendEntries(
                 epoch=self._journal.membership.epoch,
                 term=self._raft.term(),
                 previous_index=next_index - 1,
@@ -196,42 +196,42 @@ class Replication:
         self._send(peer, encoded.data)
         return encoded
 
-    def _ship(self, peer: str, follower: _Follower) -> None:
+    def _send_snapshot(self, peer: str, follower: _FollowerProgress) -> None:
         """Send as many chunks of the latest snapshot as the follower's window allows."""
-        shipment = follower.shipment
-        if shipment is None or self._clock() - shipment.taken_at > STALLED_SECONDS:
-            shipment = follower.shipment = self._begin_shipment()
-        if shipment is None:
+        transfer = follower.snapshot_transfer
+        if transfer is None or self._clock() - transfer.acknowledged_at > STALLED_SECONDS:
+            transfer = follower.snapshot_transfer = self._start_snapshot_transfer()
+        if transfer is None:
             return
         try:
-            while shipment.following is not None and shipment.sent - shipment.taken < WINDOW_PIECES:
-                data, shipment.following = shipment.following, next(shipment.chunks, None)
-                self._send(peer, encode_message(self._piece(shipment, data)))
-                shipment.sent += 1
+            while transfer.next_chunk is not None and transfer.sent - transfer.acknowledged < WINDOW_CHUNKS:
+                data, transfer.next_chunk = transfer.next_chunk, next(transfer.chunks, None)
+                self._send(peer, encode_message(self._snapshot_message(transfer, data)))
+                transfer.sent += 1
         except (OSError, StackdError) as error:  # OSError: a newer snapshot replaced the file
             log.info("restarting snapshot transfer: peer=%s error=%s", peer, error)
-            follower.shipment = None
+            follower.snapshot_transfer = None
 
-    def _begin_shipment(self) -> _Shipment | None:
+    def _start_snapshot_transfer(self) -> _SnapshotTransfer | None:
         try:
             reader = self._snapshots.reader()
             if reader is None:
                 return None
             chunks = reader.chunks()
-            return _Shipment(reader, chunks, next(chunks, b""), self._clock())
+            return _SnapshotTransfer(reader, chunks, next(chunks, b""), self._clock())
         except (OSError, StackdError) as error:
             log.error("failed to read the snapshot for a follower: error=%s", error)
             return None
 
-    def _piece(self, shipment: _Shipment, data: bytes) -> Piece:
-        return Piece(
+    def _snapshot_message(self, transfer: _SnapshotTransfer, data: bytes) -> InstallSnapshot:
+        return InstallSnapshot(
             epoch=self._journal.membership.epoch,
             term=self._raft.term(),
-            index=shipment.reader.position.index,
-            snapshot_term=shipment.reader.position.term,
-            membership=shipment.reader.membership,
-            number=shipment.sent,
+            index=transfer.reader.position.index,
+            snapshot_term=transfer.reader.position.term,
+            membership=transfer.reader.membership,
+            number=transfer.sent,
             data=data,
-            is_last=shipment.following is None,
+            is_last=transfer.next_chunk is None,
             round=self.round,
         )

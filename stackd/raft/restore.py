@@ -11,33 +11,33 @@ from pathlib import Path
 
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
-from stackd.raft.backup import Backup, open_backup
+from stackd.raft.backup import BackupReader, open_backup
 from stackd.raft.directory import create_directory, is_created, read_directory
-from stackd.raft.disk import Disk, reason
+from stackd.raft.disk import Disk, os_error_text
 from stackd.raft.entry import StorageFailed
-from stackd.raft.frame import Identity, Kind, Record
+from stackd.raft.frame import FileRecord, Kind, RaftIdentity
 from stackd.raft.membership import Membership, decode_membership
 from stackd.raft.recovery import read_log
 from stackd.raft.sealing import Keyring, Sealer
-from stackd.raft.snapshot import Snapshots
+from stackd.raft.snapshot import SnapshotStore
 from stackd.raft.storage import read_history
-from stackd.raft.wal import Log
+from stackd.raft.wal import WriteAheadLog
 
 
-def restore(backup_path: Path, path: Path, keys: Keyring, sealer: Sealer, member: str, address: str = "") -> Identity:
+def restore(backup_path: Path, path: Path, keys: Keyring, sealer: Sealer, member: str, address: str = "") -> RaftIdentity:
     """Create the Raft directory `path` from a backup, with `member` as the only member, and return its identity.
 
     `sealer` decrypts the backup. Raises StackdError("raft.restore.not_empty") if `path` is not empty, the errors of
     `open_backup`, or StorageFailed. A failed restore leaves nothing behind.
     """
     if is_created(path):
-        why = f"cannot restore into {path}: the directory is not empty"
+        message = f"cannot restore into {path}: the directory is not empty"
         raise StackdError(
-            "raft.restore.not_empty", why, hint="restore into a new data directory, or move the existing one away first"
+            "raft.restore.not_empty", message, hint="restore into a new data directory, or move the existing one away first"
         )
     with open_backup(backup_path, sealer) as backup:
-        identity = Identity(backup.identity.cluster, member)
-        create_directory(path, identity, lambda disk: _fill(disk, keys, identity, backup, address))
+        identity = RaftIdentity(backup.identity.cluster, member)
+        create_directory(path, identity, lambda disk: _write_from_backup(disk, keys, identity, backup, address))
     return identity
 
 
@@ -52,51 +52,51 @@ def recover(path: Path, keys: Keyring, initial: Membership, address: str = "") -
     return recover_disk(directory.disk, keys, directory.identity, initial, address)
 
 
-def recover_disk(disk: Disk, keys: Keyring, identity: Identity, initial: Membership, address: str = "") -> Membership:
+def recover_disk(disk: Disk, keys: Keyring, identity: RaftIdentity, initial: Membership, address: str = "") -> Membership:
     """Force a single-member cluster, like `recover`, on an already opened directory."""
     history = read_history(disk, keys, identity, initial)
     try:
         recovered = read_log(disk, keys, identity)
-        Snapshots(disk, keys, identity).adopt_installed(recovered.state.snapshot.index)
-        log = Log.resume(disk, keys, identity, recovered)
+        SnapshotStore(disk, keys, identity).adopt_installed(recovered.state.snapshot.index)
+        log = WriteAheadLog.resume(disk, keys, identity, recovered)
         try:
-            return _end_alone(log, identity.member, history.last_membership, address)
+            return _append_sole_membership(log, identity.member, history.last_membership, address)
         finally:
             log.close()
     except OSError as exc:
-        raise StorageFailed(f"cannot recover {disk.path_of('')}: {reason(exc)}") from exc
+        raise StorageFailed(f"cannot recover {disk.path_of('')}: {os_error_text(exc)}") from exc
 
 
-def _fill(disk: Disk, keys: Keyring, identity: Identity, backup: Backup, address: str) -> None:
+def _write_from_backup(disk: Disk, keys: Keyring, identity: RaftIdentity, backup: BackupReader, address: str) -> None:
     """Write the backup's snapshot and entries to `disk`, followed by a single-member membership entry."""
-    Log.create(disk, keys, identity)
+    WriteAheadLog.create(disk, keys, identity)
     at, membership = backup.position, backup.membership
     chunks = backup.chunks()
     if at.index:
-        Snapshots(disk, keys, identity).write(at, chunks, encode(membership))
+        SnapshotStore(disk, keys, identity).write(at, chunks, encode(membership))
     elif any(chunks):
         raise backup.damaged("it has snapshot data at index 0")
-    log = Log.resume(disk, keys, identity, read_log(disk, keys, identity))
+    log = WriteAheadLog.resume(disk, keys, identity, read_log(disk, keys, identity))
     try:
         if at.index:
-            log.write([Record(Kind.SNAPSHOT, at.index, at.term)])
+            log.write([FileRecord(Kind.SNAPSHOT, at.index, at.term)])
         for entry in backup.entries():
             log.write([entry])
             if entry.kind is Kind.MEMBERS:
                 membership = decode_membership(entry.body)
-        _end_alone(log, identity.member, membership, address)
+        _append_sole_membership(log, identity.member, membership, address)
     finally:
         log.close()
 
 
-def _end_alone(log: Log, member: str, present: Membership, address: str) -> Membership:
+def _append_sole_membership(log: WriteAheadLog, member: str, current: Membership, address: str) -> Membership:
     """Append a membership entry that makes `member` the only member.
 
     The entry uses a new term in which no leader was elected, so it cannot be confused with an entry of the old members.
     """
     index, term = log.state.last.index + 1, max(log.state.term, log.state.last.term) + 1
-    own = address or present.addresses.get(member, "")
-    alone = Membership.sole(member, own, epoch=present.epoch + 1, index=index).at_level(present.feature_level)
-    vote = Record(Kind.VOTE, term=term, body=member.encode())
-    log.append([vote, Record(Kind.MEMBERS, index, term, encode(alone))])
-    return alone
+    own_address = address or current.addresses.get(member, "")
+    sole = Membership.sole(member, own_address, epoch=current.epoch + 1, index=index).at_level(current.feature_level)
+    vote = FileRecord(Kind.VOTE, term=term, body=member.encode())
+    log.append([vote, FileRecord(Kind.MEMBERS, index, term, encode(sole))])
+    return sole

@@ -15,23 +15,23 @@ from dataclasses import dataclass
 from io import BytesIO
 
 from stackd.base.errors import StackdError
-from stackd.raft.disk import TEMPORARY, Disk, reason, write_all
+from stackd.raft.disk import TEMPORARY_SUFFIX, Disk, os_error_text, write_all
 from stackd.raft.entry import StorageFailed
 from stackd.raft.frame import (
-    FROM_BACKUP,
     HEADER_BYTES,
+    RESTORE_HINT,
     SNAPSHOT_MAGIC,
-    Codec,
-    Header,
-    Identity,
+    DecodedRecord,
+    FileHeader,
+    FileRecord,
     Kind,
-    Read,
-    Record,
+    RaftIdentity,
+    RecordCodec,
     check_owner,
     read_header,
 )
 from stackd.raft.sealing import Keyring
-from stackd.raft.state import Position
+from stackd.raft.state import EntryPosition
 
 CHUNK_BYTES = 256 * 1024
 """Size of a snapshot chunk: large enough to amortize encryption, and small enough to hold the GIL only briefly."""
@@ -56,7 +56,7 @@ class Snapshot:
     `membership` is the encoded membership at that position, or b"" if the writer was always the only member.
     """
 
-    position: Position
+    position: EntryPosition
     content: bytes
     membership: bytes = b""
 
@@ -64,28 +64,30 @@ class Snapshot:
 class SnapshotWriter:
     """Writes one snapshot file. Not thread-safe. Methods raise OSError."""
 
-    def __init__(self, disk: Disk, keys: Keyring, identity: Identity, position: Position, membership: bytes, name: str) -> None:
+    def __init__(
+        self, disk: Disk, keys: Keyring, identity: RaftIdentity, position: EntryPosition, membership: bytes, name: str
+    ) -> None:
         sealer = keys.current
-        header = Header(SNAPSHOT_MAGIC, position.index, position.term, identity, sealer.key_id)
+        header = FileHeader(SNAPSHOT_MAGIC, position.index, position.term, identity, sealer.key_id)
         self.position = position
         self._disk = disk
         self._name = name
-        self._codec = Codec(header, sealer)
+        self._codec = RecordCodec(header, sealer)
         self._size = self._unsynced = self._chunks = 0
-        if name + TEMPORARY in disk.names():  # left by an aborted attempt whose cleanup failed
-            disk.remove(name + TEMPORARY)
-        self._file = disk.create(name + TEMPORARY)
+        if name + TEMPORARY_SUFFIX in disk.names():  # left by an aborted attempt whose cleanup failed
+            disk.remove(name + TEMPORARY_SUFFIX)
+        self._file = disk.create(name + TEMPORARY_SUFFIX)
         try:
             self._write(header.encode())
             if membership:
-                self._write(self._codec.encode(Record(Kind.MEMBERS, body=membership), self._size, 0))
+                self._write(self._codec.encode(FileRecord(Kind.MEMBERS, body=membership), self._size, 0))
         except OSError:
-            self.abandon()
+            self.abort()
             raise
 
     def add(self, chunk: bytes) -> None:
         """Append a chunk of at most CHUNK_BYTES to the snapshot."""
-        self._write(self._codec.encode(Record(Kind.CHUNK, index=self._chunks, body=chunk), self._size, 0))
+        self._write(self._codec.encode(FileRecord(Kind.CHUNK, index=self._chunks, body=chunk), self._size, 0))
         self._chunks += 1
         if self._unsynced >= SYNC_BYTES:
             self._file.sync()
@@ -93,17 +95,17 @@ class SnapshotWriter:
 
     def finish(self) -> None:
         """Write the END record, sync the snapshot file, and rename it into place."""
-        self._write(self._codec.encode(Record(Kind.END, index=self._chunks), self._size, 0))
+        self._write(self._codec.encode(FileRecord(Kind.END, index=self._chunks), self._size, 0))
         self._file.sync()
         self._file.close()
-        self._disk.rename(self._name + TEMPORARY, self._name)
+        self._disk.rename(self._name + TEMPORARY_SUFFIX, self._name)
         self._disk.sync_names()
 
-    def abandon(self) -> None:
+    def abort(self) -> None:
         """Close and delete the incomplete snapshot file. Failing to delete it is harmless."""
         self._file.close()
         try:
-            self._disk.remove(self._name + TEMPORARY)
+            self._disk.remove(self._name + TEMPORARY_SUFFIX)
         except OSError:
             pass
 
@@ -116,16 +118,16 @@ class SnapshotWriter:
 class SnapshotReader:
     """Reads a snapshot file chunk by chunk, without loading all of it into memory."""
 
-    def __init__(self, disk: Disk, keys: Keyring, identity: Identity, index: int, name: str) -> None:
+    def __init__(self, disk: Disk, keys: Keyring, identity: RaftIdentity, index: int, name: str) -> None:
         """Read the header and membership. Raises StackdError with raft.snapshot.damaged or raft.file.*, or OSError."""
         self._disk = disk
         self._name = name
         self._path = disk.path_of(self._name)
         header = read_header(self._path, disk.read_part(self._name, 0, HEADER_BYTES), SNAPSHOT_MAGIC)
-        self._codec = Codec(header, check_owner(self._path, header, identity, keys))
+        self._codec = RecordCodec(header, check_owner(self._path, header, identity, keys))
         if header.number != index:
-            raise _damaged(self._path, 0, f"its header has snapshot index {header.number}")
-        self.position = Position(index, header.term)
+            raise _damaged_error(self._path, 0, f"its header has snapshot index {header.number}")
+        self.position = EntryPosition(index, header.term)
         self._start = HEADER_BYTES
         self.membership = b""
         first = self._record_at(HEADER_BYTES)
@@ -138,26 +140,26 @@ class SnapshotReader:
         Raises StackdError("raft.snapshot.damaged"), or OSError, including when a newer snapshot has replaced the file.
         """
         offset, count = self._start, 0
-        while (found := self._record_at(offset)).record.kind is Kind.CHUNK:
-            if found.record.index != count:
-                raise _damaged(self._path, offset, "invalid record")
-            yield found.record.body
-            offset, count = found.end, count + 1
-        if found.record != Record(Kind.END, index=count) or self._disk.read_part(self._name, found.end, 1):
-            raise _damaged(self._path, offset, "invalid record")
+        while (decoded := self._record_at(offset)).record.kind is Kind.CHUNK:
+            if decoded.record.index != count:
+                raise _damaged_error(self._path, offset, "invalid record")
+            yield decoded.record.body
+            offset, count = decoded.end, count + 1
+        if decoded.record != FileRecord(Kind.END, index=count) or self._disk.read_part(self._name, decoded.end, 1):
+            raise _damaged_error(self._path, offset, "invalid record")
 
-    def _record_at(self, offset: int) -> Read:
+    def _record_at(self, offset: int) -> DecodedRecord:
         """Decode the record at `offset`. The result's `end` is an absolute file offset."""
-        found = self._codec.decode(self._disk.read_part(self._name, offset, _READ_BYTES), 0, offset)
-        if found is None:
-            raise _damaged(self._path, offset, "invalid record")
-        return found._replace(end=offset + found.end)
+        decoded = self._codec.decode(self._disk.read_part(self._name, offset, _READ_BYTES), 0, offset)
+        if decoded is None:
+            raise _damaged_error(self._path, offset, "invalid record")
+        return decoded._replace(end=offset + decoded.end)
 
 
-class Snapshots:
+class SnapshotStore:
     """The snapshot files of one member. There is at most one, except briefly while it is being replaced."""
 
-    def __init__(self, disk: Disk, keys: Keyring, identity: Identity) -> None:
+    def __init__(self, disk: Disk, keys: Keyring, identity: RaftIdentity) -> None:
         self._disk = disk
         self._keys = keys
         self._identity = identity
@@ -168,7 +170,7 @@ class Snapshots:
         Raises StackdError with raft.snapshot.damaged or raft.file.*, or OSError on a read error.
         """
         reader = self.reader()
-        return Snapshot(reader.position, _joined(reader.chunks()), reader.membership) if reader else None
+        return Snapshot(reader.position, _concatenate(reader.chunks()), reader.membership) if reader else None
 
     def reader(self, log_index: int = 0) -> SnapshotReader | None:
         """Return a reader for the latest snapshot, or None. Raises the errors of `latest`.
@@ -176,34 +178,34 @@ class Snapshots:
         If `log_index`, the snapshot index in the WAL, matches a received snapshot that a crash left unrenamed, use that file.
         """
         if log_index in self._indexes("received"):
-            return self._read(log_index, _received(log_index))
+            return self._read(log_index, _received_file_name(log_index))
         indexes = self._indexes()
-        return self._read(indexes[-1], _name(indexes[-1])) if indexes else None
+        return self._read(indexes[-1], _snapshot_file_name(indexes[-1])) if indexes else None
 
-    def write(self, position: Position, chunks: Iterable[bytes], membership: bytes = b"") -> None:
+    def write(self, position: EntryPosition, chunks: Iterable[bytes], membership: bytes = b"") -> None:
         """Write `chunks` durably as the latest snapshot. Raises StorageFailed, and leaves no partial file."""
         try:
-            writer = self._writer(position, membership, _name(position.index))
+            writer = self._writer(position, membership, _snapshot_file_name(position.index))
             try:
-                for chunk in rechunked(chunks):
+                for chunk in rechunk(chunks):
                     writer.add(chunk)
                 writer.finish()
             except BaseException:
-                writer.abandon()
+                writer.abort()
                 raise
         except OSError as exc:
-            raise StorageFailed(f"cannot write the snapshot at entry {position.index}: {reason(exc)}") from exc
+            raise StorageFailed(f"cannot write the snapshot at entry {position.index}: {os_error_text(exc)}") from exc
 
-    def receive(self, position: Position, membership: bytes) -> SnapshotWriter:
+    def receive(self, position: EntryPosition, membership: bytes) -> SnapshotWriter:
         """Return a writer for a snapshot from the leader. Raises OSError.
 
         Call `adopt_received` once the snapshot is complete and recorded in the WAL.
         """
-        return self._writer(position, membership, _received(position.index))
+        return self._writer(position, membership, _received_file_name(position.index))
 
     def adopt_received(self, index: int) -> None:
         """Rename a received snapshot into place as the current snapshot. Raises OSError."""
-        self._disk.rename(_received(index), _name(index))
+        self._disk.rename(_received_file_name(index), _snapshot_file_name(index))
         self._disk.sync_names()
 
     def adopt_installed(self, log_index: int) -> None:
@@ -217,21 +219,21 @@ class Snapshots:
     def remove_received(self) -> None:
         """Remove received snapshots that were never installed. Raises OSError."""
         for index in self._indexes("received"):
-            self._disk.remove(_received(index))
+            self._disk.remove(_received_file_name(index))
 
     def remove_before(self, index: int) -> None:
         """Remove snapshots older than `index`. Failing to remove one is harmless."""
         try:
             for older in self._indexes():
                 if older < index:
-                    self._disk.remove(_name(older))
+                    self._disk.remove(_snapshot_file_name(older))
         except OSError:
             pass
 
     def _read(self, index: int, name: str) -> SnapshotReader:
         return SnapshotReader(self._disk, self._keys, self._identity, index, name)
 
-    def _writer(self, position: Position, membership: bytes, name: str) -> SnapshotWriter:
+    def _writer(self, position: EntryPosition, membership: bytes, name: str) -> SnapshotWriter:
         return SnapshotWriter(self._disk, self._keys, self._identity, position, membership, name)
 
     def _indexes(self, kind: str = "snapshot") -> list[int]:
@@ -243,8 +245,8 @@ class Snapshots:
 class SnapshotJob:
     """A pending snapshot write, which can run in any thread."""
 
-    snapshots: Snapshots
-    position: Position
+    snapshots: SnapshotStore
+    position: EntryPosition
     membership: bytes
 
     def write(self, chunks: Iterable[bytes]) -> None:
@@ -252,7 +254,7 @@ class SnapshotJob:
         self.snapshots.write(self.position, chunks, self.membership)
 
 
-def _joined(chunks: Iterable[bytes]) -> bytes:
+def _concatenate(chunks: Iterable[bytes]) -> bytes:
     """Concatenate `chunks` without holding the data twice, as `bytes.join` would."""
     content = BytesIO()
     for chunk in chunks:
@@ -260,25 +262,25 @@ def _joined(chunks: Iterable[bytes]) -> bytes:
     return content.getvalue()
 
 
-def rechunked(chunks: Iterable[bytes]) -> Iterator[bytes]:
+def rechunk(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """Yield the same data in chunks of CHUNK_BYTES."""
-    gathered = bytearray()
+    buffer = bytearray()
     for chunk in chunks:
-        gathered += chunk
-        while len(gathered) >= CHUNK_BYTES:
-            yield bytes(gathered[:CHUNK_BYTES])
-            del gathered[:CHUNK_BYTES]
-    if gathered:
-        yield bytes(gathered)
+        buffer += chunk
+        while len(buffer) >= CHUNK_BYTES:
+            yield bytes(buffer[:CHUNK_BYTES])
+            del buffer[:CHUNK_BYTES]
+    if buffer:
+        yield bytes(buffer)
 
 
-def _name(index: int) -> str:
+def _snapshot_file_name(index: int) -> str:
     return f"snapshot-{index:016d}"
 
 
-def _received(index: int) -> str:
+def _received_file_name(index: int) -> str:
     return f"received-{index:016d}"
 
 
-def _damaged(path: str, offset: int, why: str) -> StackdError:
-    return StackdError("raft.snapshot.damaged", f"{path} is damaged at byte {offset}: {why}", hint=FROM_BACKUP)
+def _damaged_error(path: str, offset: int, detail: str) -> StackdError:
+    return StackdError("raft.snapshot.damaged", f"{path} is damaged at byte {offset}: {detail}", hint=RESTORE_HINT)

@@ -11,11 +11,11 @@ from typing import assert_never
 
 from stackd.base.records import Record as StoredRecord
 from stackd.base.records import decoder, encode
-from stackd.raft.frame import Kind, Record
+from stackd.raft.frame import FileRecord, Kind
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Position:
+class EntryPosition:
     """The index and term of a log entry. The position before the first entry is (0, 0)."""
 
     index: int = 0
@@ -39,28 +39,28 @@ _decode_opening = decoder(_Opening).decode
 class LogState:
     """The log state after the records applied so far. `term` and `vote` are the member's current term and vote."""
 
-    last: Position = Position()
-    snapshot: Position = Position()
+    last: EntryPosition = EntryPosition()
+    snapshot: EntryPosition = EntryPosition()
     term: int = 0
     vote: str = ""
     commit: int = 0
-    _terms: list[Position] = field(default_factory=lambda: [Position()])
+    _terms: list[EntryPosition] = field(default_factory=lambda: [EntryPosition()])
     """Positions of the snapshot and of the first entry of each later term. Grows with elections, not with entries."""
 
     @classmethod
-    def opened_by(cls, start: Record) -> LogState:
+    def from_start_record(cls, start: FileRecord) -> LogState:
         """Return the log state stored in a segment's START record."""
         opening = _decode_opening(start.body)
-        terms = [Position(index, term) for index, term in opening.terms]
+        terms = [EntryPosition(index, term) for index, term in opening.terms]
         if not terms:
             raise ValueError("the START record has no snapshot position")
-        return cls(Position(start.index, start.term), terms[0], opening.term, opening.vote, opening.commit, terms)
+        return cls(EntryPosition(start.index, start.term), terms[0], opening.term, opening.vote, opening.commit, terms)
 
-    def opening(self) -> Record:
+    def start_record(self) -> FileRecord:
         """Return the START record for the next segment."""
         terms = tuple((start.index, start.term) for start in self._terms)
         body = _Opening(term=self.term, vote=self.vote, commit=self.commit, terms=terms)
-        return Record(Kind.START, self.last.index, self.last.term, encode(body))
+        return FileRecord(Kind.START, self.last.index, self.last.term, encode(body))
 
     def copy(self) -> LogState:
         return LogState(self.last, self.snapshot, self.term, self.vote, self.commit, self._terms.copy())
@@ -71,13 +71,13 @@ class LogState:
             raise ValueError(f"entry {index} is not in the log")
         return self._terms[bisect_right(self._terms, index, key=lambda start: start.index) - 1].term
 
-    def note(self, record: Record) -> None:
+    def apply(self, record: FileRecord) -> None:
         """Apply the next WAL record. Raises ValueError if it is inconsistent with the current state."""
         match record.kind:
             case Kind.ENTRY | Kind.MEMBERS:
-                self._note_entry(record.index, record.term)
+                self._apply_entry(record.index, record.term)
             case Kind.TRUNCATE:
-                self._note_truncation(record.index)
+                self._apply_truncation(record.index)
             case Kind.VOTE:
                 if record.term < self.term:
                     raise ValueError(f"the term decreases from {self.term} to {record.term}")
@@ -87,32 +87,32 @@ class LogState:
                     raise ValueError(f"entry {record.index} is committed, but the log ends at {self.last.index}")
                 self.commit = max(self.commit, record.index)
             case Kind.SNAPSHOT:
-                self._note_snapshot(Position(record.index, record.term))
+                self._apply_snapshot(EntryPosition(record.index, record.term))
             case Kind.START:
-                if record != self.opening():
+                if record != self.start_record():
                     raise ValueError("the segment's START record does not match the previous segment")
             case Kind.CHUNK | Kind.END:
                 raise ValueError("unexpected snapshot record in the log")
             case _:
                 assert_never(record.kind)
 
-    def _note_entry(self, index: int, term: int) -> None:
+    def _apply_entry(self, index: int, term: int) -> None:
         if index != self.last.index + 1 or term < self.last.term:
             raise ValueError(f"entry {index} of term {term} cannot follow entry {self.last.index} of term {self.last.term}")
         if term != self.last.term:
-            self._terms.append(Position(index, term))
-        self.last = Position(index, term)
+            self._terms.append(EntryPosition(index, term))
+        self.last = EntryPosition(index, term)
 
-    def _note_truncation(self, index: int) -> None:
+    def _apply_truncation(self, index: int) -> None:
         if not self.commit < index <= self.last.index:
             raise ValueError(
                 f"cannot truncate the log at entry {index}: commit index is {self.commit}, last index is {self.last.index}"
             )
-        self.last = Position(index - 1, self.term_of(index - 1))
+        self.last = EntryPosition(index - 1, self.term_of(index - 1))
         while self._terms[-1].index > self.last.index:
             self._terms.pop()
 
-    def _note_snapshot(self, position: Position) -> None:
+    def _apply_snapshot(self, position: EntryPosition) -> None:
         if position.index < self.snapshot.index:
             raise ValueError(f"the snapshot index decreases from {self.snapshot.index} to {position.index}")
         if position.index <= self.last.index and self.term_of(position.index) != position.term:

@@ -10,18 +10,18 @@ from dataclasses import dataclass
 import msgspec
 
 from stackd.base.errors import StackdError
-from stackd.raft.disk import Disk, reason, remove_temporary
+from stackd.raft.disk import Disk, os_error_text, remove_temporary
 from stackd.raft.entry import StorageFailed
-from stackd.raft.frame import FROM_BACKUP, Identity, Kind
+from stackd.raft.frame import RESTORE_HINT, Kind, RaftIdentity
 from stackd.raft.journal import Journal
 from stackd.raft.membership import Membership, check_level, decode_membership
 from stackd.raft.message import LogEntry
-from stackd.raft.recovery import Recovered, read_log
+from stackd.raft.recovery import RecoveredLog, read_log
 from stackd.raft.sealing import Keyring
 from stackd.raft.settings import DEFAULT_SETTINGS, Settings
-from stackd.raft.snapshot import Snapshot, SnapshotReader, Snapshots
-from stackd.raft.state import Position
-from stackd.raft.wal import Log
+from stackd.raft.snapshot import Snapshot, SnapshotReader, SnapshotStore
+from stackd.raft.state import EntryPosition
+from stackd.raft.wal import WriteAheadLog
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,47 +29,47 @@ class Storage:
     """The opened journal and snapshots of a Raft member."""
 
     journal: Journal
-    snapshots: Snapshots
+    snapshots: SnapshotStore
     content: bytes | None
     """Content of the latest snapshot, or None if there is none."""
 
 
 @dataclass(frozen=True, slots=True)
-class History:
+class StoredHistory:
     """A read-only view of a Raft directory: the snapshot, the membership at the snapshot, and the later entries."""
 
     snapshot: SnapshotReader | None
     membership: Membership
     entries: list[LogEntry]
-    told: Membership
+    initial: Membership
     """The membership received on joining, which applies until the log catches up with it."""
 
     @property
-    def position(self) -> Position:
+    def position(self) -> EntryPosition:
         """Return the snapshot's position, or (0, 0) if there is no snapshot."""
-        return self.snapshot.position if self.snapshot else Position()
+        return self.snapshot.position if self.snapshot else EntryPosition()
 
     @property
     def last_membership(self) -> Membership:
         """Return the membership in effect at the end of the log."""
         bodies = [entry.data for entry in self.entries if entry.kind == Kind.MEMBERS]
         latest: Membership = decode_membership(bodies[-1]) if bodies else self.membership
-        return latest if latest.is_newer_than(self.told) else self.told
+        return latest if latest.is_newer_than(self.initial) else self.initial
 
 
-def read_history(disk: Disk, keys: Keyring, identity: Identity, initial: Membership) -> History:
+def read_history(disk: Disk, keys: Keyring, identity: RaftIdentity, initial: Membership) -> StoredHistory:
     """Read a Raft directory without modifying it. Raises the errors of `open_storage`."""
     try:
         recovered = read_log(disk, keys, identity)
-        snapshot = Snapshots(disk, keys, identity).reader(recovered.state.snapshot.index)
-        _check_together(disk.path_of(""), snapshot.position if snapshot else Position(), recovered)
-        return History(snapshot, *_history(snapshot, recovered, initial), initial)
+        snapshot = SnapshotStore(disk, keys, identity).reader(recovered.state.snapshot.index)
+        _check_log_meets_snapshot(disk.path_of(""), snapshot.position if snapshot else EntryPosition(), recovered)
+        return StoredHistory(snapshot, *_membership_and_entries(snapshot, recovered, initial), initial)
     except OSError as exc:
-        raise StorageFailed(f"cannot read {disk.path_of('')}: {reason(exc)}") from exc
+        raise StorageFailed(f"cannot read {disk.path_of('')}: {os_error_text(exc)}") from exc
 
 
 def open_storage(
-    disk: Disk, keys: Keyring, identity: Identity, initial: Membership, settings: Settings = DEFAULT_SETTINGS
+    disk: Disk, keys: Keyring, identity: RaftIdentity, initial: Membership, settings: Settings = DEFAULT_SETTINGS
 ) -> Storage:
     """Open a member's WAL and snapshot. `initial` is the membership to use if neither contains one.
 
@@ -77,40 +77,40 @@ def open_storage(
     raft.snapshot.missing, raft.log.behind_snapshot, raft.membership.damaged or raft.feature_level.newer. Raises StorageFailed
     if the directory cannot be read or written.
     """
-    snapshots = Snapshots(disk, keys, identity)
+    snapshots = SnapshotStore(disk, keys, identity)
     try:
         recovered = read_log(disk, keys, identity)
         snapshots.adopt_installed(recovered.state.snapshot.index)
         snapshot = snapshots.latest()
-        at = snapshot.position if snapshot else Position()
-        _check_together(disk.path_of(""), at, recovered)
-        membership, entries = _history(snapshot, recovered, initial)
+        at = snapshot.position if snapshot else EntryPosition()
+        _check_log_meets_snapshot(disk.path_of(""), at, recovered)
+        membership, entries = _membership_and_entries(snapshot, recovered, initial)
         check_level(membership, settings.feature_level)
         for body in recovered.memberships.values():
             check_level(decode_membership(body), settings.feature_level)
-        log = Log.resume(disk, keys, identity, recovered, segment_bytes=settings.segment_bytes)
+        log = WriteAheadLog.resume(disk, keys, identity, recovered, segment_bytes=settings.segment_bytes)
         snapshots.remove_received()
         remove_temporary(disk)
     except OSError as exc:
-        raise StorageFailed(f"cannot read {disk.path_of('')}: {reason(exc)}") from exc
+        raise StorageFailed(f"cannot read {disk.path_of('')}: {os_error_text(exc)}") from exc
     return Storage(Journal(log, at, entries, membership, initial), snapshots, snapshot.content if snapshot else None)
 
 
-def _check_together(where: str, at: Position, recovered: Recovered) -> None:
+def _check_log_meets_snapshot(directory: str, at: EntryPosition, recovered: RecoveredLog) -> None:
     """Check that there is no gap between the snapshot and the log.
 
     After a crash, the snapshot may be newer than the one recorded in the WAL.
     """
     if at.index < recovered.state.snapshot.index:
-        why = f"the snapshot at entry {recovered.state.snapshot.index} is missing in {where}"
-        raise StackdError("raft.snapshot.missing", why, hint=FROM_BACKUP)
+        message = f"the snapshot at entry {recovered.state.snapshot.index} is missing in {directory}"
+        raise StackdError("raft.snapshot.missing", message, hint=RESTORE_HINT)
     if at.index > recovered.state.last.index:
-        why = f"the log in {where} ends at entry {recovered.state.last.index}, before the snapshot at {at.index}"
-        raise StackdError("raft.log.behind_snapshot", why, hint=FROM_BACKUP)
+        message = f"the log in {directory} ends at entry {recovered.state.last.index}, before the snapshot at {at.index}"
+        raise StackdError("raft.log.behind_snapshot", message, hint=RESTORE_HINT)
 
 
-def _history(
-    snapshot: Snapshot | SnapshotReader | None, recovered: Recovered, initial: Membership
+def _membership_and_entries(
+    snapshot: Snapshot | SnapshotReader | None, recovered: RecoveredLog, initial: Membership
 ) -> tuple[Membership, list[LogEntry]]:
     """Return the membership at the snapshot and the log entries after it."""
     at = snapshot.position.index if snapshot else 0
@@ -126,6 +126,6 @@ def _history(
         for body in recovered.memberships.values():
             decode_membership(body)
     except msgspec.DecodeError as exc:
-        why = f"cannot decode the membership stored in the Raft directory: {exc}"
-        raise StackdError("raft.membership.damaged", why, hint=FROM_BACKUP) from exc
+        message = f"cannot decode the membership stored in the Raft directory: {exc}"
+        raise StackdError("raft.membership.damaged", message, hint=RESTORE_HINT) from exc
     return membership, [entry for entry in entries if entry.index > at]

@@ -26,13 +26,13 @@ from stackd.base.errors import Retry, StackdError
 READ_BYTES = 1024 * 1024
 """Maximum bytes read from one stream before other streams are served."""
 
-SILENT_PEER_MS = 3000
+TCP_USER_TIMEOUT_MS = 3000
 """The stream breaks if sent data stays unacknowledged for this long (TCP_USER_TIMEOUT, RFC 5482)."""
 
-_JOINED_BYTES = 64 * 1024
+_COALESCE_BYTES = 64 * 1024
 """Small frames are coalesced up to this size, so that they share TLS records."""
 
-_SEALED_BYTES = 256 * 1024
+_ENCRYPT_BATCH_BYTES = 256 * 1024
 """Bytes encrypted before each socket write, so that the peer can decrypt while we keep encrypting."""
 
 _CHUNK_BYTES = 128 * 1024
@@ -61,13 +61,13 @@ class Stream:
     """A non-blocking TLS stream of frames, inbound or outbound. `connected=False` means that the TCP connect is in progress."""
 
     def __init__(self, raw: socket.socket, context: ssl.SSLContext, *, connected: bool, dialled: bool) -> None:
-        _prepare(raw)
+        _configure_socket(raw)
         self.fd = raw.fileno()
         self.phase = Phase.HANDSHAKE if connected else Phase.CONNECTING
-        self.end: StreamBroken | None = None
+        self.error: StreamBroken | None = None
         self._raw = raw
-        self._arrived, self._sealed = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._arrived, self._sealed, server_side=not dialled)
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=not dialled)
         self._inbox = bytearray()
         self._outbox: deque[bytes] = deque()
         self._outbox_bytes = 0
@@ -113,33 +113,33 @@ class Stream:
         try:
             self._write()
             while self.phase is Phase.OPEN and self._outbox and not self._waits_to_write:
-                while self._outbox and self._sealed.pending < _SEALED_BYTES:
-                    self._tls.write(self._next_piece())
+                while self._outbox and self._outgoing.pending < _ENCRYPT_BATCH_BYTES:
+                    self._tls.write(self._next_plaintext())
                 self._write()
         except OSError as exc:
-            raise _broken(exc) from exc
+            raise _translate_error(exc) from exc
 
     def receive(self) -> None:
         """Read and decrypt the available data.
 
         If the connection has ended, store the reason in `error`. Frames received earlier are still available from `frames`.
         """
-        if self.end is not None:
+        if self.error is not None:
             return
-        taken = 0
+        received = 0
         try:
-            self._open_records()  # records may have arrived with the end of the handshake
-            while taken < READ_BYTES and (size := self._read()):
-                taken += size
-                self._open_records()
+            self._decrypt_records()  # records may have arrived with the end of the handshake
+            while received < READ_BYTES and (size := self._read()):
+                received += size
+                self._decrypt_records()
                 if size < _CHUNK_BYTES:
                     break  # probably drained; otherwise epoll reports the socket again
-            if self._sealed.pending:  # the TLS layer has its own response to send
+            if self._outgoing.pending:  # the TLS layer has its own response to send
                 self.flush()
-        except StreamBroken as broken:
-            self.end = broken
+        except StreamBroken as error:
+            self.error = error
         except OSError as exc:
-            self.end = _broken(exc)
+            self.error = _translate_error(exc)
 
     def frames(self, limit: int, *, most: int = sys.maxsize) -> list[bytes]:
         """Remove and return the complete frames received so far. Raises StreamBroken if a frame exceeds `limit` bytes."""
@@ -175,11 +175,11 @@ class Stream:
         except ssl.SSLWantReadError:
             pass
         except OSError as exc:
-            self._tell_why()
-            raise _broken(exc) from exc
+            self._send_alert()
+            raise _translate_error(exc) from exc
         self.flush()
 
-    def _tell_why(self) -> None:
+    def _send_alert(self) -> None:
         """Send the pending TLS alert to the peer, ignoring errors."""
         try:
             self._write()
@@ -194,11 +194,11 @@ class Stream:
             return 0
         if not data:
             raise StreamBroken("raft.peer.closed", "the peer closed the connection")
-        return self._arrived.write(data)
+        return self._incoming.write(data)
 
-    def _open_records(self) -> None:
+    def _decrypt_records(self) -> None:
         try:
-            while self._arrived.pending or self._tls.pending():
+            while self._incoming.pending or self._tls.pending():
                 self._inbox += self._tls.read(_TLS_RECORD_BYTES)
         except ssl.SSLWantReadError:
             pass  # the rest of the TLS record has not arrived yet
@@ -207,36 +207,36 @@ class Stream:
         """Write encrypted data until the socket would block. Raises OSError."""
         self._waits_to_write = False
         try:
-            while self._sending or self._sealed.pending:
+            while self._sending or self._outgoing.pending:
                 if not self._sending:
-                    self._sending = memoryview(self._sealed.read())
+                    self._sending = memoryview(self._outgoing.read())
                 self._sending = self._sending[self._raw.send(self._sending) :]
         except BlockingIOError:
             self._waits_to_write = True
 
-    def _next_piece(self) -> bytes | bytearray:
+    def _next_plaintext(self) -> bytes | bytearray:
         """Dequeue the next data to encrypt: several small frames coalesced, or one large payload without copying."""
-        if len(self._outbox[0]) >= _JOINED_BYTES:
-            piece: bytes | bytearray = self._outbox.popleft()
+        if len(self._outbox[0]) >= _COALESCE_BYTES:
+            data: bytes | bytearray = self._outbox.popleft()
         else:
-            piece = bytearray()
-            while self._outbox and len(piece) + len(self._outbox[0]) <= _JOINED_BYTES:
-                piece += self._outbox.popleft()
-        self._outbox_bytes -= len(piece)
-        return piece
+            data = bytearray()
+            while self._outbox and len(data) + len(self._outbox[0]) <= _COALESCE_BYTES:
+                data += self._outbox.popleft()
+        self._outbox_bytes -= len(data)
+        return data
 
 
-def _prepare(raw: socket.socket) -> None:
+def _configure_socket(raw: socket.socket) -> None:
     raw.setblocking(False)
     raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENT_PEER_MS)
+    raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, TCP_USER_TIMEOUT_MS)
     # Connections between followers can be idle for hours, so use TCP keepalive to detect a dead host.
     raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 2)
     raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
 
 
-def _broken(error: OSError) -> StreamBroken:
+def _translate_error(error: OSError) -> StreamBroken:
     if isinstance(error, ssl.SSLCertVerificationError):
         return StreamBroken("raft.peer.untrusted", f"the peer's certificate is not trusted: {error.verify_message}")
     if isinstance(error, ssl.SSLError) and "ALERT" in (error.reason or ""):

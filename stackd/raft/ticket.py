@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from stackd.base.errors import StackdError
-from stackd.raft.consensus import Installed, Leadership
+from stackd.raft.consensus import InstalledSnapshot, Leadership
 from stackd.raft.entry import Entry
 
 
@@ -26,10 +26,10 @@ class Ticket:
 
 
 @dataclass(slots=True)
-class Output:
+class NodeOutput:
     """The results that a Raft node has published, in order."""
 
-    items: list[Entry | Installed] = field(default_factory=list)
+    items: list[Entry | InstalledSnapshot] = field(default_factory=list)
     """Committed entries and installed snapshots, each reported once."""
     roles: list[Leadership] = field(default_factory=list)
     """Leadership changes. Becoming leader is reported only after all entries up to the term's no-op are in `items`."""

@@ -29,10 +29,10 @@ from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
-from stackd.raft.address import Address, Resolver, literal
-from stackd.raft.credentials import Credentials, checked
-from stackd.raft.handshake import MAX_HELLO_BYTES, hello_in, name_in
-from stackd.raft.links import Link, Opening
+from stackd.raft.address import Address, Resolver, parse_ip_address
+from stackd.raft.credentials import PeerCredentials, require_mutual_tls
+from stackd.raft.handshake import MAX_HELLO_BYTES, verify_hello, verify_peer_certificate
+from stackd.raft.links import PeerLink, PendingConnection
 from stackd.raft.peers import MAX_MESSAGE_BYTES, MAX_QUEUED_BYTES, Connected, Disconnected, Hello, PeerEvent, Received
 from stackd.raft.stream import Stream, StreamBroken
 
@@ -43,17 +43,17 @@ log = logging.getLogger(__name__)
 class TransportLimits:
     """Timeouts and limits of the Raft transport."""
 
-    opening_seconds: float = 3.0
+    handshake_seconds: float = 3.0
     """Timeout from dialling or accepting until the Hello arrives. It allows for a slow TLS handshake."""
     first_retry_seconds: float = 0.05
     """Initial redial delay. It doubles with each attempt, and random jitter shortens it by up to half."""
-    longest_retry_seconds: float = 1.0
+    max_retry_seconds: float = 1.0
     """Maximum redial delay, which bounds how long a restarted member waits to be dialled by peers with a lower ID."""
-    higher_waits_seconds: float = 1.0
+    higher_id_delay_seconds: float = 1.0
     """How long the member with the higher node ID waits to be dialled before it dials the peer itself."""
-    lasting_seconds: float = 5.0
+    stable_seconds: float = 5.0
     """A connection that lasted this long resets the redial backoff."""
-    strangers: int = 32
+    max_inbound_handshakes: int = 32
     """Maximum number of inbound connections that are still handshaking.
 
     A new connection evicts the oldest, so idle connections cannot lock out real members, whose handshakes take milliseconds.
@@ -65,7 +65,7 @@ class TransportLimits:
 
 DEFAULT_TRANSPORT_LIMITS = TransportLimits()
 
-REFUSALS_KNOWN = 64
+REJECTION_HISTORY = 64
 """Number of recent (address, reason) pairs remembered so that repeated connection rejections are logged only once."""
 
 
@@ -76,39 +76,39 @@ class TlsPeers:
         self,
         hello: Hello,
         listener: socket.socket,
-        credentials: Credentials,
+        credentials: PeerCredentials,
         *,
-        elsewhere: Sequence[str] = (),
+        fallback_addresses: Sequence[str] = (),
         limits: TransportLimits = DEFAULT_TRANSPORT_LIMITS,
         clock: Callable[[], float] = time.monotonic,
-        chance: random.Random | None = None,
+        rng: random.Random | None = None,
     ) -> None:
         """Initialize the transport. `fallback_addresses` ("host:port") are tried for peers not found at their own address."""
         self._hello = hello
         self._listener = listener
         self._credentials = credentials
-        self._elsewhere = elsewhere
+        self._fallback_addresses = fallback_addresses
         self._limits = limits
         self._clock = clock
-        self._chance = chance or random.Random()
-        self._links: dict[str, Link] = {}
-        self._opening: dict[int, Opening] = {}
+        self._rng = rng or random.Random()
+        self._links: dict[str, PeerLink] = {}
+        self._pending: dict[int, PendingConnection] = {}
         self._open: dict[int, tuple[str, Stream]] = {}
         self._watched: dict[int, int] = {}
         """The event mask registered with `_epoll`, by file descriptor."""
         self._events: list[PeerEvent] = []
         self._resolver = Resolver(self.wake)
         self._epoll = select.epoll()
-        self._bell = select.epoll()
+        self._idle_epoll = select.epoll()
         """The epoll set used by `idle`, which watches only the listener and the wakeup eventfd."""
         self._wake_lock = threading.Lock()
         self._wake_fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._woken = False
         self._closed = False
         self._accept_again: float | None = None
-        self._refused: deque[tuple[str, str]] = deque(maxlen=REFUSALS_KNOWN)
+        self._rejections: deque[tuple[str, str]] = deque(maxlen=REJECTION_HISTORY)
         listener.setblocking(False)
-        for waiting in (self._epoll, self._bell):
+        for waiting in (self._epoll, self._idle_epoll):
             waiting.register(listener.fileno(), select.EPOLLIN)
             waiting.register(self._wake_fd, select.EPOLLIN | select.EPOLLET)  # edge-triggered: no need to read it
 
@@ -125,32 +125,32 @@ class TlsPeers:
             stream.send(message)
             self._watch(stream)
         except StreamBroken as broken:
-            self._lose(peer, stream, broken)
+            self._on_broken(peer, stream, broken)
 
     def set_peers(self, addresses: Mapping[str, str]) -> None:
-        wanted = {peer: address for peer, address in addresses.items() if peer != self._hello.node}
+        desired = {peer: address for peer, address in addresses.items() if peer != self._hello.node}
         for peer, link in list(self._links.items()):
-            if link.address is not None and wanted.get(peer) != link.address:
-                self._cut(peer, link)
-        for peer, address in wanted.items():
-            link = self._links.setdefault(peer, Link(address, next_dial=self._clock() + self._least_wait_seconds(peer)))
+            if link.address is not None and desired.get(peer) != link.address:
+                self._remove_peer(peer, link)
+        for peer, address in desired.items():
+            link = self._links.setdefault(peer, PeerLink(address, next_dial=self._clock() + self._min_dial_delay_seconds(peer)))
             link.address = address
 
     def poll(self, timeout: float | None) -> Sequence[PeerEvent]:
         until = None if timeout is None else self._clock() + timeout
         while True:
-            due = self._do_what_is_due()
+            due = self._run_timers()
             self._select(self._wait_seconds(until, due))
             if self._events or self._woken or (until is not None and self._clock() >= until):
                 events, self._events, self._woken = self._events, [], False
                 return events
 
-    def rest(self, timeout: float | None) -> bool:
+    def idle(self, timeout: float | None) -> bool:
         streams = [link.stream for link in self._links.values()]
         is_busy = any(stream is None or stream.queued_bytes for stream in streams)
-        if is_busy or self._events or self._opening or self._accept_again is not None:
+        if is_busy or self._events or self._pending or self._accept_again is not None:
             return False
-        self._bell.poll(timeout)
+        self._idle_epoll.poll(timeout)
         return True
 
     def wake(self) -> None:
@@ -163,17 +163,17 @@ class TlsPeers:
             if self._closed:
                 return
             self._closed = True
-        for stream in [*(opening.stream for opening in self._opening.values()), *(stream for _, stream in self._open.values())]:
+        for stream in [*(pending.stream for pending in self._pending.values()), *(stream for _, stream in self._open.values())]:
             stream.close()
         self._epoll.close()
-        self._bell.close()
+        self._idle_epoll.close()
         self._listener.close()
         os.close(self._wake_fd)
         self._resolver.close()
 
-    def troubles(self) -> dict[str, str]:
+    def connection_errors(self) -> dict[str, str]:
         """Return the last connection error of each disconnected peer, for display. Thread-safe."""
-        return {peer: link.trouble for peer, link in list(self._links.items()) if link.trouble}
+        return {peer: link.error for peer, link in list(self._links.items()) if link.error}
 
     # -- One iteration of poll
 
@@ -189,58 +189,58 @@ class TlsPeers:
                 self._woken = True
             elif fd == self._listener.fileno():
                 self._accept()
-            elif fd in self._opening:
-                self._go_on_opening(self._opening[fd])
+            elif fd in self._pending:
+                self._continue_handshake(self._pending[fd])
             elif fd in self._open:
                 self._exchange(*self._open[fd], mask)
 
-    def _do_what_is_due(self) -> float | None:
+    def _run_timers(self) -> float | None:
         """Redial peers, time out handshakes and resume accepting. Return the next deadline, or None."""
-        lacking = [(peer, link) for peer, link in self._links.items() if link.stream is None]
-        if not lacking and not self._opening and self._accept_again is None:
+        disconnected = [(peer, link) for peer, link in self._links.items() if link.stream is None]
+        if not disconnected and not self._pending and self._accept_again is None:
             return None
         now = self._clock()
         self._dial_resolved(now)
-        for opening in [opening for opening in self._opening.values() if opening.until <= now]:
-            self._give_up(opening, StreamBroken("raft.peer.unreachable", "the connection attempt timed out"))
-        for peer, link in lacking:
-            if link.is_to_dial and link.next_dial <= now:
+        for pending in [pending for pending in self._pending.values() if pending.until <= now]:
+            self._abort_handshake(pending, StreamBroken("raft.peer.unreachable", "the connection attempt timed out"))
+        for peer, link in disconnected:
+            if link.needs_dial and link.next_dial <= now:
                 self._dial(peer, link, now)
         if self._accept_again is not None and self._accept_again <= now:
             self._accept_again = None
             self._epoll.register(self._listener.fileno(), select.EPOLLIN)
-        dials = [link.next_dial for _, link in lacking if link.is_to_dial]
-        ends = [opening.until for opening in self._opening.values()]
+        dials = [link.next_dial for _, link in disconnected if link.needs_dial]
+        ends = [pending.until for pending in self._pending.values()]
         return min((*dials, *ends, *filter(None, [self._accept_again])), default=None)
 
     # -- Establishing connections
 
-    def _least_wait_seconds(self, peer: str) -> float:
-        return 0.0 if self._hello.node < peer else self._limits.higher_waits_seconds
+    def _min_dial_delay_seconds(self, peer: str) -> float:
+        return 0.0 if self._hello.node < peer else self._limits.higher_id_delay_seconds
 
-    def _dial(self, peer: str, link: Link, now: float) -> None:
-        link.dialling, link.place = True, self._place_of(link)
+    def _dial(self, peer: str, link: PeerLink, now: float) -> None:
+        link.dialling, link.dialled_address = True, self._next_address(link)
         try:
-            address = literal(link.place)
+            address = parse_ip_address(link.dialled_address)
         except ValueError as exc:
             self._fail_to_dial(peer, link, StreamBroken("raft.peer.unreachable", str(exc)))
             return
         if address is None:
-            self._resolver.begin(link.place)
+            self._resolver.start_lookup(link.dialled_address)
         else:
             self._connect(peer, link, address, now)
 
-    def _place_of(self, link: Link) -> str:
+    def _next_address(self, link: PeerLink) -> str:
         """Return the next address to dial, cycling through the peer's own address and the unused fallback addresses."""
         assert link.address is not None
         found = {other.address for other in self._links.values() if other.stream is not None}
-        places = (link.address, *(place for place in self._elsewhere if place not in found))
-        return places[link.attempts % len(places)]
+        candidates = (link.address, *(candidate for candidate in self._fallback_addresses if candidate not in found))
+        return candidates[link.attempts % len(candidates)]
 
     def _dial_resolved(self, now: float) -> None:
-        for name, addresses in self._resolver.take().items():
+        for name, addresses in self._resolver.take_results().items():
             for peer, link in self._links.items():
-                if link.place != name or not link.dialling or self._is_opening(peer):
+                if link.dialled_address != name or not link.dialling or self._is_handshaking(peer):
                     continue
                 if addresses:
                     self._connect(peer, link, addresses[link.attempts % len(addresses)], now)
@@ -249,26 +249,26 @@ class TlsPeers:
                         peer, link, StreamBroken("raft.peer.unreachable", f"cannot resolve the host name in {name}")
                     )
 
-    def _is_opening(self, peer: str) -> bool:
-        return any(opening.dialled == peer for opening in self._opening.values())
+    def _is_handshaking(self, peer: str) -> bool:
+        return any(pending.dialled == peer for pending in self._pending.values())
 
-    def _connect(self, peer: str, link: Link, address: Address, now: float) -> None:
+    def _connect(self, peer: str, link: PeerLink, address: Address, now: float) -> None:
         try:
-            context = checked(self._credentials.to_dial())
-            stream = Stream(address.begin_to_connect(), context, connected=False, dialled=True)
+            context = require_mutual_tls(self._credentials.client_context())
+            stream = Stream(address.start_connect(), context, connected=False, dialled=True)
         except OSError as exc:
             self._fail_to_dial(peer, link, StreamBroken("raft.peer.unreachable", exc.strerror or str(exc)))
         except StackdError as exc:
             self._fail_to_dial(peer, link, exc)
         else:
-            self._opening[stream.fd] = Opening(stream, peer, now + self._limits.opening_seconds)
+            self._pending[stream.fd] = PendingConnection(stream, peer, now + self._limits.handshake_seconds)
             self._watch(stream)
 
     def _accept(self) -> None:
         """Accept pending connections, up to the handshake limit per call, so that established peers are not starved."""
-        for _ in range(self._limits.strangers):
+        for _ in range(self._limits.max_inbound_handshakes):
             try:
-                raw, place = self._listener.accept()
+                raw, candidate = self._listener.accept()
             except BlockingIOError:
                 return
             except OSError as exc:
@@ -276,51 +276,55 @@ class TlsPeers:
                 self._epoll.unregister(self._listener.fileno())
                 self._accept_again = self._clock() + self._limits.accept_pause_seconds
                 return
-            strangers = [opening for opening in self._opening.values() if opening.dialled is None]
-            if len(strangers) >= self._limits.strangers:
-                self._give_up(strangers[0], StreamBroken("raft.peer.closed", "too many incomplete handshakes"))
-            self._welcome(raw, place[0])
+            inbound = [pending for pending in self._pending.values() if pending.dialled is None]
+            if len(inbound) >= self._limits.max_inbound_handshakes:
+                self._abort_handshake(inbound[0], StreamBroken("raft.peer.closed", "too many incomplete handshakes"))
+            self._start_inbound_handshake(raw, candidate[0])
 
-    def _welcome(self, raw: socket.socket, caller: str) -> None:
+    def _start_inbound_handshake(self, raw: socket.socket, remote_address: str) -> None:
         try:
-            stream = Stream(raw, checked(self._credentials.to_accept()), connected=True, dialled=False)
+            stream = Stream(raw, require_mutual_tls(self._credentials.server_context()), connected=True, dialled=False)
         except (OSError, StackdError) as exc:
             raw.close()
-            self._refuse(str(exc), caller)
+            self._log_rejection(str(exc), remote_address)
             return
-        self._opening[stream.fd] = Opening(stream, None, self._clock() + self._limits.opening_seconds, caller)
+        self._pending[stream.fd] = PendingConnection(
+            stream, None, self._clock() + self._limits.handshake_seconds, remote_address
+        )
         self._watch(stream)
 
-    def _go_on_opening(self, opening: Opening) -> None:
-        stream = opening.stream
+    def _continue_handshake(self, pending: PendingConnection) -> None:
+        stream = pending.stream
         try:
             if not stream.advance():
                 self._watch(stream)
                 return
-            if not opening.name:
-                opening.name = name_in(stream.certificate(), self._credentials, self._hello.node, opening.dialled)
+            if not pending.name:
+                pending.name = verify_peer_certificate(
+                    stream.certificate(), self._credentials, self._hello.node, pending.dialled
+                )
                 stream.send(encode(self._hello))
             stream.receive()
             hello = stream.frames(MAX_HELLO_BYTES, most=1)
             if hello:
-                self._join(opening, hello_in(hello[0], self._hello, opening.name))
-            elif stream.end is not None:
-                raise stream.end
+                self._establish(pending, verify_hello(hello[0], self._hello, pending.name))
+            elif stream.error is not None:
+                raise stream.error
             else:
                 stream.flush()
                 self._watch(stream)
         except StreamBroken as broken:
-            self._give_up(opening, broken)
+            self._abort_handshake(pending, broken)
 
-    def _join(self, opening: Opening, hello: Hello) -> None:
+    def _establish(self, pending: PendingConnection, hello: Hello) -> None:
         """Register a connection whose handshake is complete, closing any previous connection to the same peer."""
-        peer, stream, dialled = hello.node, opening.stream, opening.dialled is not None
-        link = self._links.setdefault(peer, Link(None))
+        peer, stream, dialled = hello.node, pending.stream, pending.dialled is not None
+        link = self._links.setdefault(peer, PeerLink(None))
         if link.stream is not None:
             self._check_supersedes(link, dialled, peer)
             self._drop(peer, link.stream)
-        del self._opening[stream.fd]
-        link.stream, link.was_dialled, link.opened_at, link.trouble, link.place = stream, dialled, self._clock(), "", ""
+        del self._pending[stream.fd]
+        link.stream, link.was_dialled, link.opened_at, link.error, link.dialled_address = stream, dialled, self._clock(), "", ""
         if dialled:
             link.dialling = False
         self._open[stream.fd] = (peer, stream)
@@ -328,7 +332,7 @@ class TlsPeers:
         log.info("connected to Raft peer: peer=%s", peer)
         self._deliver(peer, stream)
 
-    def _check_supersedes(self, link: Link, dialled: bool, peer: str) -> None:
+    def _check_supersedes(self, link: PeerLink, dialled: bool, peer: str) -> None:
         """Reject a duplicate connection unless it wins. Both sides prefer the connection dialled by the lower node ID."""
         if dialled != link.was_dialled and dialled != (self._hello.node < peer):
             raise StreamBroken("raft.peer.closed", "already connected to this peer")
@@ -344,13 +348,13 @@ class TlsPeers:
         """Queue events for the received frames, and flush pending output."""
         try:
             self._events += [Received(peer, frame) for frame in stream.frames(MAX_MESSAGE_BYTES)]
-            if stream.end is not None:
-                raise stream.end
+            if stream.error is not None:
+                raise stream.error
             if stream.queued_bytes:
                 stream.flush()
             self._watch(stream)
         except StreamBroken as broken:
-            self._lose(peer, stream, broken)
+            self._on_broken(peer, stream, broken)
 
     def _watch(self, stream: Stream) -> None:
         interest, watched = stream.interest, self._watched.get(stream.fd)
@@ -362,7 +366,7 @@ class TlsPeers:
 
     # -- Closing connections
 
-    def _lose(self, peer: str, stream: Stream, broken: StackdError) -> None:
+    def _on_broken(self, peer: str, stream: Stream, broken: StackdError) -> None:
         """Close a broken connection, and schedule a redial if the peer has an address."""
         if stream.fd not in self._open:
             return
@@ -370,11 +374,11 @@ class TlsPeers:
         if link.address is None:
             del self._links[peer]
             return
-        if self._clock() - link.opened_at >= self._limits.lasting_seconds:
+        if self._clock() - link.opened_at >= self._limits.stable_seconds:
             link.attempts = 0
         self._retry(peer, link, broken)
 
-    def _drop(self, peer: str, stream: Stream) -> Link:
+    def _drop(self, peer: str, stream: Stream) -> PeerLink:
         del self._open[stream.fd]
         self._close(stream)
         link = self._links[peer]
@@ -382,23 +386,23 @@ class TlsPeers:
         self._events.append(Disconnected(peer))
         return link
 
-    def _give_up(self, opening: Opening, broken: StackdError) -> None:
+    def _abort_handshake(self, pending: PendingConnection, broken: StackdError) -> None:
         """Close a connection whose handshake failed, then schedule a redial or log the rejection."""
-        del self._opening[opening.stream.fd]
-        self._close(opening.stream)
-        link = self._links.get(opening.dialled or opening.name)
-        if opening.dialled is not None and link is not None:
+        del self._pending[pending.stream.fd]
+        self._close(pending.stream)
+        link = self._links.get(pending.dialled or pending.name)
+        if pending.dialled is not None and link is not None:
             link.dialling = False
             if link.stream is None:
-                self._retry(opening.dialled, link, broken)
+                self._retry(pending.dialled, link, broken)
         elif link is None or link.stream is None:
-            self._refuse(broken.message, opening.caller, opening.name)
+            self._log_rejection(broken.message, pending.remote_address, pending.name)
 
-    def _cut(self, peer: str, link: Link) -> None:
+    def _remove_peer(self, peer: str, link: PeerLink) -> None:
         """Close all connections to a peer that was removed or whose address changed."""
-        for opening in [opening for opening in self._opening.values() if peer in (opening.dialled, opening.name)]:
-            del self._opening[opening.stream.fd]
-            self._close(opening.stream)
+        for pending in [pending for pending in self._pending.values() if peer in (pending.dialled, pending.name)]:
+            del self._pending[pending.stream.fd]
+            self._close(pending.stream)
         if link.stream is not None:
             self._drop(peer, link.stream)
         del self._links[peer]
@@ -408,18 +412,18 @@ class TlsPeers:
             self._epoll.unregister(stream.fd)
         stream.close()
 
-    def _fail_to_dial(self, peer: str, link: Link, error: StackdError) -> None:
+    def _fail_to_dial(self, peer: str, link: PeerLink, error: StackdError) -> None:
         link.dialling = False
         self._retry(peer, link, error)
 
-    def _retry(self, peer: str, link: Link, error: StackdError) -> None:
+    def _retry(self, peer: str, link: PeerLink, error: StackdError) -> None:
         """Schedule a redial with backoff, and log the error if it is new. Failures at fallback addresses are not logged."""
-        delay = min(self._limits.longest_retry_seconds, self._limits.first_retry_seconds * 2.0 ** min(link.attempts, 16))
+        delay = min(self._limits.max_retry_seconds, self._limits.first_retry_seconds * 2.0 ** min(link.attempts, 16))
         link.attempts += 1
-        link.next_dial = self._clock() + max(self._least_wait_seconds(peer), delay * (0.5 + self._chance.random() / 2))
-        trouble = f"{error.message} [{error.code}]"
-        if trouble != link.trouble and link.place in ("", link.address):
-            link.trouble = trouble
+        link.next_dial = self._clock() + max(self._min_dial_delay_seconds(peer), delay * (0.5 + self._rng.random() / 2))
+        description = f"{error.message} [{error.code}]"
+        if description != link.error and link.dialled_address in ("", link.address):
+            link.error = description
             log.warning(
                 "no connection to Raft peer: peer=%s address=%s code=%s reason=%s",
                 peer,
@@ -428,8 +432,8 @@ class TlsPeers:
                 error.message,
             )
 
-    def _refuse(self, why: str, caller: str, name: str = "") -> None:
+    def _log_rejection(self, why: str, remote_address: str, name: str = "") -> None:
         """Log a rejected inbound connection, once per address and reason."""
-        if (caller, why) not in self._refused:
-            self._refused.append((caller, why))
-            log.warning("rejected a Raft connection: address=%s node=%s reason=%s", caller, name, why)
+        if (remote_address, why) not in self._rejections:
+            self._rejections.append((remote_address, why))
+            log.warning("rejected a Raft connection: address=%s node=%s reason=%s", remote_address, name, why)

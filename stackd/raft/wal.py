@@ -17,26 +17,26 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from stackd.base.errors import Unavailable
-from stackd.raft.disk import TEMPORARY, Disk, DiskFile, reason, write_all
+from stackd.raft.disk import TEMPORARY_SUFFIX, Disk, DiskFile, os_error_text, write_all
 from stackd.raft.entry import StorageFailed
-from stackd.raft.frame import LOG_MAGIC, Codec, Header, Identity, Kind, Record
-from stackd.raft.recovery import Recovered, Segment
+from stackd.raft.frame import LOG_MAGIC, FileHeader, FileRecord, Kind, RaftIdentity, RecordCodec
+from stackd.raft.recovery import RecoveredLog, Segment
 from stackd.raft.sealing import Keyring, Sealer
 from stackd.raft.state import LogState
 
 SEGMENT_BYTES = 4 * 1024 * 1024
 """Size at which a new WAL segment is started. It bounds how much data below the snapshot a restart has to read."""
 
-ROOM_WRITES = 32
+PREALLOCATE_WRITES = 32
 """Space is preallocated for this many writes of the current size, within the two bounds below.
 
 Preallocation is slow but rare. Small writes preallocate little, so a full disk is noticed early.
 """
-LEAST_ROOM_BYTES = 128 * 1024
-ROOM_PART = 2
+MIN_PREALLOCATE_BYTES = 128 * 1024
+PREALLOCATE_SEGMENT_DIVISOR = 2
 """At most 1/N of a segment is preallocated at once, because the space may never be used."""
 
-FREE_SPACE = "free some space on that disk; no acknowledged data was lost, and writes will resume automatically"
+FREE_SPACE_HINT = "free some space on that disk; no acknowledged data was lost, and writes will resume automatically"
 
 
 class LogUnusable(Unavailable):
@@ -51,15 +51,15 @@ class LogUnusable(Unavailable):
         )
 
 
-class Log:
+class WriteAheadLog:
     """An open write-ahead log. Use `create` to initialize a new log, and `resume` to open one read by `recovery.read_log`."""
 
     def __init__(
         self,
         disk: Disk,
         keys: Keyring,
-        identity: Identity,
-        recovered: Recovered,
+        identity: RaftIdentity,
+        recovered: RecoveredLog,
         file: DiskFile,
         *,
         segment_bytes: int = SEGMENT_BYTES,
@@ -71,13 +71,13 @@ class Log:
         self._state = recovered.state
         self._segments = recovered.segments
         self._file = file
-        self._bytes = self._synced_bytes = self._room_until = recovered.good_bytes
+        self._bytes = self._synced_bytes = self._preallocated_until = recovered.valid_bytes
         self._sealer = recovered.sealer
-        self._codec = Codec(_header(self._segments[-1].number, identity, self._sealer), self._sealer)
+        self._codec = RecordCodec(_header(self._segments[-1].number, identity, self._sealer), self._sealer)
         self._failed = ""
 
     @staticmethod
-    def create(disk: Disk, keys: Keyring, identity: Identity) -> None:
+    def create(disk: Disk, keys: Keyring, identity: RaftIdentity) -> None:
         """Write the first segment of an empty log. Raises OSError."""
         file, _ = _new_segment(disk, keys.current, identity, Segment(1), LogState())
         file.close()
@@ -85,8 +85,8 @@ class Log:
 
     @classmethod
     def resume(
-        cls, disk: Disk, keys: Keyring, identity: Identity, recovered: Recovered, *, segment_bytes: int = SEGMENT_BYTES
-    ) -> Log:
+        cls, disk: Disk, keys: Keyring, identity: RaftIdentity, recovered: RecoveredLog, *, segment_bytes: int = SEGMENT_BYTES
+    ) -> WriteAheadLog:
         """Reopen a recovered log for appending. Raises StorageFailed.
 
         Truncates a torn tail and syncs the last segment, because the previous process may have died between a write and its
@@ -94,13 +94,13 @@ class Log:
         """
         last = recovered.segments[-1].name
         try:
-            file = disk.extend(last)
-            file.truncate(recovered.good_bytes)
+            file = disk.open_for_append(last)
+            file.truncate(recovered.valid_bytes)
             file.sync()
-            for name in recovered.leftovers:
+            for name in recovered.obsolete_segments:
                 disk.remove(name)
         except OSError as exc:
-            raise StorageFailed(f"cannot reopen {disk.path_of(last)} for writing: {reason(exc)}") from exc
+            raise StorageFailed(f"cannot reopen {disk.path_of(last)} for writing: {os_error_text(exc)}") from exc
         return cls(disk, keys, identity, recovered, file, segment_bytes=segment_bytes)
 
     @property
@@ -113,13 +113,13 @@ class Log:
         """Return True if data has been written since the last sync."""
         return self._synced_bytes < self._bytes
 
-    def append(self, records: Sequence[Record]) -> int:
+    def append(self, records: Sequence[FileRecord]) -> int:
         """Write and sync `records`, and return their size in bytes. Raises the errors of `write` and `sync`."""
         size = self.write(records)
         self.sync()
         return size
 
-    def write(self, records: Sequence[Record]) -> int:
+    def write(self, records: Sequence[FileRecord]) -> int:
         """Write `records` and return their size in bytes. A crash before the next `sync` may lose them.
 
         Raises StorageFailed if the write fails (the log is unchanged, and the write may be retried), LogUnusable if the on-disk
@@ -127,19 +127,19 @@ class Log:
         """
         if self._failed:
             raise LogUnusable(self._failed)
-        ahead = self._state.copy()
+        next_state = self._state.copy()
         for record in records:
-            ahead.note(record)
+            next_state.apply(record)
         if self._bytes >= self._segment_bytes or self._keys.current.key_id != self._sealer.key_id:
             self._begin_segment()
         data = self._encode(records)
         self._write(data)
-        self._state = ahead
+        self._state = next_state
         self._bytes += len(data)
-        if self._bytes > self._room_until:
-            self._make_room(len(data))
+        if self._bytes > self._preallocated_until:
+            self._preallocate(len(data))
         for record in records:
-            self._segments[-1].note(record)
+            self._segments[-1].track(record)
         return len(data)
 
     def sync(self) -> None:
@@ -154,7 +154,7 @@ class Log:
 
         Raises the errors of `append`, or ValueError if the entry is not in the log.
         """
-        self.append([Record(Kind.SNAPSHOT, index, self._state.term_of(index))])
+        self.append([FileRecord(Kind.SNAPSHOT, index, self._state.term_of(index))])
         self.remove_before(index)
 
     def remove_before(self, index: int) -> None:
@@ -169,7 +169,7 @@ class Log:
     def close(self) -> None:
         self._file.close()
 
-    def _encode(self, records: Sequence[Record]) -> bytes:
+    def _encode(self, records: Sequence[FileRecord]) -> bytes:
         batch, end = [], self._bytes
         for record in records:
             batch.append(self._codec.encode(record, end, self._synced_bytes))
@@ -180,35 +180,35 @@ class Log:
         try:
             write_all(self._file, data)
         except OSError as exc:
-            self._cut_back()
-            raise StorageFailed(f"cannot write the Raft log: {reason(exc)}", hint=FREE_SPACE) from exc
+            self._undo_failed_write()
+            raise StorageFailed(f"cannot write the Raft log: {os_error_text(exc)}", hint=FREE_SPACE_HINT) from exc
 
-    def _make_room(self, written: int) -> None:
+    def _preallocate(self, written: int) -> None:
         """Preallocate zeros after the data that was just written.
 
         Syncing a write that grows the file waits for the file system's journal, including other processes' changes. Syncing an
         overwrite waits only for its own data.
         """
-        size = min(max(ROOM_WRITES * written, LEAST_ROOM_BYTES), self._segment_bytes // ROOM_PART)
+        size = min(max(PREALLOCATE_WRITES * written, MIN_PREALLOCATE_BYTES), self._segment_bytes // PREALLOCATE_SEGMENT_DIVISOR)
         try:
-            self._file.reserve(size)
+            self._file.preallocate(size)
         except OSError:
             pass  # the disk is full, so let the file grow with each write for as long as it can
-        self._room_until = self._bytes + size
+        self._preallocated_until = self._bytes + size
 
-    def _cut_back(self) -> None:
+    def _undo_failed_write(self) -> None:
         """Truncate the remains of a failed write, and sync so that a crash cannot bring back an entry reported as failed."""
         try:
-            self._cut()
+            self._truncate()
         except OSError as exc:
-            self._failed = reason(exc)
+            self._failed = os_error_text(exc)
             raise LogUnusable(self._failed) from exc
         self._sync()
 
-    def _cut(self) -> None:
+    def _truncate(self) -> None:
         """Truncate the segment at the end of its last record."""
         self._file.truncate(self._bytes)
-        self._room_until = self._bytes
+        self._preallocated_until = self._bytes
 
     def _sync(self) -> None:
         try:
@@ -216,7 +216,7 @@ class Log:
         except OSError as exc:
             # After a failed fsync, Linux drops the dirty pages and reports success next time, so a retry would acknowledge data
             # that was never written. The on-disk state is unknown, so the log must stop.
-            self._failed = reason(exc)
+            self._failed = os_error_text(exc)
             raise LogUnusable(self._failed) from exc
         self._synced_bytes = self._bytes
 
@@ -224,45 +224,45 @@ class Log:
         """Start a new segment. The previous one is truncated and synced, and stays open until the new one is in place."""
         segment, sealer = Segment(self._segments[-1].number + 1), self._keys.current
         try:
-            self._cut()
+            self._truncate()
             self._sync()
             file, size = _new_segment(self._disk, sealer, self._identity, segment, self._state)
         except OSError as exc:
-            raise StorageFailed(f"cannot create a new Raft log segment: {reason(exc)}", hint=FREE_SPACE) from exc
+            raise StorageFailed(f"cannot create a new Raft log segment: {os_error_text(exc)}", hint=FREE_SPACE_HINT) from exc
         self._file.close()
-        self._file, self._bytes, self._synced_bytes, self._room_until = file, size, size, size
+        self._file, self._bytes, self._synced_bytes, self._preallocated_until = file, size, size, size
         self._segments.append(segment)
         self._sealer = sealer
-        self._codec = Codec(_header(segment.number, self._identity, sealer), sealer)
+        self._codec = RecordCodec(_header(segment.number, self._identity, sealer), sealer)
         try:
             self._disk.sync_names()
         except OSError as exc:
-            self._failed = reason(exc)  # a crash could lose the directory entry, and with it the whole segment
+            self._failed = os_error_text(exc)  # a crash could lose the directory entry, and with it the whole segment
             raise LogUnusable(self._failed) from exc
 
 
-def _header(number: int, identity: Identity, sealer: Sealer) -> Header:
-    return Header(LOG_MAGIC, number, 0, identity, sealer.key_id)
+def _header(number: int, identity: RaftIdentity, sealer: Sealer) -> FileHeader:
+    return FileHeader(LOG_MAGIC, number, 0, identity, sealer.key_id)
 
 
-def _new_segment(disk: Disk, sealer: Sealer, identity: Identity, segment: Segment, state: LogState) -> tuple[DiskFile, int]:
+def _new_segment(disk: Disk, sealer: Sealer, identity: RaftIdentity, segment: Segment, state: LogState) -> tuple[DiskFile, int]:
     """Create a segment with its header and START record, sync it, and rename it into place. Return the file and its size.
 
     The caller must sync the directory. Raises OSError, and leaves no partial file.
     """
     header = _header(segment.number, identity, sealer)
-    opening = header.encode()
-    opening += Codec(header, sealer).encode(state.opening(), len(opening), 0)
-    temporary = segment.name + TEMPORARY
+    prefix = header.encode()
+    prefix += RecordCodec(header, sealer).encode(state.start_record(), len(prefix), 0)
+    temporary = segment.name + TEMPORARY_SUFFIX
     if temporary in disk.names():  # left by a crash or by a failed cleanup
         disk.remove(temporary)
     file = disk.create(temporary)
     try:
-        write_all(file, opening)
+        write_all(file, prefix)
         file.sync()
         disk.rename(temporary, segment.name)
     except OSError:
         file.close()
         disk.remove(temporary)
         raise
-    return file, len(opening)
+    return file, len(prefix)

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from stackd.base.errors import StackdError
 
-_PRIVATE = "AGE-SECRET-KEY-1"
+_PRIVATE_KEY_PREFIX = "AGE-SECRET-KEY-1"
 
 
 def new_identity() -> str:
@@ -29,22 +29,22 @@ def recipient_of(identity: str) -> str:
     try:
         return str(pyrage.x25519.Identity.from_str(identity).to_public())
     except pyrage.IdentityError as exc:
-        hint = f"copy the entire key, which begins with {_PRIVATE}"
+        hint = f"copy the entire key, which begins with {_PRIVATE_KEY_PREFIX}"
         raise StackdError("security.age.key", "invalid or incomplete age private key", hint=hint) from exc
 
 
-def identities_in(text: str) -> tuple[str, ...]:
+def parse_identities(text: str) -> tuple[str, ...]:
     """Return the age private keys in an `age-keygen` file.
 
     Raises StackdError("security.age.key") if there is no key or a key is invalid.
     """
-    found = tuple(line.strip() for line in text.splitlines() if line.strip().upper().startswith(_PRIVATE))
-    for identity in found:
+    identities = tuple(line.strip() for line in text.splitlines() if line.strip().upper().startswith(_PRIVATE_KEY_PREFIX))
+    for identity in identities:
         recipient_of(identity)
-    if not found:
-        hint = f"run `age-keygen` to create a key; the key line begins with {_PRIVATE}"
+    if not identities:
+        hint = f"run `age-keygen` to create a key; the key line begins with {_PRIVATE_KEY_PREFIX}"
         raise StackdError("security.age.key", "no age private key found in the input", hint=hint)
-    return found
+    return identities
 
 
 def encrypt(data: bytes, recipient: str) -> str:

@@ -31,33 +31,33 @@ from stackd.security.tokens import base36_digest
 ROOT_NAME = "stackd-ca"
 ROOT_LIFE_NS = Duration(20 * 365 * DAY)
 NODE_LIFE_NS = Duration(90 * DAY)
-LEAST_LIFE_NS = Duration(HOUR)
+MIN_LIFE_NS = Duration(HOUR)
 """Minimum certificate lifetime. A shorter one would cause constant renewals."""
-LEAST_ROOT_LIFE_NS = Duration(365 * DAY)
+MIN_ROOT_LIFE_NS = Duration(365 * DAY)
 BACKDATED_NS = Duration(HOUR)
 """Certificates are backdated by this much, so that a node with a slow clock accepts a newly issued one."""
 
-_FIT = "use a root certificate without path length or name constraints; `openssl req -x509` creates one"
+_USABLE_ROOT_HINT = "use a root certificate without path length or name constraints; `openssl req -x509` creates one"
 
 
 @dataclass(frozen=True, slots=True)
-class Root:
+class RootCertificate:
     """A root CA certificate without its private key. `pem` contains exactly one certificate."""
 
     pem: bytes
 
     @classmethod
-    def parse(cls, pem: bytes, now: Instant) -> Root:
+    def parse(cls, pem: bytes, now: Instant) -> RootCertificate:
         """Parse and validate a user-supplied root certificate.
 
         Raises StackdError with security.root.damaged (not exactly one PEM certificate), .not_a_root (not a self-signed CA) or
         .expiring (valid for less than a year).
         """
-        certificate = _single(pem)
+        certificate = _parse_single_certificate(pem)
         _public_key(certificate)
         if not _is_root(certificate):
             raise StackdError("security.root.not_a_root", "the certificate is not a self-signed certificate authority")
-        if certificate.not_valid_after_utc < _utc(Instant(now + LEAST_ROOT_LIFE_NS)):
+        if certificate.not_valid_after_utc < _utc(Instant(now + MIN_ROOT_LIFE_NS)):
             until = certificate.not_valid_after_utc.date().isoformat()
             raise StackdError(
                 "security.root.expiring", f"the root certificate expires on {until}; it must be valid for at least a year"
@@ -65,7 +65,7 @@ class Root:
         return cls(certificate.public_bytes(serialization.Encoding.PEM))
 
     @classmethod
-    def trusted_by_digest(cls, pems: bytes, digest: str) -> Root:
+    def trusted_by_digest(cls, pems: bytes, digest: str) -> RootCertificate:
         """Return the root in `pems` that matches a join token's digest. Raises StackdError("security.root.other") if none
         does.
         """
@@ -86,41 +86,45 @@ class Root:
     @property
     def digest(self) -> str:
         """Return the certificate's SHA-256 digest in base 36, as used in join tokens."""
-        return base36_digest(hashlib.sha256(_single(self.pem).public_bytes(serialization.Encoding.DER)).digest())
+        return base36_digest(
+            hashlib.sha256(_parse_single_certificate(self.pem).public_bytes(serialization.Encoding.DER)).digest()
+        )
 
     @property
     def public_key_id(self) -> str:
         """Return the ID of the root's public key, which its cross-signed form shares. See `CertificateInfo.issuer_key`."""
-        return key_id(_public_key(_single(self.pem)))
+        return key_id(_public_key(_parse_single_certificate(self.pem)))
 
 
-class Authority:
+class CertificateAuthority:
     """A root certificate with its private key, used to issue certificates.
 
     `intermediate` is the cross-signed root. It is set during root rotation, while nodes may still trust only the old root, and
     is appended to each issued certificate.
     """
 
-    def __init__(self, root: Root, key: ec.EllipticCurvePrivateKey, intermediate: bytes = b"") -> None:
+    def __init__(self, root: RootCertificate, key: ec.EllipticCurvePrivateKey, intermediate: bytes = b"") -> None:
         self.root = root
         self.intermediate = intermediate
-        self._certificate = _single(root.pem)
+        self._certificate = _parse_single_certificate(root.pem)
         self._key = key
 
     def __repr__(self) -> str:
         return f"Authority({self.root.public_key_id})"
 
     @classmethod
-    def create(cls, now: Instant) -> Authority:
+    def create(cls, now: Instant) -> CertificateAuthority:
         """Create a CA with a new key and a self-signed root certificate."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, ROOT_NAME)])
-        builder = _as_authority(_valid(x509.CertificateBuilder(), now, ROOT_LIFE_NS), key.public_key(), name, name)
+        builder = _with_ca_extensions(
+            _with_validity(x509.CertificateBuilder(), now, ROOT_LIFE_NS), key.public_key(), name, name
+        )
         certificate = builder.sign(key, hashes.SHA256())
-        return cls(Root(certificate.public_bytes(serialization.Encoding.PEM)), key)
+        return cls(RootCertificate(certificate.public_bytes(serialization.Encoding.PEM)), key)
 
     @classmethod
-    def load(cls, root: Root, key_pem: bytes, intermediate: bytes = b"") -> Authority:
+    def load(cls, root: RootCertificate, key_pem: bytes, intermediate: bytes = b"") -> CertificateAuthority:
         """Load a CA from its root and PEM key. Raises StackdError with security.root.key_damaged or .key_other (key
         mismatch).
         """
@@ -135,21 +139,23 @@ class Authority:
         return cls(root, key, intermediate)
 
     @classmethod
-    def given(cls, root_pem: bytes, key_pem: bytes, now: Instant) -> Authority:
+    def from_user_root(cls, root_pem: bytes, key_pem: bytes, now: Instant) -> CertificateAuthority:
         """Load a user-supplied root certificate and key, after checking that nodes would accept the certificates it issues.
 
         The check includes a chain through a cross-signed future root. Raises the errors of `RootCertificate.parse` and `load`,
         or StackdError("security.root.unfit").
         """
-        authority = cls.load(Root.parse(root_pem, now), key_pem)
-        somebody, request = NodeIdentity(NodeId("n"), Role.MANAGER, "c"), NodeKey.create().request()
-        for signer, ability in ((authority, "nodes"), (authority.cross_sign(cls.create(now)), "a replacement root")):
+        authority = cls.load(RootCertificate.parse(root_pem, now), key_pem)
+        test_identity, request = NodeIdentity(NodeId("n"), Role.MANAGER, "c"), NodeKey.create().request()
+        for signer, subject in ((authority, "nodes"), (authority.cross_sign(cls.create(now)), "a replacement root")):
             try:
-                verify_certificate(signer.issue(request, somebody, now), authority.root.pem, now)
+                verify_certificate(signer.issue(request, test_identity, now), authority.root.pem, now)
             except StackdError as exc:
                 reason = f": {str(exc.__cause__).rpartition(': ')[2]}" if exc.__cause__ else ""
                 raise StackdError(
-                    "security.root.unfit", f"this root CA cannot issue valid certificates for {ability}{reason}", hint=_FIT
+                    "security.root.unfit",
+                    f"this root CA cannot issue valid certificates for {subject}{reason}",
+                    hint=_USABLE_ROOT_HINT,
                 ) from exc
         return authority
 
@@ -172,38 +178,40 @@ class Authority:
         The certificate never outlives the root. `extra_sans` are additional IP addresses and DNS names under which the node
         acts as a server. Raises StackdError("security.request.bad").
         """
-        request = _checked_request(request_pem)
+        request = _parse_verified_request(request_pem)
         names: list[x509.GeneralName] = [x509.DNSName(name) for name in identity.server_names]
-        names += map(_place, places)
+        names += map(_subject_alt_name, places)
         usages = [ExtendedKeyUsageOID.CLIENT_AUTH, *([ExtendedKeyUsageOID.SERVER_AUTH] if names else [])]
-        builder = _valid(x509.CertificateBuilder(), now, max(life_ns, LEAST_LIFE_NS), self._certificate.not_valid_after_utc)
+        builder = _with_validity(
+            x509.CertificateBuilder(), now, max(life_ns, MIN_LIFE_NS), self._certificate.not_valid_after_utc
+        )
         builder = (
             builder.subject_name(subject_of(identity))
             .issuer_name(self._certificate.subject)
             .public_key(request.public_key())
             .serial_number(x509.random_serial_number())
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_usage(signs_certificates=False), critical=True)
+            .add_extension(_key_usage(signs_certificates=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
             .add_extension(x509.SubjectAlternativeName(names or [x509.DirectoryName(subject_of(identity))]), critical=False)
-            .add_extension(_authority_key(self._certificate), critical=False)
+            .add_extension(_authority_key_identifier(self._certificate), critical=False)
         )
         leaf = builder.sign(self._key, hashes.SHA256())
         return leaf.public_bytes(serialization.Encoding.PEM) + self.intermediate
 
-    def cross_sign(self, new: Authority) -> Authority:
+    def cross_sign(self, new: CertificateAuthority) -> CertificateAuthority:
         """Return the CA `new` with an intermediate signed by this CA, so that holders of this root accept its certificates."""
-        its = new._certificate
-        end = min(its.not_valid_after_utc, self._certificate.not_valid_after_utc)
+        new_certificate = new._certificate
+        end = min(new_certificate.not_valid_after_utc, self._certificate.not_valid_after_utc)
         builder = (
             x509.CertificateBuilder()
-            .not_valid_before(max(its.not_valid_before_utc, self._certificate.not_valid_before_utc))
+            .not_valid_before(max(new_certificate.not_valid_before_utc, self._certificate.not_valid_before_utc))
             .not_valid_after(end)
         )
-        builder = _as_authority(builder, new._key.public_key(), its.subject, self._certificate.subject)
-        builder = builder.add_extension(_authority_key(self._certificate), critical=False)
-        crossed = builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
-        return Authority(new.root, new._key, crossed)
+        builder = _with_ca_extensions(builder, new._key.public_key(), new_certificate.subject, self._certificate.subject)
+        builder = builder.add_extension(_authority_key_identifier(self._certificate), critical=False)
+        cross_signed = builder.sign(self._key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+        return CertificateAuthority(new.root, new._key, cross_signed)
 
 
 def key_id(key: ec.EllipticCurvePublicKey) -> str:
@@ -211,14 +219,14 @@ def key_id(key: ec.EllipticCurvePublicKey) -> str:
     return x509.SubjectKeyIdentifier.from_public_key(key).digest.hex()
 
 
-def _place(text: str) -> x509.GeneralName:
+def _subject_alt_name(text: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(text))
     except ValueError:
         return x509.DNSName(text)
 
 
-def _single(pem: bytes) -> x509.Certificate:
+def _parse_single_certificate(pem: bytes) -> x509.Certificate:
     try:
         certificates = x509.load_pem_x509_certificates(pem)
     except ValueError as exc:
@@ -236,26 +244,26 @@ def _is_root(certificate: x509.Certificate) -> bool:
         return False
 
 
-def _checked_request(pem: bytes) -> x509.CertificateSigningRequest:
+def _parse_verified_request(pem: bytes) -> x509.CertificateSigningRequest:
     """Parse a certificate signing request, and verify that it is signed by its own elliptic-curve key."""
     try:
         request = x509.load_pem_x509_csr(pem)
-        sound = request.is_signature_valid and isinstance(request.public_key(), ec.EllipticCurvePublicKey)
+        is_valid = request.is_signature_valid and isinstance(request.public_key(), ec.EllipticCurvePublicKey)
     except (ValueError, UnsupportedAlgorithm) as exc:
         raise StackdError("security.request.bad", f"cannot parse the certificate request: {exc}") from exc
-    if not sound:
+    if not is_valid:
         raise StackdError("security.request.bad", "the certificate request is not signed by its own elliptic-curve key")
     return request
 
 
-def _valid(
+def _with_validity(
     builder: x509.CertificateBuilder, now: Instant, life_ns: Duration, latest: datetime | None = None
 ) -> x509.CertificateBuilder:
     end = _utc(Instant(now + life_ns))
     return builder.not_valid_before(_utc(Instant(now - BACKDATED_NS))).not_valid_after(min(end, latest) if latest else end)
 
 
-def _as_authority(
+def _with_ca_extensions(
     builder: x509.CertificateBuilder, key: ec.EllipticCurvePublicKey, subject: x509.Name, issuer: x509.Name
 ) -> x509.CertificateBuilder:
     return (
@@ -264,12 +272,12 @@ def _as_authority(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .add_extension(x509.BasicConstraints(ca=True, path_length=1), critical=True)
-        .add_extension(_usage(signs_certificates=True), critical=True)
+        .add_extension(_key_usage(signs_certificates=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
 
-def _authority_key(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
+def _authority_key_identifier(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
     """Return the authority key identifier for `issuer`, which distinguishes roots that have the same name."""
     return x509.AuthorityKeyIdentifier.from_issuer_public_key(_public_key(issuer))
 
@@ -281,7 +289,7 @@ def _public_key(certificate: x509.Certificate) -> ec.EllipticCurvePublicKey:
     return key
 
 
-def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
+def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=True,
         key_cert_sign=signs_certificates,

@@ -67,7 +67,7 @@ Identity = NodeIdentity | UserIdentity
 
 
 @dataclass(frozen=True, slots=True)
-class Presented:
+class CertificateInfo:
     """The identity, validity period and issuer key of a parsed certificate."""
 
     identity: Identity
@@ -89,8 +89,8 @@ class Presented:
     @property
     def name(self) -> str:
         """Return the certificate's subject for display: "node ID" or "user NAME"."""
-        one = self.identity
-        return f"node {one.node_id}" if isinstance(one, NodeIdentity) else f"user {one.name}"
+        identity = self.identity
+        return f"node {identity.node_id}" if isinstance(identity, NodeIdentity) else f"user {identity.name}"
 
     def expired(self, now: Instant) -> bool:
         return now >= self.not_after
@@ -133,9 +133,9 @@ class NodeKey:
             serialization.Encoding.PEM
         )  # fmt: skip
 
-    def owns(self, certificate_pem: bytes) -> bool:
+    def matches_certificate(self, certificate_pem: bytes) -> bool:
         """Return True if the first certificate in the PEM data was issued for this key."""
-        return _first(certificate_pem).public_key() == self._key.public_key()
+        return _parse_first_certificate(certificate_pem).public_key() == self._key.public_key()
 
 
 def subject_of(identity: Identity) -> x509.Name:
@@ -155,14 +155,14 @@ def subject_of(identity: Identity) -> x509.Name:
     )
 
 
-def same_key(request_pem: bytes, certificate_pem: bytes) -> bool:
+def request_matches_certificate(request_pem: bytes, certificate_pem: bytes) -> bool:
     """Return True if the signing request proves possession of the certificate's private key.
 
     Raises StackdError with security.request.bad or security.certificate.bad.
     """
     try:
         request = x509.load_pem_x509_csr(request_pem)
-        return request.is_signature_valid and request.public_key() == _first(certificate_pem).public_key()
+        return request.is_signature_valid and request.public_key() == _parse_first_certificate(certificate_pem).public_key()
     except (ValueError, UnsupportedAlgorithm) as exc:
         raise StackdError("security.request.bad", f"cannot parse the certificate request: {exc}") from exc
 
@@ -178,11 +178,11 @@ def node_id_of(request_pem: bytes) -> NodeId:
         raise StackdError("security.request.bad", f"cannot parse the certificate request: {exc}") from exc
     encoded = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
     digest = hashlib.sha256(b"stackd/v1/node id" + encoded).digest()
-    return NodeId(new_id(_Bits(int.from_bytes(digest))))
+    return NodeId(new_id(_FixedEntropy(int.from_bytes(digest))))
 
 
 @dataclass(frozen=True, slots=True)
-class _Bits:
+class _FixedEntropy:
     """An `Entropy` source that returns the bits of a fixed number."""
 
     number: int
@@ -191,10 +191,10 @@ class _Bits:
         return self.number % (1 << k)
 
 
-def read_certificate(pem: bytes) -> Presented:
+def read_certificate(pem: bytes) -> CertificateInfo:
     """Parse the first certificate in `pem` without verifying its signature. Raises StackdError("security.certificate.bad")."""
-    certificate = _first(pem)
-    return Presented(
+    certificate = _parse_first_certificate(pem)
+    return CertificateInfo(
         identity=_identity(certificate.subject),
         serial=certificate.serial_number,
         not_before=_instant(certificate.not_valid_before_utc),
@@ -203,41 +203,41 @@ def read_certificate(pem: bytes) -> Presented:
     )
 
 
-def verify_certificate(pem: bytes, roots: bytes, now: Instant) -> Presented:
+def verify_certificate(pem: bytes, roots: bytes, now: Instant) -> CertificateInfo:
     """Parse a certificate and verify that it is valid at `now` and chains to one of `roots` (PEM).
 
     Intermediates may follow the certificate in `pem`. Raises StackdError with security.certificate.bad, .expired or .untrusted.
     """
-    presented = read_certificate(pem)
-    if presented.expired(now):
-        raise StackdError("security.certificate.expired", f"the certificate of {presented.name} has expired")
-    certificate, *rest = x509.load_pem_x509_certificates(pem)
+    info = read_certificate(pem)
+    if info.expired(now):
+        raise StackdError("security.certificate.expired", f"the certificate of {info.name} has expired")
+    certificate, *intermediates = x509.load_pem_x509_certificates(pem)
     moment = datetime.fromtimestamp(now / SECOND, certificate.not_valid_after_utc.tzinfo)
     try:
         store = Store(x509.load_pem_x509_certificates(roots))
         policy = PolicyBuilder().store(store).time(moment)
-        policy = policy.extension_policies(ca_policy=_AUTHORITIES, ee_policy=ExtensionPolicy.webpki_defaults_ee())
-        policy.build_client_verifier().verify(certificate, rest)
+        policy = policy.extension_policies(ca_policy=_CA_EXTENSION_POLICY, ee_policy=ExtensionPolicy.webpki_defaults_ee())
+        policy.build_client_verifier().verify(certificate, intermediates)
     except (VerificationError, InvalidSignature, ValueError) as exc:
-        why = f"the certificate of {presented.name} is not signed by this cluster"
-        raise StackdError("security.certificate.untrusted", why) from exc
-    return presented
+        message = f"the certificate of {info.name} is not signed by this cluster"
+        raise StackdError("security.certificate.untrusted", message) from exc
+    return info
 
 
-def _signs(_policy: Policy, _certificate: x509.Certificate, extension: x509.BasicConstraints) -> None:
+def _require_ca(_policy: Policy, _certificate: x509.Certificate, extension: x509.BasicConstraints) -> None:
     if not extension.ca:
         raise ValueError("the issuer is not a certificate authority")
 
 
-def _may_sign(_policy: Policy, _certificate: x509.Certificate, extension: x509.KeyUsage | None) -> None:
+def _require_cert_sign(_policy: Policy, _certificate: x509.Certificate, extension: x509.KeyUsage | None) -> None:
     if extension is not None and not extension.key_cert_sign:
         raise ValueError("the issuer's key usage does not allow signing certificates")
 
 
-_AUTHORITIES = (
+_CA_EXTENSION_POLICY = (
     ExtensionPolicy.webpki_defaults_ca()
-    .require_present(x509.BasicConstraints, Criticality.AGNOSTIC, _signs)
-    .may_be_present(x509.KeyUsage, Criticality.AGNOSTIC, _may_sign)
+    .require_present(x509.BasicConstraints, Criticality.AGNOSTIC, _require_ca)
+    .may_be_present(x509.KeyUsage, Criticality.AGNOSTIC, _require_cert_sign)
 )
 """Extension policy for CA certificates: Web PKI rules, except that key usage is optional.
 
@@ -246,33 +246,33 @@ only where the CA's own certificate is to be validated.
 """
 
 
-def renew_at(presented: Presented, seed: int) -> Instant:
+def renew_at(info: CertificateInfo, seed: int) -> Instant:
     """Return the time to renew a certificate, between 50% and 80% of its lifetime.
 
     The time depends on `seed`, so nodes that joined together do not renew together (semantics 20).
     """
-    life = presented.not_after - presented.not_before
-    share = Random(f"{presented.serial}/{seed}").uniform(0.5, 0.8)
-    return Instant(presented.not_before + round(life * share))
+    lifetime = info.not_after - info.not_before
+    fraction = Random(f"{info.serial}/{seed}").uniform(0.5, 0.8)
+    return Instant(info.not_before + round(lifetime * fraction))
 
 
 RETRY_FIRST_NS = Duration(5 * SECOND)
-RETRY_MOST_NS = Duration(3600 * SECOND)
+RETRY_MAX_NS = Duration(3600 * SECOND)
 
 
 def retry_after(attempt: int) -> Duration:
     """Return the backoff delay after failed renewal number `attempt`, counted from 1."""
-    return Duration(min(RETRY_MOST_NS, RETRY_FIRST_NS * 2 ** min(attempt - 1, 20)))
+    return Duration(min(RETRY_MAX_NS, RETRY_FIRST_NS * 2 ** min(attempt - 1, 20)))
 
 
-def issuer_of(root: bytes) -> tuple[bytes, bytes]:
+def issuer_name_and_key(root: bytes) -> tuple[bytes, bytes]:
     """Return the subject and public key of a root certificate, both in DER."""
-    certificate, encoding = _first(root), serialization.Encoding.DER
+    certificate, encoding = _parse_first_certificate(root), serialization.Encoding.DER
     key = certificate.public_key().public_bytes(encoding, serialization.PublicFormat.SubjectPublicKeyInfo)
     return certificate.subject.public_bytes(), key
 
 
-def _first(pem: bytes) -> x509.Certificate:
+def _parse_first_certificate(pem: bytes) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificates(pem)[0]
     except ValueError as exc:

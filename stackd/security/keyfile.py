@@ -28,30 +28,30 @@ _VERSION = 2
 _MAX_BYTES = 256 * 1024
 """Maximum size of a key file, far above the size after a thousand key rotations."""
 
-_FROM_BACKUP = "restore the key file from a backup"
+_RESTORE_HINT = "restore the key file from a backup"
 
 
-class Wrapped(Record):
+class WrappedKey(Record):
     """A key encrypted with the key-encryption key."""
 
     key_id: str
     sealed: bytes
 
 
-class Contents(Record):
+class KeyFileContents(Record):
     """The contents of a key file. With autolock, `kek` is empty and the user holds the key-encryption key."""
 
     kek_id: str
     kek: bytes
-    cluster: Wrapped
-    logs: tuple[Wrapped, ...]
+    cluster: WrappedKey
+    logs: tuple[WrappedKey, ...]
     """This node's log keys, oldest first. The last one encrypts new files; the others decrypt existing files."""
 
 
-_decode_contents = decoder(Contents).decode
+_decode_contents = decoder(KeyFileContents).decode
 
 
-def read(path: Path) -> Contents | bytes:
+def read(path: Path) -> KeyFileContents | bytes:
     """Read a key file and return its contents, or the raw root key for a version 1 file.
 
     Raises StackdError with security.key.missing, .unreadable, .wrong_mode, .damaged or .newer_version.
@@ -59,8 +59,8 @@ def read(path: Path) -> Contents | bytes:
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except FileNotFoundError as exc:
-        why = f"key file {path} is missing; the data directory cannot be decrypted without it"
-        raise StackdError("security.key.missing", why, hint=_FROM_BACKUP) from exc
+        message = f"key file {path} is missing; the data directory cannot be decrypted without it"
+        raise StackdError("security.key.missing", message, hint=_RESTORE_HINT) from exc
     except OSError as exc:
         raise StackdError("security.key.unreadable", f"cannot read key file {path}: {exc.strerror}") from exc
     with os.fdopen(descriptor, "rb") as file:
@@ -68,47 +68,47 @@ def read(path: Path) -> Contents | bytes:
         return parse(str(path), file.read(_MAX_BYTES))
 
 
-def parse(name: str, content: bytes) -> Contents | bytes:
+def parse(name: str, content: bytes) -> KeyFileContents | bytes:
     """Parse the bytes of a key file. `name` identifies the file in error messages.
 
     Raises StackdError with security.key.damaged or .newer_version.
     """
-    damaged = StackdError("security.key.damaged", f"{name} is not a valid stackd key file", hint=_FROM_BACKUP)
+    damaged = StackdError("security.key.damaged", f"{name} is not a valid stackd key file", hint=_RESTORE_HINT)
     try:
         tag, version, third, fourth = content.decode().strip().split(":")
         if tag == _TAG and version.isdigit() and int(version) > _VERSION:
-            why = f"{name} was written by a newer version of stackd"
-            raise StackdError("security.key.newer_version", why, hint="upgrade stackd")
+            message = f"{name} was written by a newer version of stackd"
+            raise StackdError("security.key.newer_version", message, hint="upgrade stackd")
         if version == str(_FIRST_VERSION):
-            return _parse_first(content, base64.b64decode(third, validate=True))
-        contents: Contents = _decode_contents(base64.b64decode(fourth, validate=True))
+            return _parse_version_1(content, base64.b64decode(third, validate=True))
+        contents: KeyFileContents = _decode_contents(base64.b64decode(fourth, validate=True))
     except (ValueError, msgspec.DecodeError) as exc:  # invalid UTF-8, field count, base64 or record
         raise damaged from exc
-    if content.strip() != form(contents).strip() or not contents.logs:
+    if content.strip() != serialize(contents).strip() or not contents.logs:
         raise damaged
     return contents
 
 
-def form(contents: Contents) -> bytes:
+def serialize(contents: KeyFileContents) -> bytes:
     """Encode `contents` in the key file format."""
     plain = encode(contents)
     return f"{_TAG}:{_VERSION}:{_checksum(plain)}:{base64.b64encode(plain).decode()}\n".encode()
 
 
-def create(path: Path, contents: Contents) -> None:
+def create(path: Path, contents: KeyFileContents) -> None:
     """Create a key file with mode 0600, atomically and durably.
 
     Raises StackdError("security.key.exists") or ("security.key.not_written").
     """
-    _put(path, contents, replacing=False)
+    _write_atomically(path, contents, replacing=False)
 
 
-def replace(path: Path, contents: Contents) -> None:
+def replace(path: Path, contents: KeyFileContents) -> None:
     """Replace the key file atomically. Raises StackdError("security.key.not_written")."""
-    _put(path, contents, replacing=True)
+    _write_atomically(path, contents, replacing=True)
 
 
-def _parse_first(content: bytes, key: bytes) -> bytes:
+def _parse_version_1(content: bytes, key: bytes) -> bytes:
     text = base64.b64encode(key).decode()
     if len(key) != KEY_BYTES or content.strip() != f"{_TAG}:{_FIRST_VERSION}:{text}:{_checksum(key)}".encode():
         raise ValueError("invalid key length or checksum")
@@ -131,11 +131,11 @@ def _check_mode(path: Path, status: os.stat_result) -> None:
         )
 
 
-def _put(path: Path, contents: Contents, *, replacing: bool) -> None:
+def _write_atomically(path: Path, contents: KeyFileContents, *, replacing: bool) -> None:
     temporary = path.with_name(f"{path.name}.{secrets.token_hex(4)}.tmp")
     try:
         try:
-            _write_durably(temporary, form(contents))
+            _write_durably(temporary, serialize(contents))
             if replacing:
                 temporary.rename(path)
             else:

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from stackd.base.errors import StackdError
 from stackd.security import keyfile
-from stackd.security.keyfile import Contents, Wrapped
+from stackd.security.keyfile import KeyFileContents, WrappedKey
 from stackd.security.keys import KEY_BYTES, AesGcmSealer, Purpose, RootKey
 
 _UNLOCK_PREFIX = "stackd-unlock-1-"
@@ -48,7 +48,7 @@ class LogKeys:
 class NodeKeys:
     """The decrypted keys of a node's key file. Use `create`, `open` or `parse` to get an instance."""
 
-    def __init__(self, path: Path, contents: Contents, kek: RootKey) -> None:
+    def __init__(self, path: Path, contents: KeyFileContents, kek: RootKey) -> None:
         wrapper = kek.sealer(Purpose.WRAP)
         self._path = path
         self._contents = contents
@@ -66,7 +66,7 @@ class NodeKeys:
         Raises StackdError("security.key.exists") or ("security.key.not_written").
         """
         kek = RootKey.generate()
-        contents = _contents(kek, cluster or RootKey.generate(), [secrets.token_bytes(KEY_BYTES)], store_kek=True)
+        contents = _wrap_keys(kek, cluster or RootKey.generate(), [secrets.token_bytes(KEY_BYTES)], store_kek=True)
         keyfile.create(path, contents)
         return cls(path, contents, kek)
 
@@ -77,10 +77,10 @@ class NodeKeys:
         Raises the errors of `keyfile.read`, security.key.locked if an unlock key is required, .wrong_unlock_key or
         .bad_unlock_key if `unlock_key` is incorrect, or .damaged if decryption fails. Nothing is changed on error.
         """
-        found = keyfile.read(path)
-        if isinstance(found, Contents):
-            return cls(path, found, _kek(path, found, unlock_key))
-        contents, kek = _brought_up_to_date(found)
+        parsed = keyfile.read(path)
+        if isinstance(parsed, KeyFileContents):
+            return cls(path, parsed, _resolve_kek(path, parsed, unlock_key))
+        contents, kek = _upgrade_version_1(parsed)
         keyfile.replace(path, contents)
         return cls(path, contents, kek)
 
@@ -90,10 +90,10 @@ class NodeKeys:
 
         `path` is where later changes are saved; this method writes nothing.
         """
-        found = keyfile.parse("the copy of the key file", content)
-        if isinstance(found, Contents):
-            return cls(path, found, _kek(path, found, unlock_key))
-        contents, kek = _brought_up_to_date(found)
+        parsed = keyfile.parse("the copy of the key file", content)
+        if isinstance(parsed, KeyFileContents):
+            return cls(path, parsed, _resolve_kek(path, parsed, unlock_key))
+        contents, kek = _upgrade_version_1(parsed)
         return cls(path, contents, kek)
 
     @property
@@ -103,14 +103,14 @@ class NodeKeys:
 
     def copy(self) -> bytes:
         """Return the key file's bytes for inclusion in a backup. Unless autolock is on, they expose every key."""
-        return keyfile.form(self._contents)
+        return keyfile.serialize(self._contents)
 
     def copy_to(self, path: Path) -> NodeKeys:
         """Create a key file at `path` for another node, with the same cluster key and autolock setting and a new log key.
 
         Raises StackdError("security.key.exists") or ("security.key.not_written").
         """
-        contents = _contents(self._kek, self.cluster, [secrets.token_bytes(KEY_BYTES)], store_kek=not self.autolock)
+        contents = _wrap_keys(self._kek, self.cluster, [secrets.token_bytes(KEY_BYTES)], store_kek=not self.autolock)
         keyfile.create(path, contents)
         return NodeKeys(path, contents, self._kek)
 
@@ -119,7 +119,7 @@ class NodeKeys:
 
         Raises StackdError("security.key.not_written"), and changes nothing in that case.
         """
-        self._wrap_anew(RootKey.generate(), store_kek=True)
+        self._rewrap(RootKey.generate(), store_kek=True)
 
     def lock(self, unlock_key: str = "") -> str:
         """Turn autolock on or change the unlock key, and return the unlock key. It is not stored anywhere.
@@ -128,10 +128,10 @@ class NodeKeys:
         .bad_unlock_key, and changes nothing in that case.
         """
         kek = _parse_unlock_key(unlock_key) if unlock_key else RootKey.generate()
-        self._wrap_anew(kek, store_kek=False)
-        return _form_unlock_key(kek)
+        self._rewrap(kek, store_kek=False)
+        return _format_unlock_key(kek)
 
-    def follow(self, unlock_key: str) -> bool:
+    def set_unlock_key(self, unlock_key: str) -> bool:
         """Lock the key file with `unlock_key`, or turn autolock off if it is "". Return True if anything changed.
 
         Raises the errors of `lock`.
@@ -146,22 +146,22 @@ class NodeKeys:
         self.lock(unlock_key)
         return True
 
-    def _wrap_anew(self, kek: RootKey, *, store_kek: bool) -> None:
+    def _rewrap(self, kek: RootKey, *, store_kek: bool) -> None:
         wrapper = self._kek.sealer(Purpose.WRAP)
         logs = [_unwrap(self._path, wrapper, log, _LOG) for log in self._contents.logs]
-        contents = _contents(kek, self.cluster, logs, store_kek=store_kek)
+        contents = _wrap_keys(kek, self.cluster, logs, store_kek=store_kek)
         keyfile.replace(self._path, contents)
         self._contents, self._kek = contents, kek
 
 
 def new_unlock_key() -> str:
     """Generate a new unlock key."""
-    return _form_unlock_key(RootKey.generate())
+    return _format_unlock_key(RootKey.generate())
 
 
-def _contents(kek: RootKey, cluster: RootKey, logs: Collection[bytes], *, store_kek: bool) -> Contents:
+def _wrap_keys(kek: RootKey, cluster: RootKey, logs: Collection[bytes], *, store_kek: bool) -> KeyFileContents:
     wrapper = kek.sealer(Purpose.WRAP)
-    return Contents(
+    return KeyFileContents(
         kek_id=kek.key_id,
         kek=kek.material if store_kek else b"",
         cluster=_wrap(wrapper, cluster.key_id, cluster.material, _CLUSTER),
@@ -169,47 +169,47 @@ def _contents(kek: RootKey, cluster: RootKey, logs: Collection[bytes], *, store_
     )
 
 
-def _brought_up_to_date(root: bytes) -> tuple[Contents, RootKey]:
+def _upgrade_version_1(root: bytes) -> tuple[KeyFileContents, RootKey]:
     """Convert a version 1 key, which served as the root of both the cluster key and the log key, to the current format."""
     kek, cluster = RootKey.generate(), RootKey(root)
-    return _contents(kek, cluster, [cluster.derive(Purpose.LOG)], store_kek=True), kek
+    return _wrap_keys(kek, cluster, [cluster.derive(Purpose.LOG)], store_kek=True), kek
 
 
-def _wrap(wrapper: AesGcmSealer, key_id: str, material: bytes, role: bytes) -> Wrapped:
-    return Wrapped(key_id=key_id, sealed=wrapper.seal(material, role + b":" + key_id.encode()))
+def _wrap(wrapper: AesGcmSealer, key_id: str, material: bytes, role: bytes) -> WrappedKey:
+    return WrappedKey(key_id=key_id, sealed=wrapper.seal(material, role + b":" + key_id.encode()))
 
 
-def _unwrap(path: Path, wrapper: AesGcmSealer, wrapped: Wrapped, role: bytes) -> bytes:
+def _unwrap(path: Path, wrapper: AesGcmSealer, wrapped: WrappedKey, role: bytes) -> bytes:
     try:
         return wrapper.open(wrapped.sealed, role + b":" + wrapped.key_id.encode())
     except StackdError as exc:
-        why = f"cannot decrypt key {wrapped.key_id} in {path}"
-        raise StackdError("security.key.damaged", why, hint="restore the key file from a backup") from exc
+        message = f"cannot decrypt key {wrapped.key_id} in {path}"
+        raise StackdError("security.key.damaged", message, hint="restore the key file from a backup") from exc
 
 
-def _kek(path: Path, contents: Contents, unlock_key: str) -> RootKey:
+def _resolve_kek(path: Path, contents: KeyFileContents, unlock_key: str) -> RootKey:
     """Return the key-encryption key from the key file or, with autolock, from `unlock_key`."""
     if contents.kek:
         if len(contents.kek) != KEY_BYTES:
             raise StackdError("security.key.damaged", f"{path} is not a valid stackd key file")
         return RootKey(contents.kek)
     if not unlock_key:
-        why = f"the keys in {path} are locked"
+        message = f"the keys in {path} are locked"
         raise StackdError(
-            "security.key.locked", why, hint="start with the unlock key that was shown when autolock was turned on"
+            "security.key.locked", message, hint="start with the unlock key that was shown when autolock was turned on"
         )
     kek = _parse_unlock_key(unlock_key)
     if kek.key_id != contents.kek_id:
-        why = f"wrong unlock key for {path}"
+        message = f"wrong unlock key for {path}"
         raise StackdError(
-            "security.key.wrong_unlock_key", why, hint="use the newest unlock key; it changes with every rotation"
+            "security.key.wrong_unlock_key", message, hint="use the newest unlock key; it changes with every rotation"
         )
     return kek
 
 
-def _form_unlock_key(kek: RootKey) -> str:
+def _format_unlock_key(kek: RootKey) -> str:
     """Format an unlock key for the user: base32, which avoids easily confused characters, with a checksum."""
-    text = base64.b32encode(kek.material + _check(kek.material)).decode().rstrip("=").lower()
+    text = base64.b32encode(kek.material + _unlock_key_checksum(kek.material)).decode().rstrip("=").lower()
     return _UNLOCK_PREFIX + text
 
 
@@ -226,10 +226,10 @@ def _parse_unlock_key(text: str) -> RootKey:
     except ValueError as exc:  # not ASCII or not base32
         raise bad from exc
     material, check = raw[:KEY_BYTES], raw[KEY_BYTES:]
-    if len(material) != KEY_BYTES or check != _check(material):
+    if len(material) != KEY_BYTES or check != _unlock_key_checksum(material):
         raise bad
     return RootKey(material)
 
 
-def _check(material: bytes) -> bytes:
+def _unlock_key_checksum(material: bytes) -> bytes:
     return hashlib.sha256(b"stackd/v1/unlock key" + material).digest()[:_CHECK_BYTES]

@@ -24,7 +24,7 @@ from stackd.base.ids import BlobDigest
 
 KEY_BYTES = 32
 NONCE_BYTES = 12
-_NAME_LENGTH = 32
+_DIGEST_LENGTH = 32
 
 
 class Purpose(enum.StrEnum):
@@ -53,7 +53,7 @@ class RootKey:
         if len(material) != KEY_BYTES:
             raise ValueError(f"a root key must be {KEY_BYTES} bytes long")
         self._material = material
-        self._naming = self.derive(Purpose.NAME)
+        self._digest_key = self.derive(Purpose.NAME)
         self._blobs = self.sealer(Purpose.BLOB)
 
     @classmethod
@@ -82,12 +82,12 @@ class RootKey:
         # The material is already uniformly random, so HKDF's extract step (RFC 5869, section 3.3) is not needed.
         return HKDFExpand(SHA256(), KEY_BYTES, f"stackd/v1/{purpose}".encode()).derive(self._material)
 
-    def name_secret(self, data: bytes) -> BlobDigest:
+    def secret_digest(self, data: bytes) -> BlobDigest:
         """Return a secret's digest: an HMAC of its content, as 32 hexadecimal characters.
 
         Equal content has equal digests. Computing one requires the key, so a digest cannot be used to guess passwords offline.
         """
-        return BlobDigest(hmac.new(self._naming, data, hashlib.sha256).hexdigest()[:_NAME_LENGTH])
+        return BlobDigest(hmac.new(self._digest_key, data, hashlib.sha256).hexdigest()[:_DIGEST_LENGTH])
 
     def seal_blob(self, data: bytes, digest: BlobDigest) -> bytes:
         """Encrypt a blob, with its digest as associated data."""

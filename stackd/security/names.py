@@ -20,7 +20,7 @@ from stackd.base.errors import StackdError
 from stackd.base.time import DAY, SECOND, Duration, Instant
 from stackd.security.authority import BACKDATED_NS, key_id
 
-ENDINGS = ("localhost", "test", "internal")
+PRIVATE_TLDS = ("localhost", "test", "internal")
 """Top-level domains reserved for private use (by RFC 6761, and by ICANN for `internal`)."""
 
 ROOT_LIFE_NS = Duration(10 * 365 * DAY)
@@ -30,9 +30,9 @@ _PEM = serialization.Encoding.PEM
 _KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
 
 
-def is_own(host: str) -> bool:
+def is_private_name(host: str) -> bool:
     """Return True if `host` is under a private top-level domain, so that the internal CA issues its certificate."""
-    return host.rpartition(".")[2] in ENDINGS
+    return host.rpartition(".")[2] in PRIVATE_TLDS
 
 
 def new_root(cluster: str, now: Instant) -> tuple[bytes, bytes]:
@@ -42,8 +42,8 @@ def new_root(cluster: str, now: Instant) -> tuple[bytes, bytes]:
     builder = (
         _builder(name, name, key.public_key(), now, ROOT_LIFE_NS)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(_usage(signs=True), critical=True)
-        .add_extension(x509.NameConstraints([x509.DNSName(ending) for ending in ENDINGS], None), critical=True)
+        .add_extension(_key_usage(signs=True), critical=True)
+        .add_extension(x509.NameConstraints([x509.DNSName(tld) for tld in PRIVATE_TLDS], None), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     )
     return builder.sign(key, hashes.SHA256()).public_bytes(_PEM), _key_pem(key)
@@ -61,7 +61,7 @@ def issue(root_pem: bytes, root_key: bytes, host: str, now: Instant) -> tuple[by
     builder = (
         _builder(x509.Name([]), root.subject, key.public_key(), now, LEAF_LIFE_NS)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(_usage(signs=False), critical=True)
+        .add_extension(_key_usage(signs=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
         .add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=True)
         .add_extension(x509.AuthorityKeyIdentifier(identifier, None, None), critical=False)
@@ -70,7 +70,7 @@ def issue(root_pem: bytes, root_key: bytes, host: str, now: Instant) -> tuple[by
 
 
 @lru_cache(256)
-def end_of(pem: bytes) -> Instant:
+def certificate_expiry(pem: bytes) -> Instant:
     """Return the expiry time of the first certificate in a PEM bundle, which must include its private key.
 
     Raises StackdError("security.chain.bad").
@@ -104,7 +104,7 @@ def _builder(
     )
 
 
-def _usage(*, signs: bool) -> x509.KeyUsage:
+def _key_usage(*, signs: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=not signs,
         key_cert_sign=signs,

@@ -12,10 +12,10 @@ from typing import Any, Protocol
 
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Instant
-from stackd.security.identity import Presented, identity_of
+from stackd.security.identity import CertificateInfo, identity_of
 
 
-class Material(Protocol):
+class CertificateBundle(Protocol):
     """A certificate, its private key and the trusted root certificates, all as PEM."""
 
     @property
@@ -26,7 +26,7 @@ class Material(Protocol):
     def roots(self) -> bytes: ...
 
 
-def mutual_context(material: Material, *, server: bool) -> ssl.SSLContext:
+def mutual_context(material: CertificateBundle, *, server: bool) -> ssl.SSLContext:
     """Return a mutual TLS context that presents our certificate and requires one from a trusted root.
 
     Host names are not checked; the caller must check the peer's identity. Raises StackdError("security.certificate.bad").
@@ -35,28 +35,28 @@ def mutual_context(material: Material, *, server: bool) -> ssl.SSLContext:
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(cadata=material.roots.decode())
-    return _finished(context, material)
+    return _load_certificate(context, material)
 
 
-def server_context(newest: Callable[[], Material]) -> ssl.SSLContext:
+def server_context(current_material: Callable[[], CertificateBundle]) -> ssl.SSLContext:
     """Return a server TLS context that does not request client certificates.
 
     `current_material` is called for each connection, so the certificate can be replaced while the server runs.
     """
     contexts: dict[bytes, ssl.SSLContext] = {}
 
-    def present() -> ssl.SSLContext:
-        material = newest()
+    def current_context() -> ssl.SSLContext:
+        material = current_material()
         if material.certificate not in contexts:
             contexts.clear()
-            contexts[material.certificate] = _finished(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), material)
+            contexts[material.certificate] = _load_certificate(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), material)
         return contexts[material.certificate]
 
-    def choose(connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
-        connection.context = present()
+    def select_context(connection: ssl.SSLObject, _name: str | None, _context: ssl.SSLContext) -> None:
+        connection.context = current_context()
 
-    first = _finished(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), newest())
-    first.sni_callback = choose
+    first = _load_certificate(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), current_material())
+    first.sni_callback = select_context
     return first
 
 
@@ -80,7 +80,7 @@ def unverified_context() -> ssl.SSLContext:
     return context
 
 
-def read_verified(certificate: Mapping[str, Any]) -> Presented:
+def read_verified(certificate: Mapping[str, Any]) -> CertificateInfo:
     """Parse a peer certificate that TLS has verified, given in the format of `ssl.SSLSocket.getpeercert`.
 
     That format omits the issuer's key ID. Raises StackdError("security.certificate.bad").
@@ -91,7 +91,7 @@ def read_verified(certificate: Mapping[str, Any]) -> Presented:
         return [value for name, value in subject if name == key]
 
     identity = identity_of(values("organizationName"), values("organizationalUnitName"), values("commonName"))
-    return Presented(
+    return CertificateInfo(
         identity=identity,
         serial=int(certificate["serialNumber"], 16),
         not_before=_instant(certificate["notBefore"]),
@@ -104,7 +104,7 @@ def _instant(text: str) -> Instant:
     return Instant(ssl.cert_time_to_seconds(text) * SECOND)
 
 
-def _finished(context: ssl.SSLContext, material: Material) -> ssl.SSLContext:
+def _load_certificate(context: ssl.SSLContext, material: CertificateBundle) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     descriptor = os.memfd_create("certificate", os.MFD_CLOEXEC)
     try:

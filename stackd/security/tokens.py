@@ -22,7 +22,7 @@ _VERSION = "1"
 _DIGEST_LENGTH = 50
 _SECRET_LENGTH = 25
 _SECRET_BYTES = 16
-_FORM = re.compile(rf"{_PREFIX}-(\d+)-([0-9a-z]{{{_DIGEST_LENGTH}}})-([0-9a-z]{{{_SECRET_LENGTH}}})")
+_TOKEN_PATTERN = re.compile(rf"{_PREFIX}-(\d+)-([0-9a-z]{{{_DIGEST_LENGTH}}})-([0-9a-z]{{{_SECRET_LENGTH}}})")
 _DIGITS = "0123456789abcdefghijklmnopqrstuvwxyz"
 
 
@@ -42,20 +42,20 @@ class JoinToken:
     @classmethod
     def parse(cls, text: str) -> JoinToken:
         """Parse a join token. Raises StackdError with security.token.bad or .newer_version."""
-        found = _FORM.fullmatch(text.strip())
-        if found is None:
+        match = _TOKEN_PATTERN.fullmatch(text.strip())
+        if match is None:
             raise StackdError(
                 "security.token.bad",
                 "invalid or incomplete join token",
                 hint="print the token again on a manager: stackd cluster join-token worker",
             )
-        if found[1] != _VERSION:
+        if match[1] != _VERSION:
             raise StackdError(
                 "security.token.newer_version",
                 "the join token was created by a newer version of stackd",
                 hint="upgrade stackd on this node",
             )
-        return cls(found[2], found[3])
+        return cls(match[2], match[3])
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,7 +26,7 @@ from stackd.engine.state.view import View
 from stackd.engine.step import Decision
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.staging import deploy, prepare
-from stackd.raft.ensemble import Ensemble, Pace
+from stackd.raft.ensemble import Ensemble, EnsembleTiming
 from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.simulation.checker import Checker, differing
 from stackd.simulation.data import Data
@@ -40,7 +40,7 @@ from stackd.spec.stack import StackSpec
 
 T = TypeVar("T")
 
-PACE = Pace(commit_seconds=0.001, lag_seconds=(0.0, 0.3), snapshot_entries=60)
+PACE = EnsembleTiming(commit_seconds=0.001, lag_seconds=(0.0, 0.3), snapshot_entries=60)
 """Consensus timing. Snapshots are frequent, so that a restart usually loads a snapshot and then replays a log."""
 
 ANSWER_SECONDS = 30.0
@@ -64,7 +64,7 @@ class SimulatedCluster:
     reason.
     """
 
-    def __init__(self, seed: int, *, nodes: int = 3, managers: int = 1, pace: Pace = PACE) -> None:
+    def __init__(self, seed: int, *, nodes: int = 3, managers: int = 1, pace: EnsembleTiming = PACE) -> None:
         self.seed = seed
         self.decided: Counter[str] = Counter()
         self.key = RootKey(bytes(KEY_BYTES))

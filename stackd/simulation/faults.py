@@ -206,9 +206,9 @@ class Faults:
     async def _separate(self, *, leader: bool) -> None:
         async with self._managers_busy:
             if manager := self._manager(leader=leader):
-                self._cluster.log.cut(manager.name)
+                self._cluster.log.partition(manager.name)
                 await self._last()
-                self._cluster.log.join(manager.name)
+                self._cluster.log.heal_partition(manager.name)
 
     async def _depose_leader(self) -> None:
         async with self._managers_busy:

@@ -13,7 +13,7 @@ from typing import Any
 
 from stackd.engine.slots import advance, reap, rollout, update
 from stackd.manager.core.cluster_time import SLOWEST
-from stackd.raft.ensemble import Pace
+from stackd.raft.ensemble import EnsembleTiming
 from stackd.simulation.branches import Branches
 from stackd.simulation.cluster import SimulatedCluster
 from stackd.simulation.corners import CORNERS, GRAIN, NODES, SEED
@@ -96,7 +96,7 @@ class Outcome:
 async def history(seed: int, *, changes: int = CHANGES, faults: int = FAULTS) -> Outcome:
     """Simulate random changes and faults for `seed`, and return the result. Raises Violation if a check fails."""
     shape = Shape.of(seed)
-    pace = Pace(commit_seconds=0.001, lag_seconds=(0.0, 0.3), snapshot_entries=60)
+    pace = EnsembleTiming(commit_seconds=0.001, lag_seconds=(0.0, 0.3), snapshot_entries=60)
     recorder = Recorder()
     cluster = SimulatedCluster(seed, nodes=shape.nodes, managers=shape.managers, pace=pace)
     cluster.checker.observers.append(recorder.observe)

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from stackd.base.records import Pairs
-from stackd.base.sizes import binary_size, clock_time
+from stackd.base.sizes import format_binary_size, format_short_duration
 
 _SECTIONS = {
     "mode": "deploy.mode",
@@ -119,11 +119,11 @@ def _words(field: str, text: str) -> str:
         return text
     number = int(text)
     if field.endswith("_ns"):
-        return clock_time(number / 1e9)
+        return format_short_duration(number / 1e9)
     if field.endswith("nano_cpus"):
         return f"{number / 1e9:g}"
     if field.endswith("memory_bytes"):
-        return binary_size(number) or "0"
+        return format_binary_size(number) or "0"
     return text
 
 

@@ -11,7 +11,7 @@ import enum
 from typing import Annotated, ClassVar
 
 from stackd.base.ids import BlobDigest
-from stackd.base.levels import since, word_since
+from stackd.base.levels import members_since, since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import MINUTE, SECOND, Duration
 
@@ -357,7 +357,7 @@ class WhenLost(enum.StrEnum):
     RESTORE = "restore"
 
 
-word_since(5, WhenLost.RESTORE)
+members_since(5, WhenLost.RESTORE)
 
 
 class Keep(Record):

@@ -29,8 +29,8 @@ from pathlib import Path
 from tests.simulation.raft.linearizability import NEVER, Operation, Read, Write, why_not_linearizable
 from tests.support.hosts.namespaces import Host, Network, network_of_hosts
 from tests.support.pki.certificates import Authority
-from tests.support.raft.member_process import Order, Settings
-from tests.support.raft.process_cluster import Cluster, Lost, MemberProcess, until
+from tests.support.raft.member_process import ControlRequest, Settings
+from tests.support.raft.process_cluster import CallFailed, Cluster, MemberProcess, until
 
 MEMBERS = "abc"
 PORT = 4400
@@ -67,7 +67,7 @@ class Recorder:
             self.failovers.append(time.monotonic() - self.leaderless_since)
             self.leaderless_since = None
 
-    def note_failed(self, lost: Lost) -> None:
+    def note_failed(self, lost: CallFailed) -> None:
         self.unknown += lost.unknown
         self.refused += not lost.unknown
 
@@ -96,7 +96,7 @@ class Clients:
             try:
                 await target.kv.put(changes, PATIENCE_SECONDS)
                 self._recorder.note_acknowledged(key)
-            except Lost as lost:
+            except CallFailed as lost:
                 self._recorder.note_failed(lost)
                 self._turn_from(target, chance)
                 await asyncio.sleep(0.02)
@@ -118,7 +118,7 @@ class Clients:
             else:
                 action = Write(value)
                 await target.kv.put([(key, value.encode())], PATIENCE_SECONDS)
-        except Lost as lost:
+        except CallFailed as lost:
             self._recorder.note_failed(lost)
             self._turn_from(target, chance)
             if value is not None and lost.unknown:
@@ -163,7 +163,7 @@ class Ground:
     def revive(self) -> None:
         """Restart the members that exited on their own, as a service supervisor would."""
         for member in self.cluster.members:
-            if member.has_given_up:
+            if member.has_failed:
                 member.start()
 
     def heal(self) -> None:
@@ -284,8 +284,8 @@ class Chaos:
 
     async def _slow_disk(self) -> None:
         victim, _ = await self._victim()
-        await self._order(victim, Order(sync_seconds=self._chance.uniform(0.02, 0.5)))
-        self._later(self._chance.uniform(0.5, 2.0), lambda: self._order_soon(victim, Order()))
+        await self._order(victim, ControlRequest(sync_seconds=self._chance.uniform(0.02, 0.5)))
+        self._later(self._chance.uniform(0.5, 2.0), lambda: self._order_soon(victim, ControlRequest()))
 
     async def _fill_disk(self) -> None:
         victim, _ = await self._victim()
@@ -298,13 +298,13 @@ class Chaos:
 
     async def _fail_disk(self) -> None:
         victim, _ = await self._victim()
-        await self._order(victim, Order(fail_syncs=True))
+        await self._order(victim, ControlRequest(fail_syncs=True))
 
-    async def _order(self, member: MemberProcess, order: Order) -> None:
-        with contextlib.suppress(Lost):
+    async def _order(self, member: MemberProcess, order: ControlRequest) -> None:
+        with contextlib.suppress(CallFailed):
             await member.kv.do(order)
 
-    def _order_soon(self, member: MemberProcess, order: Order) -> None:
+    def _order_soon(self, member: MemberProcess, order: ControlRequest) -> None:
         self._lasting.add(asyncio.create_task(self._order(member, order)))
 
     def _later(self, seconds: float, undo: Callable[[], object]) -> None:
@@ -384,7 +384,7 @@ async def _more_than(recorder: Recorder, written: int) -> bool | None:
 
 
 def _said(what: str, members: Sequence[MemberProcess]) -> str:
-    return "\n".join([what, *(f"--- log of {member.name}\n{member.said()}" for member in members)])
+    return "\n".join([what, *(f"--- log of {member.name}\n{member.log_tail()}" for member in members)])
 
 
 def main(arguments: Sequence[str] = ()) -> int:

@@ -22,7 +22,7 @@ FILES = {
     "raft/log-*, START": "stackd.raft.state:_Opening",
     "raft/log-*, MEMBERS": "stackd.raft.membership:Membership",
     "raft/identity.json": "stackd.raft.directory:_IdentityFile",
-    "key": "stackd.security.keyfile:Contents",
+    "key": "stackd.security.keyfile:KeyFileContents",
     "node.json": "stackd.daemon.state.identity:Identity",
     "tls/authority": "stackd.engine.state.model:Authority",
     "sealed_secrets of the authority": "stackd.manager.auth.issuer:_Secrets",

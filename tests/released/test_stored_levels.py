@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from stackd.base.levels import _WORDS, _kinds_in, _newer_fields
+from stackd.base.levels import _MEMBER_LEVELS, _newer_fields, _types_in
 from stackd.base.records import Record
 from stackd.engine.state.model import Row
 from tests.released.facts import read
@@ -19,13 +19,13 @@ from tests.released.releases import RECORDED, RELEASES
 def stored_kinds() -> set[Any]:
     """Return every record type and enum that occurs in the replicated state."""
     found: set[Any] = set()
-    left = list(_kinds_in(Row))
+    left = list(_types_in(Row))
     while left:
         kind = left.pop()
         if kind not in found:
             found.add(kind)
             fields = structs.fields(kind) if issubclass(kind, Record) else ()
-            left += [inner for field in fields for inner in _kinds_in(field.type)]
+            left += [inner for field in fields for inner in _types_in(field.type)]
     return found
 
 
@@ -37,12 +37,12 @@ def named(kind: type) -> str:
 @pytest.mark.parametrize("release", RELEASES)
 def test_stored_records_fields_and_enum_values_added_since_a_release_declare_a_feature_level(release: str) -> None:
     before = read((RECORDED / release / "offer.txt").read_text())
-    unmarked, rows = [], _kinds_in(Row)
+    unmarked, rows = [], _types_in(Row)
     for kind in stored_kinds():
         is_known = any(name.startswith((f"{named(kind)}.", f"{named(kind)} ")) for name in before)
         if issubclass(kind, enum.Enum):
             new = [word for word in kind if is_known and f"{named(kind)} {word.value}" not in before]
-            unmarked += [f"the enum value {word!r}" for word in new if word not in _WORDS]
+            unmarked += [f"the enum value {word!r}" for word in new if word not in _MEMBER_LEVELS]
         elif not is_known:
             unmarked += [f"the record {named(kind)}"] if kind in rows and kind.needs_level == 1 else []
         else:

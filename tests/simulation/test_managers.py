@@ -52,14 +52,14 @@ def test_follower_and_partitioned_leader_make_no_decisions() -> None:
             with pytest.raises(NotLeader):
                 await follower.writer.submit(ScaleService(name="shop_web", replicas=5, principal=SYSTEM))
             former = cluster.leader
-            cluster.log.cut(former.name)
+            cluster.log.partition(former.name)
             await asyncio.sleep(2)
             assert cluster.leader is not former
             before = former.writer.view.index
             await asyncio.sleep(60)
             assert former.writer.view.index == before, "no entry is committed without a quorum"
             assert cluster.view.index > before
-            cluster.log.join(former.name)
+            cluster.log.heal_partition(former.name)
             async with asyncio.timeout(1):
                 while former.writer.view.index != cluster.view.index:
                     await asyncio.sleep(0.01)
@@ -180,7 +180,7 @@ def test_command_can_be_retried_after_the_leader_is_partitioned() -> None:
             scale = ScaleService(name="shop_web", replicas=4, principal=SYSTEM)
             asking = asyncio.create_task(cluster.submit(scale))
             await asyncio.sleep(0)
-            cluster.log.cut(cluster.leader.name)
+            cluster.log.partition(cluster.leader.name)
             assert isinstance(await asking, Applied)
             await cluster.settle()
             assert len(what_runs(cluster)) == 4

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from stackd.base.errors import StackdError
-from stackd.content.carrier import Carrier
+from stackd.content.carrier import ContentFetcher
 from stackd.engine.state.values import PushedImage
 from stackd.images.reference import stored_name
 
@@ -19,10 +19,10 @@ class PushedImages:
     def __init__(self) -> None:
         self._known: dict[str, PushedImage] = {}
         self._turn = asyncio.Lock()
-        self._carrier: Carrier | None = None
+        self._carrier: ContentFetcher | None = None
         self._is_manager: Callable[[], bool] = lambda: False
 
-    def connect(self, carrier: Carrier, is_manager: Callable[[], bool]) -> None:
+    def connect(self, carrier: ContentFetcher, is_manager: Callable[[], bool]) -> None:
         """Set the `carrier` that fetches archives. On a manager, archives are kept because other nodes fetch them from
         there.
         """
@@ -47,6 +47,6 @@ class PushedImages:
         """
         assert self._carrier is not None
         async with self._turn:
-            yield await self._carrier.bring(image.content)
+            yield await self._carrier.ensure_local(image.content)
             if not self._is_manager():
                 await asyncio.to_thread(self._carrier.store.remove, image.content)

@@ -17,7 +17,7 @@ import msgspec
 
 from stackd.base.errors import StackdError
 from stackd.content.archive import ROOT, unpack
-from stackd.content.carrier import Carrier
+from stackd.content.carrier import ContentFetcher
 from stackd.spec.mounts import contents_of
 from stackd.spec.stack import TaskSpec
 
@@ -48,7 +48,7 @@ class FetchedFiles:
     there.
     """
 
-    def __init__(self, directory: Path, carrier: Carrier, is_manager: Callable[[], bool]) -> None:
+    def __init__(self, directory: Path, carrier: ContentFetcher, is_manager: Callable[[], bool]) -> None:
         self._directory = directory
         self._carrier = carrier
         self._is_manager = is_manager
@@ -69,7 +69,7 @@ class FetchedFiles:
         for mount in spec.container.mounts:
             while mount.content and not (self._directory / mount.content).is_dir():
                 try:
-                    archive = await self._carrier.bring(mount.content)
+                    archive = await self._carrier.ensure_local(mount.content)
                 except StackdError as error:
                     message = f"cannot fetch {mount.source}: {error.message}"
                     raise StackdError(error.code, message, hint=error.hint, retry=error.retry) from error

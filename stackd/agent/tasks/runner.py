@@ -26,7 +26,7 @@ from stackd.agent.executor.pid_limit import is_out_of_processes
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
 from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, StackdError, TaskFault
-from stackd.base.texts import both_ends
+from stackd.base.texts import truncate_middle
 from stackd.base.time import Clock, Instant
 from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.status import TaskStatus
@@ -364,7 +364,7 @@ class Worker:
         try:
             async with asyncio.timeout(LAST_LINES_SECONDS):
                 async for block in self.controller.logs(follow=False, tail=LAST_LINES, since=Instant(0)):
-                    lines += (both_ends(line.line.decode(errors="replace").strip(), LAST_LINE_LENGTH) for line in block)
+                    lines += (truncate_middle(line.line.decode(errors="replace").strip(), LAST_LINE_LENGTH) for line in block)
         except Exception as exc:  # the task's failure must be reported regardless
             log.info("failed to read a task's last log lines: task=%s error=%s", self.assignment.name, exc)
         return tuple(filter(None, lines))

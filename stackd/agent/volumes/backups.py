@@ -27,7 +27,7 @@ from stackd.api.agent.volumes import BackUp, BackupMade, Restore
 from stackd.backup.restic import Made, Restic
 from stackd.backup.snapshots import NODE, WHOLE
 from stackd.base.errors import Retry, StackdError
-from stackd.base.texts import both_ends
+from stackd.base.texts import truncate_middle
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.taskstate import TaskState
 
@@ -151,7 +151,7 @@ class VolumeKeeper:
         finally:
             await running.close()
         if code:
-            text = both_ends(" ".join(said.decode(errors="replace").split()), SAID_CHARACTERS)
+            text = truncate_middle(" ".join(said.decode(errors="replace").split()), SAID_CHARACTERS)
             raise StackdError("backup.before.failed", f"the pre-backup command exited with code {code}: {text}")
 
     async def restore(self, restic: Restic, order: Restore, tell: Tell) -> bool:

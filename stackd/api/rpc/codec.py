@@ -14,7 +14,7 @@ import msgspec
 
 from stackd.api.rpc.method import Message
 from stackd.base.errors import NotFound, Position, Refused, StackdError, Unavailable
-from stackd.base.texts import both_ends
+from stackd.base.texts import truncate_middle
 
 CONTROL_SERVICE = "stackd.v1.Control"
 DISPATCHER_SERVICE = "stackd.v1.Dispatcher"
@@ -73,8 +73,8 @@ def failure_of(error: StackdError) -> Failure:
     return Failure(
         kind=kind,
         code=error.code,
-        message=both_ends(error.message, TEXT_LIMIT),
-        hint=both_ends(error.hint or "", TEXT_LIMIT),
+        message=truncate_middle(error.message, TEXT_LIMIT),
+        hint=truncate_middle(error.hint or "", TEXT_LIMIT),
         file=position.file[:TEXT_LIMIT],
         line=position.line,
         column=position.column,

@@ -26,7 +26,7 @@ from stackd.api.rpc import codec
 from stackd.api.rpc.codec import Failure
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.base.errors import Refused, StackdError, Unavailable
-from stackd.security.authority import Root
+from stackd.security.authority import RootCertificate
 from stackd.security.identity import AUTHORITY_NAME
 from stackd.security.tls import client_context, server_context, unverified_context
 from stackd.security.tokens import JoinToken
@@ -244,7 +244,7 @@ async def _verified_roots(address: str, token: JoinToken) -> bytes:
     answer = await _ask(address, unverified_context(), AUTHORITY_NAME, RootRequest())
     if not isinstance(answer, RootAnswer):
         raise StackdError("api.message.malformed", f"{address} sent an unexpected response")
-    return Root.trusted_by_digest(answer.roots, token.digest).pem
+    return RootCertificate.trusted_by_digest(answer.roots, token.digest).pem
 
 
 async def _ask(address: str, context: ssl.SSLContext, server_name: str, question: Question) -> Answer:

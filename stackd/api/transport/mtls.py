@@ -19,7 +19,7 @@ import grpc.aio
 from stackd.api.rpc import codec
 from stackd.base.errors import Refused, Unavailable
 from stackd.engine.state.values import Role
-from stackd.security.identity import NodeIdentity, Presented, read_certificate
+from stackd.security.identity import CertificateInfo, NodeIdentity, read_certificate
 
 MANAGER_NAME = "stackd-manager"
 """The server name in every manager's certificate, regardless of the manager's address."""
@@ -103,7 +103,7 @@ class TlsMaterial:
 class Peer:
     """The remote end of a call, as identified by its certificate."""
 
-    presented: Presented
+    presented: CertificateInfo
     address: str
 
     @property

@@ -41,7 +41,7 @@ def warning_lines(warnings: Iterable[WarningView]) -> list[str]:
 
 def both_ends(text: str, width: int) -> str:
     """Collapse `text` to one line and shorten it to `width` characters by cutting out the middle."""
-    return texts.both_ends(" ".join(text.split()), width)
+    return texts.truncate_middle(" ".join(text.split()), width)
 
 
 def list_document(kind: str, items: Iterable[object]) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from stackd.api.views import NodeView
-from stackd.base.sizes import binary_size
+from stackd.base.sizes import format_binary_size
 from stackd.base.time import Instant
 from stackd.cli.render.formats import page, table
 from stackd.cli.render.humanize import SHORT_ID, until
@@ -82,8 +82,8 @@ def _cpus(one: NodeView) -> str:
 
 
 def _memory(one: NodeView) -> str:
-    reserved = f" ({binary_size(one.reserved_memory_bytes)} reserved)" if one.reserved_memory_bytes else ""
-    return f"{binary_size(one.memory_bytes)}{reserved}"
+    reserved = f" ({format_binary_size(one.reserved_memory_bytes)} reserved)" if one.reserved_memory_bytes else ""
+    return f"{format_binary_size(one.memory_bytes)}{reserved}"
 
 
 def _platform(one: NodeView) -> str:

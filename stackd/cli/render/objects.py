@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from stackd.api.control.service import ConfigDetail
 from stackd.api.views import AttachmentView, ConfigView, NetworkNodeView, NetworkView, SecretView, VolumeView
-from stackd.base.sizes import binary_size
+from stackd.base.sizes import format_binary_size
 from stackd.base.time import Instant
 from stackd.cli.render.formats import page, table
 from stackd.cli.render.humanize import SHORT_ID, ago, yes_no
@@ -80,7 +80,7 @@ def _node_of(one: VolumeView) -> str:
 def config_table(configs: Sequence[ConfigView], now: Instant, *, wide: bool) -> str:
     headers: tuple[str, ...] = ("ID", "NAME", "SIZE", "SERVICES", "CREATED", "UPDATED")
     rows: list[tuple[str, ...]] = [
-        (one.id[:SHORT_ID], one.name, binary_size(one.size_bytes), _services(one.services), *_times(one, now))
+        (one.id[:SHORT_ID], one.name, format_binary_size(one.size_bytes), _services(one.services), *_times(one, now))
         for one in configs
     ]
     if wide:
@@ -159,7 +159,7 @@ def config_page(detail: ConfigDetail, now: Instant) -> str:
             "Stack": one.stack,
             "State": one.state,
             "Digest": one.digest,
-            "Size": binary_size(one.size_bytes),
+            "Size": format_binary_size(one.size_bytes),
             "Template": one.template,
             "Labels": _pairs(one.labels),
             "Services": ", ".join(one.services),

@@ -12,7 +12,7 @@ import msgspec
 
 from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView, ViolationView
 from stackd.base.errors import Forbidden, Problem, Refused
-from stackd.base.sizes import clock_time
+from stackd.base.sizes import format_short_duration
 from stackd.cli.render.formats import shortened, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.stack_files import StackFile
@@ -144,7 +144,7 @@ def _change_lines(changes: tuple[ChangeView, ...]) -> list[str]:
 
 def _step_lines(steps: tuple[PlanStepView, ...], every_step: bool) -> list[str]:
     shown = steps if every_step else steps[:STEPS_SHOWN]
-    lines = [f"{clock_time(step.at_seconds).rjust(7)}  {_step_words(step)}" for step in shown]
+    lines = [f"{format_short_duration(step.at_seconds).rjust(7)}  {_step_words(step)}" for step in shown]
     if len(steps) > len(shown):
         lines.append(f"         and {count(len(steps) - len(shown), 'more step')}")
     return lines
@@ -165,5 +165,5 @@ def _effect(service: ServicePlanView) -> str:
     ]
     tasks = f"tasks: {', '.join(parts)}" if parts else "no tasks affected"
     low = f"; never below {service.lowest_running} of {service.wanted} running" if service.replaced else ""
-    duration = f"; about {clock_time(service.duration_seconds)} without image pulls" if parts else ""
+    duration = f"; about {format_short_duration(service.duration_seconds)} without image pulls" if parts else ""
     return f"{tasks}{low}{duration}"

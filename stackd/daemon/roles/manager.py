@@ -32,7 +32,7 @@ from stackd.api.transport.server import grpc_handlers
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SteadyClock
-from stackd.content.carrier import Carrier
+from stackd.content.carrier import ContentFetcher
 from stackd.daemon.roles.advertise import keep_address
 from stackd.daemon.roles.base import ALONE, MANAGER, REMOVED
 from stackd.daemon.roles.control_factory import ControlFactory
@@ -55,7 +55,7 @@ from stackd.manager.images.push import PushDesk
 from stackd.manager.manager import Foundation, Manager
 from stackd.manager.networks.attached_containers import GuestDesk
 from stackd.raft.address import listen
-from stackd.raft.credentials import Credentials as PeerCredentials
+from stackd.raft.credentials import PeerCredentials
 from stackd.raft.member import ClusterMember
 from stackd.raft.membership import decode_membership
 from stackd.raft.peers import Hello
@@ -175,7 +175,7 @@ class ManagerRole:
             await writer.applied.wait_past(writer.applied.index)
 
     async def over(self) -> None:
-        error = await self.member.ended()
+        error = await self.member.wait_failed()
         if error.code != _REMOVED:
             raise error
         log.warning("this node is no longer a manager: %s", error.message)
@@ -206,7 +206,7 @@ class ManagerRole:
 
 @asynccontextmanager
 async def managing(
-    home: Home, keys: NodeKeys, network: Network | None, clock: SteadyClock, controls: ControlFactory, carrier: Carrier
+    home: Home, keys: NodeKeys, network: Network | None, clock: SteadyClock, controls: ControlFactory, carrier: ContentFetcher
 ) -> AsyncIterator[ManagerRole]:
     """Run a manager inside the block. `carrier` fetches content to this node. Raises StackdError if startup fails."""
     copy = AuthorityCopy(home.path)
@@ -310,14 +310,14 @@ def _member(home: Home, keys: NodeKeys, network: Network | None, state: _State, 
         Hello(node=identity.node_id, cluster=identity.cluster_id, feature_level=FEATURE_LEVEL),
         listen(network.listen.host, network.listen.port + 1),
         _peer_credentials(network.credentials, PeerCheck(state.view, identity.cluster_id)),
-        elsewhere=[address.consensus for address in map(ManagerAddress.parse, elsewhere)],
+        fallback_addresses=[address.consensus for address in map(ManagerAddress.parse, elsewhere)],
     )
     return ClusterMember(directory.disk, keys.log, directory.identity, peers=peers, initial=initial)
 
 
 def _peer_credentials(credentials: Credentials, peers: PeerCheck) -> PeerCredentials:
     return PeerCredentials(
-        to_dial=lambda: mutual_context(credentials.material(), server=False),
-        to_accept=lambda: mutual_context(credentials.material(), server=True),
-        name_of=peers.name_of,
+        client_context=lambda: mutual_context(credentials.material(), server=False),
+        server_context=lambda: mutual_context(credentials.material(), server=True),
+        node_id_of=peers.name_of,
     )

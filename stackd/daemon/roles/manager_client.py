@@ -17,7 +17,7 @@ from stackd.api.rpc.stream import Stream
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.api.transport.node_client import ask, open_node_stream, stream
 from stackd.base.errors import NotFound, StackdError, Unavailable
-from stackd.content.carrier import Piece
+from stackd.content.carrier import ContentChunk
 from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import Home
 
@@ -81,7 +81,7 @@ class Reach:
                 last = error
         raise last
 
-    async def fetch(self, digest: str, offset: int, but: str = "") -> AsyncGenerator[Piece]:
+    async def fetch(self, digest: str, offset: int, but: str = "") -> AsyncGenerator[ContentChunk]:
         """Yield the chunks of a blob from `offset` on, from any manager that has it. Raises Unavailable("content.nowhere"), or
         the error that interrupted the transfer.
         """
@@ -94,7 +94,7 @@ class Reach:
                 async with aclosing(stream(address, self._material(), FETCH_CONTENT, request)) as pieces:
                     async for piece in pieces:
                         has_begun = True
-                        yield Piece(piece.data, piece.size_bytes)
+                        yield ContentChunk(piece.data, piece.size_bytes)
                 return
             except (NotFound, Unavailable) as error:
                 if has_begun:

@@ -343,6 +343,6 @@ def origin_of(source: Source, options: UpOptions, key: RootKey, contents: Conten
     return DirectorySource(
         Path(source.location),
         environment=os.environ,
-        key=key.name_secret(b"labels of directory sources").encode(),
+        key=key.secret_digest(b"labels of directory sources").encode(),
         exclude=(options.data_dir,),
     )

@@ -25,7 +25,7 @@ from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Standing
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
-from stackd.content.carrier import Carrier, Piece
+from stackd.content.carrier import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.executors import DOCKER, build_executor, choose_executor, docker_host, import_executor
@@ -85,7 +85,7 @@ class Supervisor:
         self._leaving = False
         self._tasks = TaskFiles(home.path / "agent")
         self._agent: Agent | None = None
-        self.contents = Carrier(ContentStore(home.contents), self._fetch)
+        self.contents = ContentFetcher(ContentStore(home.contents), self._fetch)
         """Downloads blobs from the managers to this node."""
         self.executor: Executor | None = None
         """The executor of this node's tasks, or None while the node is in no cluster."""
@@ -368,7 +368,7 @@ class Supervisor:
             raise _stopping()
         return await self.role.connect()
 
-    async def _fetch(self, digest: str, offset: int) -> AsyncGenerator[Piece]:
+    async def _fetch(self, digest: str, offset: int) -> AsyncGenerator[ContentChunk]:
         """Fetch a blob from other managers. A single-node cluster has nowhere to fetch from."""
         if self.membership is None:
             raise NotFound("content.missing", f"content {digest[:12]} is no longer available on any node")

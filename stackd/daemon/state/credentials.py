@@ -14,7 +14,7 @@ from pathlib import Path
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.base.errors import StackdError
 from stackd.base.time import Instant
-from stackd.security.identity import NodeKey, Presented, read_certificate, verify_certificate
+from stackd.security.identity import CertificateInfo, NodeKey, read_certificate, verify_certificate
 from stackd.util.files import write_atomic
 
 DIRECTORY = "tls"
@@ -66,7 +66,7 @@ class Credentials:
         if start < 0:
             raise _damaged(directory, f"{_NODE} contains no private key")
         certificate, key = pair[:start], pair[start:]
-        if not NodeKey.load(key).owns(certificate):
+        if not NodeKey.load(key).matches_certificate(certificate):
             raise _damaged(directory, "the key does not match the certificate")
         return cls(directory, TlsMaterial(certificate, key, roots))
 
@@ -74,7 +74,7 @@ class Credentials:
         return self._material
 
     @property
-    def presented(self) -> Presented:
+    def presented(self) -> CertificateInfo:
         """Return the parsed content of the node's certificate."""
         return self._presented
 
@@ -107,9 +107,9 @@ class Credentials:
         return True
 
 
-def _check(certificate: bytes, key: NodeKey, roots: bytes, now: Instant) -> Presented:
+def _check(certificate: bytes, key: NodeKey, roots: bytes, now: Instant) -> CertificateInfo:
     presented = verify_certificate(certificate, roots, now)
-    if not key.owns(certificate):
+    if not key.matches_certificate(certificate):
         raise StackdError(
             "security.certificate.other_key", "the issued certificate does not match the key in the signing request"
         )

@@ -23,8 +23,8 @@ from stackd.base.time import Instant
 from stackd.daemon.state.credentials import DIRECTORY as TLS
 from stackd.daemon.state.credentials import Credentials, write_private
 from stackd.daemon.state.identity import Identity, forget_identity, load_identity, save_identity
-from stackd.raft.directory import Directory, is_created, open_directory
-from stackd.raft.frame import Identity as LogIdentity
+from stackd.raft.directory import RaftDirectory, is_created, open_directory
+from stackd.raft.frame import RaftIdentity as LogIdentity
 from stackd.security.identity import NodeKey
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import RootKey
@@ -97,7 +97,7 @@ class Home:
             return NodeKeys.open(self.key, unlock_key)
         return NodeKeys.create(self.key)
 
-    def open_log(self, keys: NodeKeys) -> Directory:
+    def open_log(self, keys: NodeKeys) -> RaftDirectory:
         """Open the Raft log, creating an empty one if necessary. Raises the errors of `open_directory`."""
         identity = self.identity
         return open_directory(self.log, keys.log, LogIdentity(identity.cluster_id, identity.node_id))
@@ -108,7 +108,7 @@ class Home:
         """
         self.end_as_manager()
         keys = NodeKeys.create(self.key, RootKey(cluster_key))
-        keys.follow(unlock_key)
+        keys.set_unlock_key(unlock_key)
         self.remember(msgspec.structs.replace(self.identity, membership=membership))
         self.open_log(keys)
 

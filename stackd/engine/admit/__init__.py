@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import assert_never
 
-from stackd.base.levels import FEATURE_LEVEL, need_of
+from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.admit.authority import finish_root_rotation, found_authority, rotate_root, rotate_token
 from stackd.engine.admit.backups import move_volumes, note_restored, report_backup, restart_users, set_backup_target
 from stackd.engine.admit.byhand import create_service, note_command
@@ -242,7 +242,7 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
 
 def _check_readable(draft: Draft, given: Input) -> None:
     """Reject a command that uses a field above the cluster's feature level, because the field would be silently dropped."""
-    need = need_of(given)
+    need = required_level(given)
     if need.level > draft.level:
         raise Refusal(
             "cluster.upgrading",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from stackd.base.texts import both_ends
+from stackd.base.texts import truncate_middle
 from stackd.engine.state.model import Service
 from stackd.engine.state.values import Change, ChangeAction
 from stackd.engine.state.view import View
@@ -46,7 +46,7 @@ class Changes:
 
     def _add(self, service: str, action: ChangeAction, key: str = "", before: str = "", after: str = "") -> None:
         place = self._place(service, key)
-        file, line = (both_ends(place.file, _FILE_LENGTH), place.line) if place is not None else ("", 0)
+        file, line = (truncate_middle(place.file, _FILE_LENGTH), place.line) if place is not None else ("", 0)
         self._found.append(Change(service=service, action=action, key=key, before=before, after=after, file=file, line=line))
 
     def _place(self, service: str, key: str) -> Place | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.base.levels import lowered
+from stackd.base.levels import downgrade
 from stackd.base.time import Instant, after
 from stackd.engine.admit.inputs import (
     Applied,
@@ -73,7 +73,7 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         # The commit that is already deployed counts as approved.
         approval = Approval(commit=latest.label, at=draft.now, principal=given.principal)
         source = msgspec.structs.replace(source, approval=approval)
-    if lowered(source, draft.level) == before:
+    if downgrade(source, draft.level) == before:
         return Applied(changed=False)
     draft.put(source)
     if before is None:
@@ -215,7 +215,7 @@ def report_source(draft: Draft, given: ReportSource) -> Applied:
     source = draft.sources.get(given.name)
     if source is not None and source.moved and given.revision and not (given.error or given.held_prune):
         draft.put(msgspec.structs.replace(source, moved=False))  # all its stacks exist at the new location or were pruned
-    if lowered(status, draft.level) == before:
+    if downgrade(status, draft.level) == before:
         return Applied(changed=source != draft.sources.get(given.name))
     draft.put(msgspec.structs.replace(status, at=draft.now))
     _announce(draft, before, status)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stackd.base.ids import NodeId
-from stackd.base.levels import FEATURE_LEVEL, need_of
+from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.check.allocation import check_allocation, check_placements
 from stackd.engine.check.services import check_services
 from stackd.engine.schedule.nodes import shared_listeners
@@ -43,8 +43,8 @@ def _check_levels(view: View) -> Iterator[str]:
         return
     for kind, table in TABLE_OF.items():
         for row in getattr(view, table).values():
-            if need_of(row).level > level:
-                yield f"{kind.__name__} {row.key} needs feature level {need_of(row).level}, but the cluster is at level {level}"
+            if required_level(row).level > level:
+                yield f"{kind.__name__} {row.key} needs feature level {required_level(row).level}, but the cluster is at level {level}"
 
 
 def _check_references(view: View) -> Iterator[str]:

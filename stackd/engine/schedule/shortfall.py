@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
-from stackd.base.sizes import binary_size
+from stackd.base.sizes import format_binary_size
 from stackd.engine.schedule.nodes import Demand, NodeInfo
 from stackd.engine.state.constraints import matches
 from stackd.engine.state.values import Availability, NodeState
@@ -69,7 +69,7 @@ def _worded(kind: str, amount: int) -> str:
         case "CPU":
             return f"{amount / 1e9:g} CPU{'' if amount == 1e9 else 's'}"
         case "memory":
-            return f"{binary_size(amount)} of memory" if amount else "no memory"
+            return f"{format_binary_size(amount)} of memory" if amount else "no memory"
         case _:
             return f"{amount or 'no'} {kind}"
 

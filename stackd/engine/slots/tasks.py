@@ -14,7 +14,7 @@ from functools import cached_property
 import msgspec
 
 from stackd.base.ids import TaskId
-from stackd.base.texts import both_ends
+from stackd.base.texts import truncate_middle
 from stackd.base.time import Instant
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.slots import Slot, Wanted, grouped, in_flux, slots_of, still_stopping
@@ -113,7 +113,7 @@ class Slots:
             order=order,
             overlap_until=overlap_until or Instant(0),
             failures=failures,
-            why_made=both_ends(reason, REASON_LENGTH),
+            why_made=truncate_middle(reason, REASON_LENGTH),
             failing_since=self._first_failure(key) if failures else Instant(0),
         )
         draft.put(TaskStatus(id=task.id, state=TaskState.NEW, at=draft.now, message="created"))
@@ -164,7 +164,7 @@ class Slots:
     def _end(self, task: Task, desired: TaskState, reason: str) -> None:
         present = self.draft.tasks.get(task.id) or task
         if present.desired < desired:
-            self.change(present, reason, desired=desired, gate=None, why_stopped=both_ends(reason, REASON_LENGTH))
+            self.change(present, reason, desired=desired, gate=None, why_stopped=truncate_middle(reason, REASON_LENGTH))
 
     def _put(self, task: Task, reason: str) -> Task:
         self.draft.put(task, reason)

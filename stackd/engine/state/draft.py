@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from stackd.base.ids import Entropy, NodeId, RevisionId, ServiceId, new_id
-from stackd.base.levels import FEATURE_LEVEL, lowered
+from stackd.base.levels import FEATURE_LEVEL, downgrade
 from stackd.base.records import encode
 from stackd.base.time import Instant
 from stackd.engine.state.model import Blob, Event, Row, SpecRow, Task
@@ -108,7 +108,7 @@ class Draft(Tables):
         if self.level < FEATURE_LEVEL:
             if row.needs_level > self.level:
                 return
-            row = lowered(row, self.level)
+            row = downgrade(row, self.level)
         name, key = TABLE_OF[type(row)], row.key
         before = self.tables[name].get(key)
         if before == row:

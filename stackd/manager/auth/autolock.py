@@ -26,7 +26,7 @@ _LABEL = b"unlock key"
 class KeyFile(Protocol):
     """This manager's key file on disk (`security.keyring.NodeKeys`)."""
 
-    def follow(self, unlock_key: str) -> bool:
+    def set_unlock_key(self, unlock_key: str) -> bool:
         """Lock the file with `unlock_key`, or unlock it for "". Return True if the file changed. Raises StackdError."""
         ...
 
@@ -77,7 +77,7 @@ class Autolock:
         A failed write is retried at the next change or restart. Until then the previous key unlocks the file.
         """
         try:
-            if self._keys.follow(self.opened()):
+            if self._keys.set_unlock_key(self.opened()):
                 log.info("key file re-wrapped: locked=%s", bool(self.opened()))
         except StackdError as error:
             log.error("failed to update the key file: code=%s reason=%s", error.code, error.message)

@@ -19,8 +19,8 @@ from stackd.engine.state.model import Authority
 from stackd.engine.state.values import Role, RootRotation, UserRole
 from stackd.engine.state.view import View
 from stackd.raft.sealing import Sealer
-from stackd.security.authority import NODE_LIFE_NS, Root
-from stackd.security.authority import Authority as Signer
+from stackd.security.authority import NODE_LIFE_NS, RootCertificate
+from stackd.security.authority import CertificateAuthority as Signer
 from stackd.security.identity import NodeIdentity, UserIdentity
 from stackd.security.tokens import JoinSecrets, JoinToken, new_secret
 
@@ -66,7 +66,7 @@ class Issuer:
         """Return the join token for a role. Raises StackdError("security.seal.broken")."""
         row = self.row
         secrets = self._secrets(row)
-        return JoinToken(Root(row.root_pem).digest, secrets.manager if role is Role.MANAGER else secrets.worker)
+        return JoinToken(RootCertificate(row.root_pem).digest, secrets.manager if role is Role.MANAGER else secrets.worker)
 
     def role_of(self, secret: str) -> Role | None:
         """Return the role that a join secret grants, or None if the secret is wrong."""
@@ -141,7 +141,7 @@ class Issuer:
             )
         if self._signer is None or self._signer[0] != sealed_key or self._signer[1].intermediate != crossed:
             key = self._sealer.open(sealed_key, _ROOT_KEY + issuer.encode())
-            self._signer = sealed_key, Signer.load(Root(root), key, crossed)
+            self._signer = sealed_key, Signer.load(RootCertificate(root), key, crossed)
         return self._signer[1]
 
     def _secrets(self, row: Authority) -> JoinSecrets:
@@ -172,7 +172,7 @@ def new_authority(sealer: Sealer, cluster: str, now: Instant, *, root: bytes = b
 
 def check_root(root: bytes, key: bytes, now: Instant) -> None:
     """Validate a root certificate and its key (PEM) before any change is made. Raises as `new_authority` does."""
-    Signer.given(root, key, now)
+    Signer.from_user_root(root, key, now)
 
 
 def roots_of(row: Authority) -> bytes:
@@ -192,7 +192,7 @@ def role_now(view: View, node_id: NodeId) -> Role | None:
 
 
 def _given_or_new(root: bytes, key: bytes, now: Instant) -> Signer:
-    return Signer.given(root, key, now) if root else Signer.create(now)
+    return Signer.from_user_root(root, key, now) if root else Signer.create(now)
 
 
 def _new_secrets() -> JoinSecrets:

@@ -43,7 +43,7 @@ from stackd.manager.core.peers import Managers
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.raft.consensus import Cluster
-from stackd.security.authority import Root
+from stackd.security.authority import RootCertificate
 
 log = logging.getLogger(__name__)
 
@@ -96,8 +96,8 @@ class ClusterControl:
             view,
             leader=node_name(view, self._managers.leader),
             managers=self._addresses(),
-            root_digest=Root(authority.root_pem).digest if authority is not None else "",
-            next_root_digest=Root(authority.rotation.root_pem).digest if authority and authority.rotation else "",
+            root_digest=RootCertificate(authority.root_pem).digest if authority is not None else "",
+            next_root_digest=RootCertificate(authority.rotation.root_pem).digest if authority and authority.rotation else "",
         )
 
     # Node administration.

@@ -20,7 +20,7 @@ from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import Issuer, role_now
 from stackd.manager.core.interfaces import Submit
 from stackd.manager.core.peers import Managers
-from stackd.security.identity import node_id_of, read_certificate, same_key, verify_certificate
+from stackd.security.identity import node_id_of, read_certificate, request_matches_certificate, verify_certificate
 
 log = logging.getLogger(__name__)
 
@@ -66,7 +66,7 @@ class Joiners:
         verify_certificate(request.certificate, self._issuer.roots, Instant(presented.not_after - SECOND))
         node_id, role = presented.node.node_id, role_now(self._view(), presented.node.node_id)
         is_ours = presented.node.cluster == self._issuer.row.cluster
-        if role is None or not is_ours or not same_key(request.request, request.certificate):
+        if role is None or not is_ours or not request_matches_certificate(request.request, request.certificate):
             raise Refused(
                 "api.access.denied",
                 f"{presented.name} is not a node of this cluster",

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 
 from stackd.manager.core.writer import Writer
-from stackd.raft.backup import pieces
+from stackd.raft.backup import encode_backup
 from stackd.raft.consensus import Cluster, SnapshotView
 from stackd.raft.sealing import Sealer
 
@@ -32,6 +32,6 @@ class Backups:
         await self._writer.applied.wait_for(await self._consensus.read_barrier())
         frozen = self._writer.store.freeze()
         content = await self._consensus.content(SnapshotView(index=frozen.index, chunks=frozen.chunks))
-        parts = pieces(content, self._sealer, self._key_file())
+        parts = encode_backup(content, self._sealer, self._key_file())
         while (part := await asyncio.to_thread(next, parts, None)) is not None:
             yield part

@@ -130,7 +130,7 @@ class Objects:
 
     def digest_of(self, kind: ExternalKind, data: bytes) -> BlobDigest:
         """Return the digest under which the content of a config or secret is stored."""
-        return blob_digest(data) if kind is ExternalKind.CONFIG else self._keeper.name_secret(data)
+        return blob_digest(data) if kind is ExternalKind.CONFIG else self._keeper.secret_digest(data)
 
     def _blob(self, kind: ExternalKind, data: bytes) -> Blob:
         digest = self.digest_of(kind, data)

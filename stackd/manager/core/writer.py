@@ -27,7 +27,7 @@ from stackd.manager.core.inbox import Inbox, Pending, fail
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.timers import Timers
 from stackd.manager.core.watermark import Watermark
-from stackd.raft.consensus import Consensus, Installed, NotLeader, OutcomeUnknown, SnapshotView
+from stackd.raft.consensus import Consensus, InstalledSnapshot, NotLeader, OutcomeUnknown, SnapshotView
 from stackd.raft.entry import StorageFailed
 
 log = logging.getLogger(__name__)
@@ -158,7 +158,7 @@ class Writer:
     async def _apply_committed(self, group: asyncio.TaskGroup) -> None:
         async for entry in self._consensus.committed():
             before = self.view.now
-            if isinstance(entry, Installed):
+            if isinstance(entry, InstalledSnapshot):
                 changes = self.store.install(entry.content)
             else:
                 changes = self.store.apply(entry.index, entry.data)

@@ -66,7 +66,7 @@ class SecretFiles:
             digest, sealed = self._known[name]
             return self._keeper.open_blob(sealed, digest)
         data = _content(secret, identities(keys, self._keeper))
-        digest = self._keeper.name_secret(data)
+        digest = self._keeper.secret_digest(data)
         self._known[name] = digest, self._keeper.seal_blob(data, digest)
         if len(self._known) > REMEMBERED:
             self._known.popitem(last=False)
@@ -103,7 +103,7 @@ def _content(secret: SecretSpec, identities: Sequence[str]) -> bytes:
 
 
 def _no_key(file: EncryptedFile, *, has_keys: bool) -> StackdError:
-    names = ", ".join(file.about.recipients[:3])
+    names = ", ".join(file.metadata.recipients[:3])
     why = "the cluster has a different key" if has_keys else "the cluster has no decryption key yet"
     hint = (
         ("run `stackd secret keygen --show` to print the cluster's key, or `stackd secret keygen --import FILE` to add yours")

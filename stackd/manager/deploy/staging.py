@@ -138,7 +138,7 @@ def _seal(stack: StackSpec, keeper: SecretKeeper, blobs: dict[BlobDigest, Blob])
         if secret.driver:
             names[secret.name] = BlobDigest("")
             continue
-        digest = names[secret.name] = keeper.name_secret(secret.data)
+        digest = names[secret.name] = keeper.secret_digest(secret.data)
         if digest not in blobs:
             blobs[digest] = Blob(digest=digest, data=keeper.seal_blob(secret.data, digest), sealed=True)
     return names

@@ -29,7 +29,7 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import answers
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
-from stackd.content.carrier import Carrier
+from stackd.content.carrier import ContentFetcher
 from stackd.engine.state.model import Cluster, Row, SpecRow
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
@@ -79,7 +79,9 @@ def needed_contents(view: View) -> set[str]:
 class Contents:
     """This manager's content store and its RPC handlers. `run` fetches missing content and deletes unused content."""
 
-    def __init__(self, carrier: Carrier, writer: Writer, consensus: raft.Cluster, managers: Managers, hold: Hold) -> None:
+    def __init__(
+        self, carrier: ContentFetcher, writer: Writer, consensus: raft.Cluster, managers: Managers, hold: Hold
+    ) -> None:
         self._carrier = carrier
         self.store = carrier.store
         self._writer = writer
@@ -112,7 +114,7 @@ class Contents:
     @answers(HOLD_CONTENTS)
     async def hold(self, request: HoldContentsRequest, caller: Caller) -> ContentsHeld:
         missing = await self._bring(request.digests, HOLD_SECONDS)
-        return ContentsHeld(missing=tuple(missing), arrived_bytes=sum(map(self.store.arrived, missing)))
+        return ContentsHeld(missing=tuple(missing), arrived_bytes=sum(map(self.store.received_bytes, missing)))
 
     # Replication
 
@@ -169,7 +171,7 @@ class Contents:
         brought: set[str] = set()
         for digest in sorted(self._lacking):
             try:
-                await self._carrier.bring(digest)
+                await self._carrier.ensure_local(digest)
             except StackdError as error:
                 log.info("failed to fetch missing content: digest=%s reason=%s", digest[:12], error.message)
             else:
@@ -178,7 +180,7 @@ class Contents:
 
     async def _bring(self, digests: Iterable[str], seconds: float) -> list[str]:
         """Fetch content for at most `seconds`, and return the digests that are still missing. Raises any fetch error."""
-        waiting = {asyncio.ensure_future(self._carrier.bring(digest)): digest for digest in digests}
+        waiting = {asyncio.ensure_future(self._carrier.ensure_local(digest)): digest for digest in digests}
         try:
             done, rest = await asyncio.wait(waiting, timeout=seconds)
             for one in done:

@@ -34,7 +34,7 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import FileKeeper, Submit
 from stackd.manager.ingress.key_labels import ACCOUNT, seal_of
 from stackd.manager.networks.endpoints import address_of
-from stackd.security.names import is_own
+from stackd.security.names import is_private_name
 
 log = logging.getLogger(__name__)
 
@@ -122,7 +122,7 @@ class Claims:
         """Schedule each certificate's renewal within the window that the ACME server suggests, at a point of its own."""
         view = self._view()
         acme = view.cluster.acme if view.cluster is not None else None
-        rows = [row for row in view.certificates.values() if row.host and not is_own(row.host)]
+        rows = [row for row in view.certificates.values() if row.host and not is_private_name(row.host)]
         if acme is None or not rows:
             return
         client = self._client(acme)

@@ -71,7 +71,7 @@ class NameCertificates:
         if view.cluster is None or view.cluster.feature_level < ROUTES_LEVEL:
             return
         wanted = wanted_hosts(view)
-        due = sorted(host for host in wanted if names.is_own(host) and _is_due(view.certificates.get(host), now))
+        due = sorted(host for host in wanted if names.is_private_name(host) and _is_due(view.certificates.get(host), now))
         over = tuple(row.host for row in view.certificates.values() if row.host and row.host not in wanted and row.until < now)
         bad = {one.host: one for one in self._bad_secrets(view)}
         given_up = tuple(row.host for row in view.name_orders.values() if row.host not in wanted and row.host not in bad)
@@ -81,7 +81,7 @@ class NameCertificates:
         if due:
             await self._sign(view, due, now)
         self._claims.want(
-            sorted(host for host in wanted if not names.is_own(host) and _is_due(view.certificates.get(host), now))
+            sorted(host for host in wanted if not names.is_private_name(host) and _is_due(view.certificates.get(host), now))
         )
 
     def _bad_secrets(self, view: View) -> Iterator[NameOrder]:

@@ -6,7 +6,7 @@ from stackd.base.errors import StackdError
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import OpenBlob
-from stackd.security.names import end_of
+from stackd.security.names import certificate_expiry
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
 
 
@@ -19,5 +19,5 @@ def given_chain(view: View, service: Service, route: Route, open_blob: OpenBlob)
     if blob is None:
         raise StackdError("names.secret.missing", f"the secret does not exist or {service.name} may not use it")
     chain = open_blob(blob.data, blob.digest) if blob.sealed else blob.data
-    end_of(chain)
+    certificate_expiry(chain)
     return chain

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Iterable
 
 from stackd.base.ids import NodeId, TaskId
-from stackd.base.latest import Latest
+from stackd.base.latest import LatencyWindow
 from stackd.engine.state.model import Task
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
@@ -40,7 +40,7 @@ class Withdrawals:
         self._tracker = Audience()
         self._held: dict[TaskId, int] = {}
         self._told_at: dict[int, float] = {}
-        self._took = Latest()
+        self._took = LatencyWindow()
 
     def __contains__(self, task_id: object, /) -> bool:
         """Return True if the task is being drained and must keep running for now."""
@@ -92,14 +92,14 @@ class Withdrawals:
 
     def seconds(self, share: float) -> float:
         """Return the quantile `share` of the time that recent changes took to reach every node's kernel."""
-        return self._took.within(share)
+        return self._took.percentile(share)
 
     def look(self) -> None:
         """Release the tasks that are fully drained. Call this after a node sends an ack or goes away."""
         if self._held or self._told_at:
             settled, now = self.settled(), asyncio.get_running_loop().time()
             for index in [index for index in self._told_at if index <= settled]:
-                self._took.note(now - self._told_at.pop(index))
+                self._took.record(now - self._told_at.pop(index))
             self._let_go([task for task, index in self._held.items() if index <= settled])
 
     def _lose_patience(self, tasks: Iterable[TaskId], index: int) -> None:

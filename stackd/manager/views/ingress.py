@@ -13,7 +13,7 @@ from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import challenge_for
 from stackd.manager.core.lookup import node_name
-from stackd.security.names import is_own
+from stackd.security.names import is_private_name
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
 
 _NO_ENTRY = "the cluster has no entry node to serve host names"
@@ -77,7 +77,7 @@ def _why_http(view: View, route: Route, order: NameOrder | None) -> str:
         return "HTTP only, as set in the stack file"
     if route.tls != TLS_AUTO:
         return f"HTTP only: {order.trouble if order is not None else 'the certificate is being checked'}"
-    if is_own(route.host):
+    if is_private_name(route.host):
         return "the certificate is being issued"
     acme = view.cluster.acme if view.cluster is not None else None
     if acme is None:

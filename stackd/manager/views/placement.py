@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from stackd.api.control.why import NodeVerdictView
-from stackd.base.sizes import binary_size
+from stackd.base.sizes import format_binary_size
 from stackd.engine.schedule.nodes import Demand, NodeInfo
 from stackd.engine.schedule.objections import Comparison, compare_nodes
 from stackd.engine.state.constraints import matches, parsed, value_of
@@ -138,7 +138,13 @@ def _resources(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
     wanted, free = demand.reservations, info.available
     kinds: list[tuple[str, int, int, int, Callable[[int], str]]] = [
         ("CPUs", wanted.nano_cpus, free.nano_cpus, whole.nano_cpus, lambda amount: f"{amount / 1e9:g}"),
-        ("memory", wanted.memory_bytes, free.memory_bytes, whole.memory_bytes, lambda amount: binary_size(amount) or "0"),
+        (
+            "memory",
+            wanted.memory_bytes,
+            free.memory_bytes,
+            whole.memory_bytes,
+            lambda amount: format_binary_size(amount) or "0",
+        ),
     ]
     offered = {one.kind: one.amount + len(one.names) for one in free.generic}
     there = {one.kind: one.amount + len(one.names) for one in whole.generic}

@@ -16,16 +16,16 @@ from decimal import Decimal
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-BEGINNING = "ENC[AES256_GCM,data:"
+ENCRYPTED_PREFIX = "ENC[AES256_GCM,data:"
 
 DATA_KEY_BYTES = 32
 _NONCE_BYTES = 32
 _TAG_BYTES = 16
 
-_SEALED = re.compile(r"ENC\[AES256_GCM,data:([^,]*),iv:([^,]+),tag:([^,]+),type:([a-z0-9]+)\]")
+_ENCRYPTED_VALUE = re.compile(r"ENC\[AES256_GCM,data:([^,]*),iv:([^,]+),tag:([^,]+),type:([a-z0-9]+)\]")
 
 
-class Moment(str):
+class Timestamp(str):
     """A YAML timestamp, kept as a string."""
 
     __slots__ = ()
@@ -35,46 +35,46 @@ Value = str | int | float | bool
 """A value that SOPS can encrypt. Bytes that are not UTF-8 are represented in a `str` with surrogate escapes."""
 
 
-class BrokenValueError(Exception):
+class ValueDecryptionError(Exception):
     """A SOPS value cannot be decrypted: it was modified, moved, or encrypted with another key."""
 
 
-def is_sealed(text: str) -> bool:
-    return _SEALED.fullmatch(text) is not None
+def is_encrypted_value(text: str) -> bool:
+    return _ENCRYPTED_VALUE.fullmatch(text) is not None
 
 
-def place_of(path: tuple[str, ...]) -> str:
+def associated_data(path: tuple[str, ...]) -> str:
     """Return the associated data that binds an encrypted value to its key path."""
     return ":".join(path) + ":"
 
 
-class Cipher:
+class ValueCipher:
     """Encrypts and decrypts values with a SOPS file's data key."""
 
     def __init__(self, key: bytes) -> None:
         self._cipher = AESGCM(key)
 
-    def seal(self, value: Value, place: str, kind: str = "") -> str:
+    def encrypt(self, value: Value, associated: str, kind: str = "") -> str:
         """Encrypt a value into `ENC[...]` form. An empty string stays empty, as in SOPS."""
         if value == "" and isinstance(value, str):
             return ""
         nonce = os.urandom(_NONCE_BYTES)
-        sealed = self._cipher.encrypt(nonce, counted(value), place.encode(errors="surrogateescape"))
+        sealed = self._cipher.encrypt(nonce, canonical_bytes(value), associated.encode(errors="surrogateescape"))
         parts = (sealed[:-_TAG_BYTES], nonce, sealed[-_TAG_BYTES:])
         data, iv, tag = (base64.b64encode(part).decode() for part in parts)
-        return f"{BEGINNING}{data},iv:{iv},tag:{tag},type:{kind or type_of(value)}]"
+        return f"{ENCRYPTED_PREFIX}{data},iv:{iv},tag:{tag},type:{kind or type_of(value)}]"
 
-    def open(self, text: str, place: str) -> Value:
+    def decrypt(self, text: str, associated: str) -> Value:
         """Decrypt an `ENC[...]` value. Raises ValueDecryptionError."""
-        found = _SEALED.fullmatch(text)
-        if found is None:
-            raise BrokenValueError
+        match = _ENCRYPTED_VALUE.fullmatch(text)
+        if match is None:
+            raise ValueDecryptionError
         try:
-            data, nonce, tag = (base64.b64decode(part, validate=True) for part in found.groups()[:3])
-            opened = self._cipher.decrypt(nonce, data + tag, place.encode(errors="surrogateescape"))
-            return _value(opened, found[4])
+            data, nonce, tag = (base64.b64decode(part, validate=True) for part in match.groups()[:3])
+            plaintext = self._cipher.decrypt(nonce, data + tag, associated.encode(errors="surrogateescape"))
+            return _parse_value(plaintext, match[4])
         except (binascii.Error, InvalidTag, ValueError) as exc:
-            raise BrokenValueError from exc
+            raise ValueDecryptionError from exc
 
 
 def type_of(value: Value) -> str:
@@ -86,13 +86,13 @@ def type_of(value: Value) -> str:
             return "int"
         case float():
             return "float"
-        case Moment():
+        case Timestamp():
             return "time"
         case _:
             return "str"
 
 
-def counted(value: Value) -> bytes:
+def canonical_bytes(value: Value) -> bytes:
     """Return the canonical bytes of a value, which are used for both encryption and the MAC."""
     match value:
         case bool():
@@ -100,12 +100,12 @@ def counted(value: Value) -> bytes:
         case int():
             return str(value).encode()
         case float():
-            return digits(value).encode()
+            return format_float(value).encode()
         case _:
             return value.encode(errors="surrogateescape")
 
 
-def digits(number: float) -> str:
+def format_float(number: float) -> str:
     """Format a float with the fewest digits that round-trip, and without an exponent."""
     if not math.isfinite(number):
         return "NaN" if math.isnan(number) else "+Inf" if number > 0 else "-Inf"
@@ -114,7 +114,7 @@ def digits(number: float) -> str:
     return format(Decimal(repr(number)).normalize(), "f")
 
 
-def _value(data: bytes, kind: str) -> Value:
+def _parse_value(data: bytes, kind: str) -> Value:
     text = data.decode(errors="surrogateescape")
     match kind:
         case "int" | "int64":
@@ -124,8 +124,8 @@ def _value(data: bytes, kind: str) -> Value:
         case "bool":
             return {"true": True, "false": False}[text.lower()]
         case "time":
-            return Moment(text)
+            return Timestamp(text)
         case "str" | "bytes" | "comment":
             return text
         case _:
-            raise BrokenValueError
+            raise ValueDecryptionError

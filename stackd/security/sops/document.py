@@ -43,11 +43,11 @@ class Comment:
     text: str
     start: int
     end: int
-    places: tuple[tuple[str, ...], ...] = ((),)
+    parent_paths: tuple[tuple[str, ...], ...] = ((),)
 
 
 @dataclass(frozen=True)
-class Document:
+class SopsDocument:
     """A parsed SOPS file.
 
     `section_spans` are the text ranges of the `sops` section, `section_text` is its original text, and `section` has its values
@@ -58,8 +58,8 @@ class Document:
     leaves: tuple[Leaf, ...]
     comments: tuple[Comment, ...] = ()
     section: Mapping[str, str] = field(default_factory=dict)
-    cuts: tuple[tuple[int, int], ...] = ()
-    kept: str = ""
+    section_spans: tuple[tuple[int, int], ...] = ()
+    section_text: str = ""
 
     @cached_property
     def parts(self) -> list[Leaf | Comment]:
@@ -69,10 +69,10 @@ class Document:
     def position(self, part: Leaf | Comment) -> Position:
         return self.source.place(part.start)
 
-    def rewritten(self, changes: Iterable[tuple[int, int, str]]) -> str:
+    def rewrite(self, changes: Iterable[tuple[int, int, str]]) -> str:
         """Return the text with the `sops` section removed and each (start, end, replacement) in `changes` applied."""
         text, pieces, end = self.source.text, [], 0
-        cuts = ((start, stop, "") for start, stop in self.cuts)
+        cuts = ((start, stop, "") for start, stop in self.section_spans)
         for start, stop, new in sorted((*changes, *cuts)):
             pieces += [text[end:start], new]
             end = stop
@@ -80,7 +80,7 @@ class Document:
 
 
 @dataclass(frozen=True, slots=True)
-class Form:
+class FileFormat:
     """The functions that parse and write one SOPS file format.
 
     `read` raises StackdError for invalid text. `plain` formats a decrypted value for a leaf, and `sealed` an encrypted one.
@@ -88,14 +88,14 @@ class Form:
     """
 
     name: str
-    read: Callable[[SourceText], Document]
-    plain: Callable[[Document, Leaf, Value], str]
-    sealed: Callable[[Document, Leaf, str], str]
+    read: Callable[[SourceText], SopsDocument]
+    plain: Callable[[SopsDocument, Leaf, Value], str]
+    sealed: Callable[[SopsDocument, Leaf, str], str]
     section: Callable[[Mapping[str, object]], str]
     attach: Callable[[str, str], str]
 
 
-def flattened(values: Mapping[str, object]) -> dict[str, str]:
+def flatten(values: Mapping[str, object]) -> dict[str, str]:
     """Flatten nested mappings and lists into one mapping with SOPS-style keys, such as `age__list_0__map_enc`."""
     flat: dict[str, str] = {}
 
@@ -117,6 +117,6 @@ def flattened(values: Mapping[str, object]) -> dict[str, str]:
     return flat
 
 
-def damaged(source: SourceText, index: int, message: str, hint: str | None = None) -> StackdError:
+def damaged_error(source: SourceText, index: int, message: str, hint: str | None = None) -> StackdError:
     """Return a "secret.file.damaged" error for a syntax problem at character offset `index`."""
     return StackdError("secret.file.damaged", message, position=source.place(index), hint=hint)

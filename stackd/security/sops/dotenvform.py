@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from stackd.security.sops.cipher import Value
-from stackd.security.sops.document import PREFIX, Comment, Document, Form, Leaf, damaged, flattened
+from stackd.security.sops.document import PREFIX, Comment, FileFormat, Leaf, SopsDocument, damaged_error, flatten
 from stackd.spec.nodes import SourceText
 
-_OWN = f"{PREFIX}_"
+_METADATA_PREFIX = f"{PREFIX}_"
 
 
-def _read(source: SourceText) -> Document:
+def _read(source: SourceText) -> SopsDocument:
     leaves: list[Leaf] = []
     comments: list[Comment] = []
     section: dict[str, str] = {}
-    cuts: list[tuple[int, int]] = []
+    section_spans: list[tuple[int, int]] = []
     at = 0
     for line in source.text.splitlines(keepends=True):
         start, at, text = at, at + len(line), line.rstrip("\r\n")
@@ -25,34 +25,34 @@ def _read(source: SourceText) -> Document:
         if text.startswith("#"):
             comments.append(Comment(text[1:], start + 1, start + len(text)))
         elif not equals:
-            raise damaged(source, start, "invalid dotenv line: missing =", "write NAME=VALUE")
-        elif name.startswith(_OWN):
-            section[name.removeprefix(_OWN)] = _with_line_ends(value)
-            cuts.append((start, at))
+            raise damaged_error(source, start, "invalid dotenv line: missing =", "write NAME=VALUE")
+        elif name.startswith(_METADATA_PREFIX):
+            section[name.removeprefix(_METADATA_PREFIX)] = _unescape_newlines(value)
+            section_spans.append((start, at))
         else:
-            leaves.append(Leaf((name,), _with_line_ends(value), start + len(name) + 1, start + len(text)))
-    kept = "".join(source.text[start:end] for start, end in cuts)
-    return Document(source, tuple(leaves), tuple(comments), section, tuple(cuts), kept)
+            leaves.append(Leaf((name,), _unescape_newlines(value), start + len(name) + 1, start + len(text)))
+    section_text = "".join(source.text[start:end] for start, end in section_spans)
+    return SopsDocument(source, tuple(leaves), tuple(comments), section, tuple(section_spans), section_text)
 
 
-def _with_line_ends(value: str) -> str:
+def _unescape_newlines(value: str) -> str:
     return value.replace("\\n", "\n")
 
 
-def _one_line(value: str) -> str:
+def _escape_newlines(value: str) -> str:
     return value.replace("\n", "\\n")
 
 
-def _plain(document: Document, leaf: Leaf, value: Value) -> str:
-    return _one_line(str(value).lower() if isinstance(value, bool) else str(value))
+def _format_plain(document: SopsDocument, leaf: Leaf, value: Value) -> str:
+    return _escape_newlines(str(value).lower() if isinstance(value, bool) else str(value))
 
 
-def _section(values: Mapping[str, object]) -> str:
-    return "".join(f"{_OWN}{name}={_one_line(value)}\n" for name, value in sorted(flattened(values).items()))
+def _format_section(values: Mapping[str, object]) -> str:
+    return "".join(f"{_METADATA_PREFIX}{name}={_escape_newlines(value)}\n" for name, value in sorted(flatten(values).items()))
 
 
-def _attach(text: str, section: str) -> str:
+def _append_section(text: str, section: str) -> str:
     return f"{text}{'' if not text or text.endswith(chr(10)) else chr(10)}{section}"
 
 
-DOTENV = Form("dotenv", _read, _plain, lambda document, leaf, text: text, _section, _attach)
+DOTENV = FileFormat("dotenv", _read, _format_plain, lambda document, leaf, text: text, _format_section, _append_section)

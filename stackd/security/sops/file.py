@@ -17,27 +17,27 @@ from dataclasses import dataclass
 from stackd.base.errors import Position, StackdError
 from stackd.security import age
 from stackd.security.sops.cipher import (
-    BEGINNING,
     DATA_KEY_BYTES,
-    BrokenValueError,
-    Cipher,
+    ENCRYPTED_PREFIX,
     Value,
-    counted,
-    is_sealed,
-    place_of,
+    ValueCipher,
+    ValueDecryptionError,
+    associated_data,
+    canonical_bytes,
+    is_encrypted_value,
     type_of,
 )
-from stackd.security.sops.document import PREFIX, Comment, Document, Form, Leaf
+from stackd.security.sops.document import PREFIX, Comment, FileFormat, Leaf, SopsDocument
 from stackd.security.sops.dotenvform import DOTENV
 from stackd.security.sops.iniform import INI
 from stackd.security.sops.jsonform import JSON
-from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, VERSION, Metadata, Rules, metadata_of
+from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, VERSION, EncryptionRules, SopsMetadata, parse_metadata
 from stackd.security.sops.yamlform import YAML
 from stackd.spec.decoding import decoded
 from stackd.spec.nodes import SourceText
 
-_FORMS = {".yaml": YAML, ".yml": YAML, ".json": JSON, ".env": DOTENV, ".ini": INI}
-_WHOLE = "data"
+_FORMATS = {".yaml": YAML, ".yml": YAML, ".json": JSON, ".env": DOTENV, ".ini": INI}
+_BINARY_KEY = "data"
 """The only key in the JSON file that SOPS uses to wrap binary or unstructured data."""
 
 MAX_SEPARATORS = 20_000
@@ -46,14 +46,14 @@ MAX_SEPARATORS = 20_000
 This bounds a manager's work on files that anyone with push access controls.
 """
 
-_EDIT = "run `stackd secret edit` to change an encrypted file"
+_EDIT_HINT = "run `stackd secret edit` to change an encrypted file"
 
-_SEALED_ONLY = hashlib.sha256(b"sops").digest()
+_MAC_ONLY_ENCRYPTED_SEED = hashlib.sha256(b"sops").digest()
 """Initial input of the MAC when `mac_only_encrypted` is set."""
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class DecryptedFile:
     """A decrypted SOPS file: its plaintext `content`, and its scalar `values` by dotted key path.
 
     List items have no key path of their own.
@@ -71,212 +71,223 @@ class EncryptedFile:
 
     def __init__(self, data: bytes, name: str) -> None:
         self.name = name
-        self._document, self._form = _read(data, name)
-        self.about = metadata_of(self._document.section, name)
+        self._document, self._format = _read(data, name)
+        self.metadata = parse_metadata(self._document.section, name)
         names = [leaf.path for leaf in self._document.leaves]
-        self._is_whole = self._form is JSON and _form_named(name) is None and names == [(_WHOLE,)]
+        self._is_binary = self._format is JSON and _format_from_name(name) is None and names == [(_BINARY_KEY,)]
 
     def data_key(self, identities: Sequence[str]) -> bytes | None:
         """Return the file's data key, or None if none of the age `identities` can decrypt it."""
-        return age.decrypt(self.about.messages, identities)
+        return age.decrypt(self.metadata.encrypted_keys, identities)
 
-    def open(self, key: bytes) -> Opened:
+    def open(self, key: bytes) -> DecryptedFile:
         """Decrypt the file with its data key.
 
         Raises StackdError("secret.file.changed") if it was modified after encryption, or ("secret.file.unsupported").
         """
-        opened = self._opened(key)
-        found = [(part.path, value) for part, value in opened if isinstance(part, Leaf) and value is not None]
-        if self._is_whole:
-            return Opened(_plain(found[0][1]), {})
+        decrypted = self._decrypt_parts(key)
+        found = [(part.path, value) for part, value in decrypted if isinstance(part, Leaf) and value is not None]
+        if self._is_binary:
+            return DecryptedFile(_value_bytes(found[0][1]), {})
         times = Counter(path for path, _ in found)
-        values = {".".join(path): _plain(value) for path, value in found if times[path] == 1}
-        return Opened(self._text(opened).encode(errors="surrogateescape"), values)
+        values = {".".join(path): _value_bytes(value) for path, value in found if times[path] == 1}
+        return DecryptedFile(self._plaintext(decrypted).encode(errors="surrogateescape"), values)
 
-    def changed(self, key: bytes, content: bytes, now: str) -> bytes:
+    def with_content(self, key: bytes, content: bytes, now: str) -> bytes:
         """Return the encrypted file with new plaintext `content`. Unchanged values keep their ciphertext.
 
         `now` is an RFC 3339 timestamp in whole seconds. Raises the errors of `open`, or StackdError("secret.file.damaged") if
         `content` is not in the file's format.
         """
-        if self.about.by_comments:
-            why = "stackd cannot edit a SOPS file that selects its encrypted values by comments"
-            raise StackdError("secret.file.unsupported", why, position=Position(self.name), hint="edit it with SOPS")
+        if self.metadata.by_comments:
+            message = "stackd cannot edit a SOPS file that selects its encrypted values by comments"
+            raise StackdError("secret.file.unsupported", message, position=Position(self.name), hint="edit it with SOPS")
         known: dict[tuple[str, str, bytes], str] = {}
-        for part, value in self._opened(key):
-            written = self._written(part)
-            if value is not None and is_sealed(written):
-                known.setdefault(_stashed(_places(part)[0], part, value), written)
-        new = _whole(content) if self._is_whole else _parsed(content, self.name, self._form)
-        body, checksum = _sealed_text(new, self._form, Cipher(key), self.about, now, known)
-        section = self._document.kept.replace(self.about.checksum, checksum)
-        modified = re.compile(r"(lastmodified[\"']?\s*[:=]\s*[\"']?)" + re.escape(self.about.modified))
-        return self._form.attach(body, modified.sub(lambda found: found[1] + now, section, count=1)).encode()
+        for part, value in self._decrypt_parts(key):
+            stored = self._stored_text(part)
+            if value is not None and is_encrypted_value(stored):
+                known.setdefault(_ciphertext_cache_key(_associated_data_candidates(part)[0], part, value), stored)
+        new = _binary_document(content) if self._is_binary else _parse_plaintext(content, self.name, self._format)
+        body, checksum = _encrypt_document(new, self._format, ValueCipher(key), self.metadata, now, known)
+        section = self._document.section_text.replace(self.metadata.checksum, checksum)
+        modified = re.compile(r"(lastmodified[\"']?\s*[:=]\s*[\"']?)" + re.escape(self.metadata.modified))
+        return self._format.attach(body, modified.sub(lambda found: found[1] + now, section, count=1)).encode()
 
-    def for_others(self, key: bytes, recipients: Sequence[str], now: str) -> bytes:
+    def reencrypt_for(self, key: bytes, recipients: Sequence[str], now: str) -> bytes:
         """Re-encrypt the file for exactly `recipients`. The data key is replaced, because removed recipients know the old
         one.
         """
-        if self.about.others or self.about.by_comments:
-            why = (
-                f"cannot re-encrypt the file: it is also encrypted for {' and '.join(self.about.others)} keys"
-                if self.about.others
+        if self.metadata.other_key_types or self.metadata.by_comments:
+            message = (
+                f"cannot re-encrypt the file: it is also encrypted for {' and '.join(self.metadata.other_key_types)} keys"
+                if self.metadata.other_key_types
                 else "cannot re-encrypt the file: it selects its encrypted values by comments"
             )
             hint = "use SOPS: `sops updatekeys FILE`"
-            raise StackdError("secret.file.unsupported", why, position=Position(self.name), hint=hint)
-        return encrypt(self.open(key).content, self.name, recipients, now, self.about.rules)
+            raise StackdError("secret.file.unsupported", message, position=Position(self.name), hint=hint)
+        return encrypt(self.open(key).content, self.name, recipients, now, self.metadata.rules)
 
-    def _opened(self, key: bytes) -> list[tuple[Leaf | Comment, Value | None]]:
+    def _decrypt_parts(self, key: bytes) -> list[tuple[Leaf | Comment, Value | None]]:
         """Decrypt every value and comment, verify the MAC, and return (part, plaintext) pairs."""
-        cipher = Cipher(key)
-        checksum = hashlib.sha512(_SEALED_ONLY if self.about.rules.mac_only_encrypted else b"")
-        opened: list[tuple[Leaf | Comment, Value | None]] = []
+        cipher = ValueCipher(key)
+        checksum = hashlib.sha512(_MAC_ONLY_ENCRYPTED_SEED if self.metadata.rules.mac_only_encrypted else b"")
+        decrypted: list[tuple[Leaf | Comment, Value | None]] = []
         for part in self._document.parts:
             if isinstance(part, Comment):
-                opened.append((part, _comment(cipher, part)))
+                decrypted.append((part, _decrypt_comment(cipher, part)))
                 continue
             value, was_sealed = self._value(cipher, part)
-            if value is not None and (was_sealed or not self.about.rules.mac_only_encrypted):
-                checksum.update(counted(value))
-            opened.append((part, value))
-        self._check(cipher, checksum.hexdigest().upper())
-        return opened
+            if value is not None and (was_sealed or not self.metadata.rules.mac_only_encrypted):
+                checksum.update(canonical_bytes(value))
+            decrypted.append((part, value))
+        self._verify_mac(cipher, checksum.hexdigest().upper())
+        return decrypted
 
-    def _value(self, cipher: Cipher, leaf: Leaf) -> tuple[Value | None, bool]:
+    def _value(self, cipher: ValueCipher, leaf: Leaf) -> tuple[Value | None, bool]:
         """Return a leaf's plaintext value, and whether it is stored encrypted."""
-        written = leaf.value
-        if written is None or not self._is_sealed(leaf):
-            return written, False
-        if written == "":
-            return written, True
-        if not isinstance(written, str) or not is_sealed(written):
-            raise self._wrong(leaf, f'"{_shown(leaf)}" is not encrypted, but the file\'s SOPS rules require it to be')
+        stored = leaf.value
+        if stored is None or not self._must_be_encrypted(leaf):
+            return stored, False
+        if stored == "":
+            return stored, True
+        if not isinstance(stored, str) or not is_encrypted_value(stored):
+            raise self._tampered_error(
+                leaf, f'"{_dotted_path(leaf)}" is not encrypted, but the file\'s SOPS rules require it to be'
+            )
         try:
-            return cipher.open(written, place_of(leaf.path)), True
-        except BrokenValueError as exc:
-            raise self._wrong(leaf, f'"{_shown(leaf)}" was changed or moved since it was encrypted') from exc
+            return cipher.decrypt(stored, associated_data(leaf.path)), True
+        except ValueDecryptionError as exc:
+            raise self._tampered_error(leaf, f'"{_dotted_path(leaf)}" was changed or moved since it was encrypted') from exc
 
-    def _is_sealed(self, leaf: Leaf) -> bool:
+    def _must_be_encrypted(self, leaf: Leaf) -> bool:
         """Return True if the file's rules require this value to be encrypted.
 
         If the rules cannot be evaluated, use the value's syntax instead. That is safe when the MAC covers all values.
         """
-        about = self.about
-        if not about.by_comments and about.rules.is_safe(leaf.path):
+        metadata = self.metadata
+        if not metadata.by_comments and metadata.rules.is_safe(leaf.path):
             try:
-                return about.rules.seals(leaf.path)
+                return metadata.rules.encrypts(leaf.path)
             except re.error as exc:
-                why = f"the file's SOPS encryption rule is not a valid regular expression: {exc}"
-                raise StackdError("secret.file.damaged", why, position=Position(self.name)) from exc
-        if about.rules.mac_only_encrypted:
-            why = "the regular expression in the file's SOPS encryption rule may take too long to evaluate"
+                message = f"the file's SOPS encryption rule is not a valid regular expression: {exc}"
+                raise StackdError("secret.file.damaged", message, position=Position(self.name)) from exc
+        if metadata.rules.mac_only_encrypted:
+            message = "the regular expression in the file's SOPS encryption rule may take too long to evaluate"
             hint = "select the encrypted values by suffix, or encrypt the file without --mac-only-encrypted"
-            raise StackdError("secret.file.unsupported", why, position=Position(self.name), hint=hint)
-        return isinstance(leaf.value, str) and is_sealed(leaf.value)
+            raise StackdError("secret.file.unsupported", message, position=Position(self.name), hint=hint)
+        return isinstance(leaf.value, str) and is_encrypted_value(leaf.value)
 
-    def _check(self, cipher: Cipher, found: str) -> None:
+    def _verify_mac(self, cipher: ValueCipher, found: str) -> None:
         try:
-            expected = str(cipher.open(self.about.checksum, self.about.modified))
-        except BrokenValueError:
+            expected = str(cipher.decrypt(self.metadata.checksum, self.metadata.modified))
+        except ValueDecryptionError:
             expected = ""
         if not hmac.compare_digest(expected.encode(), found.encode()):
-            why = "SOPS checksum (MAC) mismatch: a value was added, removed or replaced after the file was encrypted"
+            message = "SOPS checksum (MAC) mismatch: a value was added, removed or replaced after the file was encrypted"
             hint = "edit the file only with `stackd secret edit` or SOPS, or restore it from the repository"
-            raise StackdError("secret.file.changed", why, position=Position(self.name), hint=hint)
+            raise StackdError("secret.file.changed", message, position=Position(self.name), hint=hint)
 
-    def _text(self, opened: Sequence[tuple[Leaf | Comment, Value | None]]) -> str:
+    def _plaintext(self, decrypted: Sequence[tuple[Leaf | Comment, Value | None]]) -> str:
         changes = []
-        for part, value in opened:
-            if value is not None and is_sealed(self._written(part)):
-                text = str(value) if isinstance(part, Comment) else self._form.plain(self._document, part, value)
+        for part, value in decrypted:
+            if value is not None and is_encrypted_value(self._stored_text(part)):
+                text = str(value) if isinstance(part, Comment) else self._format.plain(self._document, part, value)
                 changes.append((part.start, part.end, text))
-        return self._document.rewritten(changes)
+        return self._document.rewrite(changes)
 
-    def _written(self, part: Leaf | Comment) -> str:
-        written = part.text if isinstance(part, Comment) else part.value
-        return written if isinstance(written, str) else ""
+    def _stored_text(self, part: Leaf | Comment) -> str:
+        stored = part.text if isinstance(part, Comment) else part.value
+        return stored if isinstance(stored, str) else ""
 
-    def _wrong(self, leaf: Leaf, why: str) -> StackdError:
+    def _tampered_error(self, leaf: Leaf, message: str) -> StackdError:
         hint = "edit the file only with `stackd secret edit` or SOPS, or restore it from the repository"
-        return StackdError("secret.file.changed", why, position=self._document.position(leaf), hint=hint)
+        return StackdError("secret.file.changed", message, position=self._document.position(leaf), hint=hint)
 
 
-def encrypt(content: bytes, name: str, recipients: Sequence[str], now: str, rules: Rules | None = None) -> bytes:
+def encrypt(content: bytes, name: str, recipients: Sequence[str], now: str, rules: EncryptionRules | None = None) -> bytes:
     """Encrypt `content` as a SOPS file for the age public keys in `recipients`.
 
     `name` determines the format, and `now` is an RFC 3339 timestamp in whole seconds. Raises StackdError with
     secret.file.damaged, secret.file.encrypted (it is already encrypted) or security.age.recipient.
     """
-    if BEGINNING.encode() in content:
-        raise StackdError("secret.file.encrypted", "the file is already encrypted", position=Position(name), hint=_EDIT)
-    form = _form_named(name)
-    document = _whole(content) if form is None else _parsed(content, name, form)
-    form = form if form is not None and not (form is YAML and _is_json(document.source.text)) else JSON
+    if ENCRYPTED_PREFIX.encode() in content:
+        raise StackdError("secret.file.encrypted", "the file is already encrypted", position=Position(name), hint=_EDIT_HINT)
+    file_format = _format_from_name(name)
+    document = _binary_document(content) if file_format is None else _parse_plaintext(content, name, file_format)
+    file_format = (
+        file_format if file_format is not None and not (file_format is YAML and _is_json(document.source.text)) else JSON
+    )
     key = os.urandom(DATA_KEY_BYTES)
-    rules = rules or Rules(unencrypted_suffix=UNENCRYPTED_SUFFIX)
-    about = Metadata((), (), "", now, rules)
-    body, checksum = _sealed_text(document, form, Cipher(key), about, now, {})
+    rules = rules or EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX)
+    metadata = SopsMetadata((), (), "", now, rules)
+    body, checksum = _encrypt_document(document, file_format, ValueCipher(key), metadata, now, {})
     keys = [{"enc": age.encrypt(key, recipient), "recipient": recipient} for recipient in dict.fromkeys(recipients)]
-    section = {"age": keys, "lastmodified": now, "mac": checksum, **rules.said(), "version": VERSION}
-    return form.attach(body, form.section(section)).encode()
+    section = {"age": keys, "lastmodified": now, "mac": checksum, **rules.to_section(), "version": VERSION}
+    return file_format.attach(body, file_format.section(section)).encode()
 
 
-def _sealed_text(
-    document: Document, form: Form, cipher: Cipher, about: Metadata, now: str, known: Mapping[tuple[str, str, bytes], str]
+def _encrypt_document(
+    document: SopsDocument,
+    file_format: FileFormat,
+    cipher: ValueCipher,
+    metadata: SopsMetadata,
+    now: str,
+    known: Mapping[tuple[str, str, bytes], str],
 ) -> tuple[str, str]:
     """Return the document's text with its values encrypted, and the encrypted MAC. Ciphertexts in `known` are reused."""
-    checksum = hashlib.sha512(_SEALED_ONLY if about.rules.mac_only_encrypted else b"")
+    checksum = hashlib.sha512(_MAC_ONLY_ENCRYPTED_SEED if metadata.rules.mac_only_encrypted else b"")
     changes: list[tuple[int, int, str]] = []
     for part in document.parts:
-        place = _places(part)[0]
+        associated = _associated_data_candidates(part)[0]
         value = part.text if isinstance(part, Comment) else part.value
-        is_sealed_here = about.rules.seals(part.places[0] if isinstance(part, Comment) else part.path)
+        is_sealed_here = metadata.rules.encrypts(part.parent_paths[0] if isinstance(part, Comment) else part.path)
         if value is None or (isinstance(part, Comment) and not (is_sealed_here and part.text.strip())):
             continue
-        if isinstance(part, Leaf) and (is_sealed_here or not about.rules.mac_only_encrypted):
-            checksum.update(counted(value))
+        if isinstance(part, Leaf) and (is_sealed_here or not metadata.rules.mac_only_encrypted):
+            checksum.update(canonical_bytes(value))
         if is_sealed_here:
             kind = "comment" if isinstance(part, Comment) else ""
-            sealed = known.get(_stashed(place, part, value)) or cipher.seal(value, place, kind)
-            changes.append((part.start, part.end, sealed if isinstance(part, Comment) else form.sealed(document, part, sealed)))
-    return document.rewritten(changes), cipher.seal(checksum.hexdigest().upper(), now)
+            sealed = known.get(_ciphertext_cache_key(associated, part, value)) or cipher.encrypt(value, associated, kind)
+            changes.append(
+                (part.start, part.end, sealed if isinstance(part, Comment) else file_format.sealed(document, part, sealed))
+            )
+    return document.rewrite(changes), cipher.encrypt(checksum.hexdigest().upper(), now)
 
 
-def _read(data: bytes, name: str) -> tuple[Document, Form]:
+def _read(data: bytes, name: str) -> tuple[SopsDocument, FileFormat]:
     """Parse an encrypted file, and return it with its format, which is detected from the name or else from the content."""
     source = SourceText(name, decoded(data, name))
     if sum(map(source.text.count, "\n,")) > MAX_SEPARATORS:
         raise StackdError("secret.file.damaged", "the encrypted file has too many values", position=Position(name))
-    form = _form_named(name) or _form_like(source.text)
-    form = JSON if form is YAML and _is_json(source.text) else form
-    return form.read(source), form
+    file_format = _format_from_name(name) or _format_from_content(source.text)
+    file_format = JSON if file_format is YAML and _is_json(source.text) else file_format
+    return file_format.read(source), file_format
 
 
-def _parsed(content: bytes, name: str, form: Form) -> Document:
+def _parse_plaintext(content: bytes, name: str, file_format: FileFormat) -> SopsDocument:
     """Parse plaintext for encryption, and check that it has values and no `sops` key."""
     source = SourceText(name, decoded(content, name))
-    document = (JSON if form is YAML and _is_json(source.text) else form).read(source)
-    if document.cuts:
-        why = f'the key "{PREFIX}" is reserved for SOPS metadata'
-        raise StackdError("secret.file.damaged", why, position=Position(name), hint="rename the key")
+    document = (JSON if file_format is YAML and _is_json(source.text) else file_format).read(source)
+    if document.section_spans:
+        message = f'the key "{PREFIX}" is reserved for SOPS metadata'
+        raise StackdError("secret.file.damaged", message, position=Position(name), hint="rename the key")
     if not document.leaves:
         raise StackdError("secret.file.damaged", "the file has no values to encrypt", position=Position(name))
     return document
 
 
-def _whole(content: bytes) -> Document:
+def _binary_document(content: bytes) -> SopsDocument:
     """Wrap arbitrary bytes as the single value of a JSON document, as the SOPS binary format does."""
-    text = f'{{\n\t"{_WHOLE}": ""\n}}\n'
+    text = f'{{\n\t"{_BINARY_KEY}": ""\n}}\n'
     at = text.index('""')
-    return Document(SourceText("", text), (Leaf((_WHOLE,), content.decode(errors="surrogateescape"), at, at + 2),))
+    return SopsDocument(SourceText("", text), (Leaf((_BINARY_KEY,), content.decode(errors="surrogateescape"), at, at + 2),))
 
 
-def _form_named(name: str) -> Form | None:
-    return next((form for suffix, form in _FORMS.items() if name.lower().endswith(suffix)), None)
+def _format_from_name(name: str) -> FileFormat | None:
+    return next((file_format for suffix, file_format in _FORMATS.items() if name.lower().endswith(suffix)), None)
 
 
-def _form_like(text: str) -> Form:
+def _format_from_content(text: str) -> FileFormat:
     if _is_json(text):
         return JSON
     if re.search(r"^sops_\w+=", text, re.MULTILINE):
@@ -288,31 +299,35 @@ def _is_json(text: str) -> bool:
     return text.lstrip().startswith("{")
 
 
-def _places(part: Leaf | Comment) -> tuple[str, ...]:
-    return tuple(map(place_of, part.places)) if isinstance(part, Comment) else (place_of(part.path),)
+def _associated_data_candidates(part: Leaf | Comment) -> tuple[str, ...]:
+    return tuple(map(associated_data, part.parent_paths)) if isinstance(part, Comment) else (associated_data(part.path),)
 
 
-def _stashed(place: str, part: Leaf | Comment, value: Value) -> tuple[str, str, bytes]:
-    return place, "comment" if isinstance(part, Comment) else type_of(value), counted(value)
+def _ciphertext_cache_key(associated: str, part: Leaf | Comment, value: Value) -> tuple[str, str, bytes]:
+    return associated, "comment" if isinstance(part, Comment) else type_of(value), canonical_bytes(value)
 
 
-def _comment(cipher: Cipher, comment: Comment) -> str | None:
+def _decrypt_comment(cipher: ValueCipher, comment: Comment) -> str | None:
     """Decrypt a comment, or return None if it is not a valid encrypted comment. The MAC does not cover comments.
 
     An encrypted value that was pasted into a comment is not decrypted, because it could contain several lines.
     """
-    for place in _places(comment) if is_sealed(comment.text) and comment.text.endswith(",type:comment]") else ():
+    for associated in (
+        _associated_data_candidates(comment)
+        if is_encrypted_value(comment.text) and comment.text.endswith(",type:comment]")
+        else ()
+    ):
         try:
-            return str(cipher.open(comment.text, place))
-        except BrokenValueError:
+            return str(cipher.decrypt(comment.text, associated))
+        except ValueDecryptionError:
             continue
     return None
 
 
-def _plain(value: Value) -> bytes:
+def _value_bytes(value: Value) -> bytes:
     """Return a decrypted value as the bytes that an application receives."""
-    return str(value).lower().encode() if isinstance(value, bool) else counted(value)
+    return str(value).lower().encode() if isinstance(value, bool) else canonical_bytes(value)
 
 
-def _shown(leaf: Leaf) -> str:
+def _dotted_path(leaf: Leaf) -> str:
     return ".".join(leaf.path)

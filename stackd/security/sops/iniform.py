@@ -5,50 +5,50 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from stackd.security.sops.cipher import Value
-from stackd.security.sops.document import PREFIX, Comment, Document, Form, Leaf, damaged, flattened
+from stackd.security.sops.document import PREFIX, Comment, FileFormat, Leaf, SopsDocument, damaged_error, flatten
 from stackd.spec.nodes import SourceText
 
-_TOP = "DEFAULT"
+_DEFAULT_SECTION = "DEFAULT"
 """Section name for values that precede the first section header."""
 
 _QUOTES = ('"""', "`", '"', "'")
 
 
-def _read(source: SourceText) -> Document:
-    text, at, heading = source.text, 0, _TOP
+def _read(source: SourceText) -> SopsDocument:
+    text, at, heading = source.text, 0, _DEFAULT_SECTION
     leaves: list[Leaf] = []
     comments: list[Comment] = []
     section: dict[str, str] = {}
-    section_start, cuts = 0, []
+    section_start, section_spans = 0, []
     while at < len(text):
         end = _line_end(text, at)
         line = text[at:end].strip()
         start = end - len(text[at:end].lstrip())
         if line.startswith("[") and "]" in line:
             if heading == PREFIX:
-                cuts.append((section_start, at))
+                section_spans.append((section_start, at))
             heading = line[1 : line.index("]")]
             section_start = at - 1 if text[:at].endswith("\n\n") else at  # include the preceding blank line
         elif line.startswith((";", "#")):
-            said = line.lstrip(";# ")
-            first = start + len(line) - len(said)
-            comments.append(Comment(said, first, first + len(said), ((heading,), ())))
+            comment = line.lstrip(";# ")
+            first = start + len(line) - len(comment)
+            comments.append(Comment(comment, first, first + len(comment), ((heading,), ())))
         elif line:
-            signs = [index for sign in "=:" if (index := text.find(sign, start, end)) >= 0]
-            if not signs:
-                raise damaged(source, at, "invalid INI line: missing =", "write NAME = VALUE, or [SECTION]")
-            name, behind = text[start : min(signs)].rstrip(), text[min(signs) + 1 : end]
-            value, first, end = _value(source, end - len(behind.lstrip(" \t")))
+            separators = [index for sign in "=:" if (index := text.find(sign, start, end)) >= 0]
+            if not separators:
+                raise damaged_error(source, at, "invalid INI line: missing =", "write NAME = VALUE, or [SECTION]")
+            name, remainder = text[start : min(separators)].rstrip(), text[min(separators) + 1 : end]
+            value, first, end = _parse_value(source, end - len(remainder.lstrip(" \t")))
             if heading == PREFIX:
                 section[name] = value.replace("\\n", "\n")
             else:
                 leaves.append(Leaf((heading, name), value, first, end))
         at = end + 1 if text[end : end + 1] == "\n" else max(end, at + 1)  # the rest of the line may be a comment
     if heading == PREFIX:
-        cuts.append((section_start, len(text)))
-    comments = [one for one in comments if not any(start <= one.start < stop for start, stop in cuts)]
-    kept = "".join(text[start:stop].lstrip("\n") for start, stop in cuts)
-    return Document(source, tuple(leaves), tuple(comments), section, tuple(cuts), kept)
+        section_spans.append((section_start, len(text)))
+    comments = [one for one in comments if not any(start <= one.start < stop for start, stop in section_spans)]
+    section_text = "".join(text[start:stop].lstrip("\n") for start, stop in section_spans)
+    return SopsDocument(source, tuple(leaves), tuple(comments), section, tuple(section_spans), section_text)
 
 
 def _line_end(text: str, start: int) -> int:
@@ -56,7 +56,7 @@ def _line_end(text: str, start: int) -> int:
     return len(text) if end < 0 else end
 
 
-def _value(source: SourceText, start: int) -> tuple[str, int, int]:
+def _parse_value(source: SourceText, start: int) -> tuple[str, int, int]:
     """Parse the INI value at `start`, and return it with its start and end offsets, including any quotes."""
     text = source.text
     for quote in _QUOTES:
@@ -66,13 +66,13 @@ def _value(source: SourceText, start: int) -> tuple[str, int, int]:
             if end >= 0 and (quote == '"""' or "\n" not in text[inner:end]):
                 return text[inner:end], start, end + len(quote)
             if quote == '"""':
-                raise damaged(source, start, "unterminated triple-quoted string")
+                raise damaged_error(source, start, "unterminated triple-quoted string")
     line = text[start : _line_end(text, start)]
     value = line[: min((index for sign in ";#" if (index := line.find(sign)) >= 0), default=len(line))].rstrip()
     return value, start, start + len(value)
 
 
-def _plain(document: Document, leaf: Leaf, value: Value) -> str:
+def _format_plain(document: SopsDocument, leaf: Leaf, value: Value) -> str:
     return _quoted(str(value).lower() if isinstance(value, bool) else str(value))
 
 
@@ -82,18 +82,18 @@ def _quoted(text: str) -> str:
     return f"`{text}`" if ";" in text or "#" in text or text != text.strip() else text
 
 
-def _section(values: Mapping[str, object]) -> str:
-    lines = (f"{name} = {_quoted(_one_line(value))}\n" for name, value in sorted(flattened(values).items()))
+def _format_section(values: Mapping[str, object]) -> str:
+    lines = (f"{name} = {_quoted(_escape_newlines(value))}\n" for name, value in sorted(flatten(values).items()))
     return f"[{PREFIX}]\n{''.join(lines)}"
 
 
-def _one_line(value: str) -> str:
+def _escape_newlines(value: str) -> str:
     return value.replace("\n", "\\n")
 
 
-def _attach(text: str, section: str) -> str:
+def _append_section(text: str, section: str) -> str:
     gap = "" if not text or text.endswith("\n\n") else "\n" if text.endswith("\n") else "\n\n"
     return f"{text}{gap}{section}"
 
 
-INI = Form("ini", _read, _plain, lambda document, leaf, text: text, _section, _attach)
+INI = FileFormat("ini", _read, _format_plain, lambda document, leaf, text: text, _format_section, _append_section)

@@ -8,16 +8,16 @@ import re
 from collections.abc import Mapping
 from json.decoder import py_scanstring  # type: ignore[attr-defined]  # not in typeshed; returns the string's end offset
 
-from stackd.security.sops.cipher import Value, digits
-from stackd.security.sops.document import LIST, MAP, MAX_DEPTH, PREFIX, Document, Form, Leaf, damaged
+from stackd.security.sops.cipher import Value, format_float
+from stackd.security.sops.document import LIST, MAP, MAX_DEPTH, PREFIX, FileFormat, Leaf, SopsDocument, damaged_error
 from stackd.spec.nodes import SourceText
 
-_BLANK = re.compile(r"[ \t\n\r]*")
-_WORD = re.compile(r"-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][-+]?\d+)?|true|false|null")
+_WHITESPACE = re.compile(r"[ \t\n\r]*")
+_LITERAL = re.compile(r"-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][-+]?\d+)?|true|false|null")
 _LONGEST_NUMBER = 400
 """Maximum digits in an integer. Python's conversion is quadratic, and fails above a few thousand digits."""
 
-_WORDS: Mapping[str, Value | None] = {"true": True, "false": False, "null": None}
+_KEYWORDS: Mapping[str, Value | None] = {"true": True, "false": False, "null": None}
 
 
 class _Reader:
@@ -28,45 +28,47 @@ class _Reader:
         self._text = source.text
         self.leaves: list[Leaf] = []
         self.section: dict[str, str] = {}
-        self.found: tuple[int, int, int, int] | None = None
+        self.section_span: tuple[int, int, int, int] | None = None
         """Start and end offsets of the `sops` section, without and with the separators around it."""
 
-    def read(self) -> Document:
-        at = self._blank(0)
+    def read(self) -> SopsDocument:
+        at = self._skip_whitespace(0)
         if self._text[at : at + 1] != "{":
-            raise self._wrong(at, "a file with secrets must begin with {")
+            raise self._syntax_error(at, "a file with secrets must begin with {")
         end = self._mapping(at, (), "", 0)
-        if self._blank(end) != len(self._text):
-            raise self._wrong(self._blank(end), "unexpected data after the top-level object")
-        cuts: tuple[tuple[int, int], ...] = ()
-        kept = ""
-        if self.found is not None:
-            start, stop, before, after = self.found
-            kept = self._text[start:stop]
-            cuts = ((before, stop) if self._text[before] == "," else (start, after),)
-        return Document(self._source, tuple(self.leaves), section=self.section, cuts=cuts, kept=kept)
+        if self._skip_whitespace(end) != len(self._text):
+            raise self._syntax_error(self._skip_whitespace(end), "unexpected data after the top-level object")
+        section_spans: tuple[tuple[int, int], ...] = ()
+        section_text = ""
+        if self.section_span is not None:
+            start, stop, before, after = self.section_span
+            section_text = self._text[start:stop]
+            section_spans = ((before, stop) if self._text[before] == "," else (start, after),)
+        return SopsDocument(
+            self._source, tuple(self.leaves), section=self.section, section_spans=section_spans, section_text=section_text
+        )
 
     def _mapping(self, at: int, path: tuple[str, ...], name: str, depth: int) -> int:
-        at, before = self._blank(at + 1), at + 1
+        at, before = self._skip_whitespace(at + 1), at + 1
         while self._text[at : at + 1] != "}":
             if self._text[at : at + 1] != '"':
-                raise self._wrong(at, "expected a quoted key or a closing brace")
+                raise self._syntax_error(at, "expected a quoted key or a closing brace")
             start = at
             key, at = self._string(at)
-            at = self._blank(at)
+            at = self._skip_whitespace(at)
             if self._text[at : at + 1] != ":":
-                raise self._wrong(at, "expected a colon after the key")
+                raise self._syntax_error(at, "expected a colon after the key")
             is_section = not path and not name and key == PREFIX
             inner = "" if is_section else f"{name}{MAP}{key}" if name else key
-            at = self._value(self._blank(at + 1), (*path, key), inner, depth + 1)
+            at = self._value(self._skip_whitespace(at + 1), (*path, key), inner, depth + 1)
             end, following = at, self._separator(at, "}")
             if is_section:
-                self.found = (start, end, before, following)
+                self.section_span = (start, end, before, following)
             before, at = end, following
         return at + 1
 
     def _list(self, at: int, path: tuple[str, ...], name: str, depth: int) -> int:
-        at, index = self._blank(at + 1), 0
+        at, index = self._skip_whitespace(at + 1), 0
         while self._text[at : at + 1] != "]":
             end = self._value(at, path, f"{name}{LIST}{index}", depth + 1)
             at, index = self._separator(end, "]"), index + 1
@@ -74,18 +76,18 @@ class _Reader:
 
     def _separator(self, at: int, end: str) -> int:
         """Skip a comma and return the offset of the next item, or return the offset of the closing bracket."""
-        at = self._blank(at)
+        at = self._skip_whitespace(at)
         if self._text[at : at + 1] == ",":
-            at = self._blank(at + 1)
+            at = self._skip_whitespace(at + 1)
             if self._text[at : at + 1] != end:
                 return at
         elif self._text[at : at + 1] == end:
             return at
-        raise self._wrong(at, "unexpected end of file" if at >= len(self._text) else "missing or extra comma")
+        raise self._syntax_error(at, "unexpected end of file" if at >= len(self._text) else "missing or extra comma")
 
     def _value(self, at: int, path: tuple[str, ...], name: str, depth: int) -> int:
         if depth > MAX_DEPTH:
-            raise self._wrong(at, f"values are nested more than {MAX_DEPTH} levels deep")
+            raise self._syntax_error(at, f"values are nested more than {MAX_DEPTH} levels deep")
         match self._text[at : at + 1]:
             case "{":
                 return self._mapping(at, path, name, depth)
@@ -93,16 +95,18 @@ class _Reader:
                 return self._list(at, path, name, depth)
             case '"':
                 value, end = self._string(at)
-                self._keep(path, name, value, at, end)
+                self._record_value(path, name, value, at, end)
                 return end
             case _:
-                found = _WORD.match(self._text, at)
+                found = _LITERAL.match(self._text, at)
                 if found is None:
-                    raise self._wrong(at, "unexpected end of file" if at >= len(self._text) else "expected a value")
-                self._keep(path, name, _WORDS[found[0]] if found[0] in _WORDS else _number(found[0]), at, found.end())
+                    raise self._syntax_error(at, "unexpected end of file" if at >= len(self._text) else "expected a value")
+                self._record_value(
+                    path, name, _KEYWORDS[found[0]] if found[0] in _KEYWORDS else _number(found[0]), at, found.end()
+                )
                 return found.end()
 
-    def _keep(self, path: tuple[str, ...], name: str, value: Value | None, start: int, end: int) -> None:
+    def _record_value(self, path: tuple[str, ...], name: str, value: Value | None, start: int, end: int) -> None:
         if path[0] != PREFIX:
             self.leaves.append(Leaf(path, value, start, end))
         elif value is not None:
@@ -112,15 +116,15 @@ class _Reader:
         try:
             value, end = py_scanstring(self._text, at + 1)
         except json.JSONDecodeError as exc:
-            raise self._wrong(exc.pos, "invalid or unterminated string") from exc
+            raise self._syntax_error(exc.pos, "invalid or unterminated string") from exc
         return str(value), int(end)
 
-    def _blank(self, at: int) -> int:
-        found = _BLANK.match(self._text, at)
+    def _skip_whitespace(self, at: int) -> int:
+        found = _WHITESPACE.match(self._text, at)
         return found.end() if found else at
 
-    def _wrong(self, at: int, message: str) -> Exception:
-        return damaged(self._source, min(at, max(len(self._text) - 1, 0)), f"invalid JSON: {message}")
+    def _syntax_error(self, at: int, message: str) -> Exception:
+        return damaged_error(self._source, min(at, max(len(self._text) - 1, 0)), f"invalid JSON: {message}")
 
 
 def _number(text: str) -> int | float:
@@ -131,29 +135,31 @@ def _number(text: str) -> int | float:
     return number if math.isfinite(number) and int(number) == int(text) else int(text)
 
 
-def _plain(document: Document, leaf: Leaf, value: Value) -> str:
+def _format_plain(document: SopsDocument, leaf: Leaf, value: Value) -> str:
     if isinstance(value, str):
         return json.dumps(value, ensure_ascii=any("\ud800" <= sign <= "\udfff" for sign in value))
-    return digits(value) if isinstance(value, float) else json.dumps(value)
+    return format_float(value) if isinstance(value, float) else json.dumps(value)
 
 
-def _sealed(document: Document, leaf: Leaf, text: str) -> str:
+def _format_encrypted(document: SopsDocument, leaf: Leaf, text: str) -> str:
     return f'"{text}"'
 
 
-def _section(values: Mapping[str, object]) -> str:
+def _format_section(values: Mapping[str, object]) -> str:
     inner = json.dumps(values, indent="\t", ensure_ascii=False).replace("\n", "\n\t")
     return f'"{PREFIX}": {inner}'
 
 
-def _attach(text: str, section: str) -> str:
+def _append_section(text: str, section: str) -> str:
     """Insert the `sops` section after the last JSON member, indented like the first member."""
     end = text.rindex("}")
     body = text[:end].rstrip()
-    start = _BLANK.match(text, text.index("{") + 1)
+    start = _WHITESPACE.match(text, text.index("{") + 1)
     blank = start[0] if start is not None and "\n" in start[0] else "\n\t"
     comma = "" if body.endswith("{") else ","
     return f"{body}{comma}{blank}{section}{text[len(body) : end] or chr(10)}{text[end:]}"
 
 
-JSON = Form("json", lambda source: _Reader(source).read(), _plain, _sealed, _section, _attach)
+JSON = FileFormat(
+    "json", lambda source: _Reader(source).read(), _format_plain, _format_encrypted, _format_section, _append_section
+)

@@ -13,7 +13,7 @@ VERSION = "3.13.1"
 
 UNENCRYPTED_SUFFIX = "_unencrypted"
 
-SAYINGS = ("unencrypted_suffix", "encrypted_suffix", "unencrypted_regex", "encrypted_regex")
+RULE_NAMES = ("unencrypted_suffix", "encrypted_suffix", "unencrypted_regex", "encrypted_regex")
 """Names of the SOPS settings that select which values are encrypted."""
 
 _SAFE_QUANTIFIERS = 2
@@ -39,7 +39,7 @@ _OTHER_KEYS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Rules:
+class EncryptionRules:
     """The SOPS rules that select values for encryption by key path. A file has at most one rule; unset rules are "".
 
     With `mac_only_encrypted`, the MAC covers only encrypted values, so the others can be edited by hand.
@@ -51,7 +51,7 @@ class Rules:
     encrypted_regex: str = ""
     mac_only_encrypted: bool = False
 
-    def seals(self, path: Sequence[str]) -> bool:
+    def encrypts(self, path: Sequence[str]) -> bool:
         """Return True if the value at `path` must be encrypted. Raises re.error for an invalid regular expression."""
         if self.encrypted_suffix:
             return any(name.endswith(self.encrypted_suffix) for name in path)
@@ -68,13 +68,13 @@ class Rules:
         is_flat = quantifiers <= _SAFE_QUANTIFIERS and not _NESTED.search(expression)
         return not expression or (is_flat and all(len(name) <= _SAFE_NAME for name in path))
 
-    def said(self) -> dict[str, object]:
+    def to_section(self) -> dict[str, object]:
         """Return the rules that are set, as entries for the `sops` section."""
         return {name: value for name in self.__slots__ if (value := getattr(self, name))}
 
 
 @dataclass(frozen=True, slots=True)
-class Metadata:
+class SopsMetadata:
     """The parsed `sops` section of an encrypted file.
 
     `recipients` are age public keys, and `encrypted_keys` holds the data key encrypted for each. `by_comments` means that
@@ -82,25 +82,25 @@ class Metadata:
     """
 
     recipients: tuple[str, ...]
-    messages: tuple[str, ...]
+    encrypted_keys: tuple[str, ...]
     checksum: str
     modified: str
-    rules: Rules
+    rules: EncryptionRules
     by_comments: bool = False
-    others: tuple[str, ...] = ()
+    other_key_types: tuple[str, ...] = ()
     """Key types other than age that can also decrypt the file, such as PGP or AWS KMS."""
 
 
-def metadata_of(section: Mapping[str, str], file: str) -> Metadata:
+def parse_metadata(section: Mapping[str, str], file: str) -> SopsMetadata:
     """Parse a flattened `sops` section. Raises StackdError("secret.file.damaged") or ("secret.file.unsupported")."""
     if not section:
-        why = "the file has encrypted values but no `sops` section; it may be truncated or partially copied"
-        raise _damaged(file, why)
+        message = "the file has encrypted values but no `sops` section; it may be truncated or partially copied"
+        raise _damaged_error(file, message)
     missing = next((name for name in ("mac", "lastmodified") if not section.get(name)), None)
     if missing:
-        raise _damaged(file, f'the `sops` section has no "{missing}" field')
+        raise _damaged_error(file, f'the `sops` section has no "{missing}" field')
     if any(map(_GROUP.fullmatch, section)):
-        raise _unsupported(
+        raise _unsupported_error(
             file,
             "SOPS files with multiple key groups are not supported",
             "use a single key group, in which any key can decrypt the file",
@@ -109,33 +109,35 @@ def metadata_of(section: Mapping[str, str], file: str) -> Metadata:
     for name, value in section.items():
         if found := _AGE.fullmatch(name):
             keys.setdefault(int(found[1]), {})[found[2]] = value
-    others = tuple(said for name, said in _OTHER_KEYS.items() if any(f"{name}__list_0" in one for one in section))
-    whole = [keys[index] for index in sorted(keys) if len(keys[index]) == 2]
-    if not whole:
-        why = f"the file is encrypted for {' and '.join(others) or 'no recipients'}, but stackd supports only age keys"
-        raise _unsupported(file, why, "add an age key: `sops rotate --in-place --add-age $(stackd secret keygen --show) FILE`")
-    sealed_only = section.get("mac_only_encrypted", "").lower() == "true"
-    given = {name: section.get(name, "") for name in SAYINGS}
+    others = tuple(label for name, label in _OTHER_KEYS.items() if any(f"{name}__list_0" in one for one in section))
+    complete = [keys[index] for index in sorted(keys) if len(keys[index]) == 2]
+    if not complete:
+        message = f"the file is encrypted for {' and '.join(others) or 'no recipients'}, but stackd supports only age keys"
+        raise _unsupported_error(
+            file, message, "add an age key: `sops rotate --in-place --add-age $(stackd secret keygen --show) FILE`"
+        )
+    mac_only_encrypted = section.get("mac_only_encrypted", "").lower() == "true"
+    given = {name: section.get(name, "") for name in RULE_NAMES}
     by_comments = any(section.get(name) for name in ("encrypted_comment_regex", "unencrypted_comment_regex"))
-    if by_comments and sealed_only:
-        why = "selecting encrypted values by comments is not supported together with mac_only_encrypted"
-        raise _unsupported(file, why, "select the encrypted values by suffix or regular expression")
+    if by_comments and mac_only_encrypted:
+        message = "selecting encrypted values by comments is not supported together with mac_only_encrypted"
+        raise _unsupported_error(file, message, "select the encrypted values by suffix or regular expression")
     if not any(given.values()) and not by_comments:
         given["unencrypted_suffix"] = UNENCRYPTED_SUFFIX
-    return Metadata(
-        recipients=tuple(one["recipient"] for one in whole),
-        messages=tuple(one["enc"] for one in whole),
+    return SopsMetadata(
+        recipients=tuple(one["recipient"] for one in complete),
+        encrypted_keys=tuple(one["enc"] for one in complete),
         checksum=section["mac"],
         modified=section["lastmodified"],
-        rules=Rules(**given, mac_only_encrypted=sealed_only),
+        rules=EncryptionRules(**given, mac_only_encrypted=mac_only_encrypted),
         by_comments=by_comments,
-        others=others,
+        other_key_types=others,
     )
 
 
-def _unsupported(file: str, why: str, hint: str) -> StackdError:
-    return StackdError("secret.file.unsupported", why, position=Position(file), hint=hint)
+def _unsupported_error(file: str, message: str, hint: str) -> StackdError:
+    return StackdError("secret.file.unsupported", message, position=Position(file), hint=hint)
 
 
-def _damaged(file: str, why: str) -> StackdError:
-    return StackdError("secret.file.damaged", why, position=Position(file), hint="restore the file from the repository")
+def _damaged_error(file: str, message: str) -> StackdError:
+    return StackdError("secret.file.damaged", message, position=Position(file), hint="restore the file from the repository")

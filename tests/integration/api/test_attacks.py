@@ -26,7 +26,7 @@ from stackd.base.time import HOUR, Duration, Instant
 from stackd.engine.admit.inputs import RemoveNode, UpdateNode
 from stackd.engine.state.values import NodeDescription, Principal, PrincipalKind, Role
 from stackd.raft import transport
-from stackd.security.authority import Authority
+from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey
 from stackd.security.tls import unverified_context
 from tests.support.fakes.manager_cluster import CLUSTER, Host
@@ -36,10 +36,12 @@ NOW = Instant(time.time_ns())
 MANY = 500
 
 
-def forged(node: str, role: Role = Role.MANAGER, cluster: str = CLUSTER, authority: Authority | None = None) -> TlsMaterial:
+def forged(
+    node: str, role: Role = Role.MANAGER, cluster: str = CLUSTER, authority: CertificateAuthority | None = None
+) -> TlsMaterial:
     """Return a certificate with valid fields, signed by a CA other than the cluster's."""
     key = NodeKey.create()
-    authority = authority or Authority.create(NOW)
+    authority = authority or CertificateAuthority.create(NOW)
     certificate = authority.issue(key.request(), NodeIdentity(NodeId(node), role, cluster), NOW, Duration(HOUR))
     return TlsMaterial(certificate, key.pem(), authority.root.pem)
 
@@ -311,7 +313,7 @@ def test_all_manager_ports_close_idle_connections_after_a_timeout(monkeypatch: p
         ports = (manager.port, manager.join_port, manager.raft.port)
         began = asyncio.get_running_loop().time()
         await asyncio.gather(*(thrown(port, b"") for port in ports))
-        most = max(secure.HANDSHAKE_SECONDS, transport.DEFAULT_TRANSPORT_LIMITS.opening_seconds)
+        most = max(secure.HANDSHAKE_SECONDS, transport.DEFAULT_TRANSPORT_LIMITS.handshake_seconds)
         assert asyncio.get_running_loop().time() - began < most + 10
 
     attack(story)

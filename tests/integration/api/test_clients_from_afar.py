@@ -21,7 +21,7 @@ from stackd.api.transport.server import grpc_handlers
 from stackd.base.errors import Unavailable
 from stackd.base.time import HOUR, Duration, Instant
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
-from stackd.security.authority import Authority
+from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey, UserIdentity
 from tests.support.fakes.control_service import a_node
 from tests.support.fakes.manager_cluster import SystemClock
@@ -44,7 +44,7 @@ class Root:
 
     def __init__(self) -> None:
         self.now = SystemClock().now()
-        self._signer = Authority.create(Instant(self.now))
+        self._signer = CertificateAuthority.create(Instant(self.now))
 
     def material(self, identity: NodeIdentity | UserIdentity) -> TlsMaterial:
         key = NodeKey.create()

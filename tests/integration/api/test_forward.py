@@ -38,11 +38,11 @@ from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.base.time import Instant
 from stackd.engine.state.values import Principal, PrincipalKind, Role
-from stackd.security.authority import Authority
+from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey
 
 NOW = Instant(time.time_ns())
-AUTHORITY = Authority.create(NOW)
+AUTHORITY = CertificateAuthority.create(NOW)
 
 
 def material(name: str, role: Role) -> TlsMaterial:

@@ -26,7 +26,7 @@ from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.state.values import Role
-from stackd.security.authority import Authority
+from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey, read_certificate, verify_certificate
 from stackd.security.tls import unverified_context
 from stackd.security.tokens import JoinSecrets, JoinToken, new_secret
@@ -39,7 +39,7 @@ WAIT_SECONDS = 30.0
 class Manager:
     """A minimal join handler that issues real certificates for the correct secret."""
 
-    authority: Authority = field(default_factory=lambda: Authority.create(NOW))
+    authority: CertificateAuthority = field(default_factory=lambda: CertificateAuthority.create(NOW))
     secrets: JoinSecrets = field(default_factory=lambda: JoinSecrets(worker=new_secret(), manager=new_secret()))
     redirect: str = ""
     seen: list[JoinRequest] = field(default_factory=list)
@@ -74,7 +74,7 @@ class Manager:
         return JoinAnswer(node_id="n1", cluster="cluster1", certificate=certificate, roots=self.roots(), managers=("m:1",))
 
     @asynccontextmanager
-    async def serving(self, shown: Authority | None = None) -> AsyncIterator[None]:
+    async def serving(self, shown: CertificateAuthority | None = None) -> AsyncIterator[None]:
         key = NodeKey.create()
         certificate = (shown or self.authority).issue(key.request(), NodeIdentity(NodeId("m1"), Role.MANAGER, "cluster1"), NOW)
         material = TlsMaterial(certificate, key.pem(), self.roots())
@@ -96,7 +96,7 @@ def test_join_returns_a_certificate_with_the_tokens_role() -> None:
     answer = asyncio.run(scenario())
     presented = verify_certificate(answer.certificate, answer.roots, NOW)
     assert presented.identity == NodeIdentity(NodeId("n1"), Role.WORKER, "cluster1")
-    assert key.owns(answer.certificate)
+    assert key.matches_certificate(answer.certificate)
     assert manager.seen[0].peer == "127.0.0.1"
 
 
@@ -128,7 +128,7 @@ def test_join_with_a_wrong_secret_raises_the_managers_error() -> None:
 
 def test_join_never_sends_the_secret_to_another_cluster() -> None:
     manager = Manager()
-    token = JoinToken(Authority.create(NOW).root.digest, manager.secrets.worker)
+    token = JoinToken(CertificateAuthority.create(NOW).root.digest, manager.secrets.worker)
 
     async def scenario() -> None:
         async with manager.serving():
@@ -144,7 +144,7 @@ def test_join_never_sends_the_secret_to_a_server_without_the_root_key() -> None:
     manager = Manager()
 
     async def scenario() -> None:
-        async with manager.serving(shown=Authority.create(NOW)):
+        async with manager.serving(shown=CertificateAuthority.create(NOW)):
             await join(manager.address, manager.token, a_request(manager.token, NodeKey.create()))
 
     with pytest.raises(StackdError) as caught:

@@ -20,12 +20,12 @@ from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.state.values import Principal, PrincipalKind, Role
-from stackd.security.authority import Authority
+from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey
 from tests.support.hosts.node import free_port
 
 NOW = Instant(time.time_ns())
-AUTHORITY = Authority.create(NOW)
+AUTHORITY = CertificateAuthority.create(NOW)
 SOMEBODY = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="0"))
 WAIT_SECONDS = 20.0
 LOOK_AGAIN_SECONDS = 0.03

@@ -17,7 +17,7 @@ from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.base.time import HOUR, Duration, Instant
 from stackd.engine.state.values import Role
-from stackd.security.authority import Authority
+from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey
 from tests.support.pki.company_roots import a_root
 
@@ -26,11 +26,13 @@ CALL_SECONDS = 30
 
 
 @pytest.fixture(scope="module")
-def authority() -> Authority:
-    return Authority.create(NOW)
+def authority() -> CertificateAuthority:
+    return CertificateAuthority.create(NOW)
 
 
-def material(authority: Authority, name: str, role: Role = Role.WORKER, roots: bytes = b"", now: Instant = NOW) -> TlsMaterial:
+def material(
+    authority: CertificateAuthority, name: str, role: Role = Role.WORKER, roots: bytes = b"", now: Instant = NOW
+) -> TlsMaterial:
     key = NodeKey.create()
     certificate = authority.issue(key.request(), NodeIdentity(NodeId(name), role, "cluster1"), now, Duration(HOUR))
     return TlsMaterial(certificate, key.pem(), roots or authority.root.pem)
@@ -68,7 +70,7 @@ async def ask(channel: grpc.aio.Channel) -> str:
     return answer.decode()
 
 
-def test_mtls_identifies_a_node_by_its_certificate(authority: Authority) -> None:
+def test_mtls_identifies_a_node_by_its_certificate(authority: CertificateAuthority) -> None:
     listener = Listener(material(authority, "m1", Role.MANAGER))
 
     async def scenario() -> None:
@@ -82,7 +84,7 @@ def test_mtls_identifies_a_node_by_its_certificate(authority: Authority) -> None
     assert not peer.is_manager
 
 
-def test_mtls_attributes_interleaved_calls_to_the_right_callers(authority: Authority) -> None:
+def test_mtls_attributes_interleaved_calls_to_the_right_callers(authority: CertificateAuthority) -> None:
     listener = Listener(material(authority, "m1", Role.MANAGER))
 
     async def scenario() -> None:
@@ -98,10 +100,10 @@ def test_mtls_attributes_interleaved_calls_to_the_right_callers(authority: Autho
     asyncio.run(scenario())
 
 
-def test_mtls_rejects_clients_without_a_valid_certificate(authority: Authority) -> None:
+def test_mtls_rejects_clients_without_a_valid_certificate(authority: CertificateAuthority) -> None:
     """The clients have no certificate, one from another CA, or an expired one."""
     listener = Listener(material(authority, "m1", Role.MANAGER))
-    other = Authority.create(NOW)
+    other = CertificateAuthority.create(NOW)
     strangers = (
         material(other, "w1", roots=authority.root.pem),
         material(authority, "w1", now=Instant(NOW - 3 * HOUR)),
@@ -122,8 +124,8 @@ def test_mtls_rejects_clients_without_a_valid_certificate(authority: Authority) 
     assert listener.peers == []
 
 
-def test_mtls_client_rejects_a_foreign_manager_and_a_worker_posing_as_manager(authority: Authority) -> None:
-    other = Authority.create(NOW)
+def test_mtls_client_rejects_a_foreign_manager_and_a_worker_posing_as_manager(authority: CertificateAuthority) -> None:
+    other = CertificateAuthority.create(NOW)
     client = material(authority, "w1")
 
     async def scenario() -> None:
@@ -137,8 +139,8 @@ def test_mtls_client_rejects_a_foreign_manager_and_a_worker_posing_as_manager(au
     asyncio.run(scenario())
 
 
-def test_root_ca_rotation_keeps_existing_mtls_connections_open(authority: Authority) -> None:
-    new = authority.cross_sign(Authority.create(NOW))
+def test_root_ca_rotation_keeps_existing_mtls_connections_open(authority: CertificateAuthority) -> None:
+    new = authority.cross_sign(CertificateAuthority.create(NOW))
     both = authority.root.pem + new.root.pem
     listener = Listener(material(authority, "m1", Role.MANAGER))
 
@@ -159,7 +161,7 @@ def test_root_ca_rotation_keeps_existing_mtls_connections_open(authority: Author
 
 
 def test_mtls_works_with_a_root_ca_created_by_openssl() -> None:
-    authority = Authority.given(*a_root(NOW), NOW)
+    authority = CertificateAuthority.from_user_root(*a_root(NOW), NOW)
     listener = Listener(material(authority, "m1", Role.MANAGER))
 
     async def scenario() -> None:
@@ -169,7 +171,7 @@ def test_mtls_works_with_a_root_ca_created_by_openssl() -> None:
     asyncio.run(scenario())
 
 
-def test_mtls_listener_error_names_the_port_in_use(authority: Authority) -> None:
+def test_mtls_listener_error_names_the_port_in_use(authority: CertificateAuthority) -> None:
     listener = Listener(material(authority, "m1", Role.MANAGER))
 
     async def scenario() -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from stackd.raft.backup import key_file_in
+from stackd.raft.backup import read_embedded_key_file
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 
 pytestmark = [pytest.mark.needs("root", "net", "restic"), pytest.mark.timeout(240)]
@@ -210,4 +210,4 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
         str(tmp_path / "back"),
     )
     subprocess.run(words, env={**os.environ, "RESTIC_PASSWORD": "a b"}, check=True, capture_output=True)
-    assert key_file_in(tmp_path / "back/cluster/state.backup")
+    assert read_embedded_key_file(tmp_path / "back/cluster/state.backup")

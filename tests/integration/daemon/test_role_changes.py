@@ -22,7 +22,7 @@ from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
 from tests.support.builders.idle_stack import deploy, running
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
-from tests.support.pki.backdated import age
+from tests.support.pki.backdated import backdate_certificate
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -152,7 +152,7 @@ def test_old_certificate_is_renewed_without_interrupting_the_agent_session(clust
     manager, worker = cluster.nodes
     cluster.form(1)
     worker.stop()
-    until = age(worker.data, manager.data, days=85)
+    until = backdate_certificate(worker.data, manager.data, days=85)
     worker.start()
     cluster.eventually(lambda: manager.nodes()["node2"].state == "ready", "the worker is back")
     seen = max(event.seq for event in manager.events())
@@ -167,7 +167,7 @@ def test_cluster_recovers_by_itself_after_all_certificates_expired(cluster: Clus
     before = running(manager)
     for node in cluster.nodes:
         node.kill()
-        age(node.data, manager.data, days=91)
+        backdate_certificate(node.data, manager.data, days=91)
     cluster.start()
     cluster.until_ready(1)
     assert running(manager) == before

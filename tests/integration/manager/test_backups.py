@@ -10,9 +10,9 @@ from stackd.api.rpc.method import Empty
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
-from stackd.raft.backup import key_file_in, open_backup, store_backup
+from stackd.raft.backup import open_backup, read_embedded_key_file, store_backup
 from stackd.raft.directory import open_directory
-from stackd.raft.frame import Identity, Kind
+from stackd.raft.frame import Kind, RaftIdentity
 from stackd.raft.member import ClusterMember
 from stackd.raft.restore import restore
 from stackd.security.keys import Purpose
@@ -42,9 +42,9 @@ def test_backup_of_a_running_cluster_can_be_restored(tmp_path: Path) -> None:
             assert backup.identity.cluster == CLUSTER
             assert backup.position.index >= before
             assert backup.membership.voter_ids == {host.node_id for host in hosts.hosts}
-        assert key_file_in(path) == b"a key file"
+        assert read_embedded_key_file(path) == b"a key file"
         identity = restore(path, tmp_path / "raft", SEALER, sealer, "another")
-        assert identity == Identity(CLUSTER, "another")
+        assert identity == RaftIdentity(CLUSTER, "another")
 
     play(story)
     asyncio.run(_goes_on(tmp_path / "raft"))
@@ -52,7 +52,7 @@ def test_backup_of_a_running_cluster_can_be_restored(tmp_path: Path) -> None:
 
 async def _goes_on(path: Path) -> None:
     """Assert that the restored member is the only member and has the backed-up state."""
-    directory = open_directory(path, SEALER, Identity(CLUSTER, "another"))
+    directory = open_directory(path, SEALER, RaftIdentity(CLUSTER, "another"))
     member = ClusterMember(directory.disk, SEALER, directory.identity)
     snapshot = await member.start()
     try:

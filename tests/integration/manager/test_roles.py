@@ -25,7 +25,7 @@ async def demote(hosts: Hosts, host: Host) -> None:
 async def let_go(hosts: Hosts, host: Host) -> None:
     """Wait until a manager is removed from Raft, then stop it as its daemon would."""
     assert host.member is not None
-    await host.member.ended()
+    await host.member.wait_failed()
     await host.stop()
 
 

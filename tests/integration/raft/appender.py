@@ -12,14 +12,14 @@ from pathlib import Path
 
 from stackd.raft.consensus import SnapshotView
 from stackd.raft.directory import DirectoryLock, open_directory
-from stackd.raft.frame import Identity
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.member import ClusterMember
 from stackd.security.keys import Purpose, RootKey
 
 CONCURRENT = 4
 
 
-def say(line: str) -> None:
+def print_line(line: str) -> None:
     os.write(1, f"{line}\n".encode())
 
 
@@ -34,7 +34,7 @@ class Appender:
         while True:
             number, self._next = self._next, self._next + 1
             await self._member.propose(b"%d" % number, self._term)
-            say(str(number))
+            print_line(str(number))
 
     async def apply(self) -> None:
         async for entry in self._member.committed():
@@ -48,7 +48,7 @@ class Appender:
 async def main(data_dir: Path) -> None:
     DirectoryLock.acquire(data_dir)
     sealer = RootKey(b"k" * 32).sealer(Purpose.LOG)
-    directory = open_directory(data_dir / "raft", sealer, Identity("cluster1", "member1"))
+    directory = open_directory(data_dir / "raft", sealer, RaftIdentity("cluster1", "member1"))
     member = ClusterMember(directory.disk, sealer, directory.identity)
     snapshot = await member.start()
     numbers = [int(number) for number in (snapshot or b"").split(b",") if number]
@@ -58,7 +58,7 @@ async def main(data_dir: Path) -> None:
             numbers.append(int(entry.data))
         if entry.index == last:
             break
-    say(" ".join(["found", *map(str, numbers)]))
+    print_line(" ".join(["found", *map(str, numbers)]))
     appender = Appender(member, (await anext(member.leadership())).term, numbers)
     async with asyncio.TaskGroup() as group:
         group.create_task(appender.apply())

@@ -49,7 +49,7 @@ def fill(path: Path) -> Path:
 
 
 def test_raft_member_rejects_writes_on_a_full_disk_and_resumes_when_space_is_freed(small_disk: Path) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         member = a_member(small_disk)
         await member.start()
         await member.propose(b"before", 1)
@@ -76,7 +76,7 @@ def test_raft_member_rejects_writes_on_a_full_disk_and_resumes_when_space_is_fre
         replayed = [entry.data async for entry in restarted.committed() if entry.data]
         assert replayed == [*acknowledged, b"after"]
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def test_raft_directory_creation_fails_on_a_full_disk_and_succeeds_after_space_is_freed(small_disk: Path) -> None:

@@ -32,10 +32,10 @@ def run_and_kill(data_dir: Path, acknowledgements: int) -> tuple[list[int], list
 
 
 def test_raft_member_keeps_acknowledged_entries_after_sigkill(tmp_path: Path) -> None:
-    chance = random.Random(7)
+    rng = random.Random(7)
     acknowledged: set[int] = set()
     for _ in range(ROUNDS):
-        found, more = run_and_kill(tmp_path / "data", chance.randrange(1, 400))
+        found, more = run_and_kill(tmp_path / "data", rng.randrange(1, 400))
         assert acknowledged <= set(found)
         assert len(found) == len(set(found))
         acknowledged = set(found) | set(more)

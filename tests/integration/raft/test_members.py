@@ -14,10 +14,10 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.base.records import pairs
-from stackd.raft.consensus import Installed, Member, NotLeader, OutcomeUnknown, SnapshotView
+from stackd.raft.consensus import InstalledSnapshot, Member, NotLeader, OutcomeUnknown, SnapshotView
 from stackd.raft.directory import open_directory
 from stackd.raft.entry import Entry
-from stackd.raft.frame import Identity
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.member import ClusterMember
 from stackd.raft.membership import Membership, decode_membership
 from stackd.raft.settings import DEFAULT_SETTINGS, Settings
@@ -25,18 +25,18 @@ from tests.support.builders.raft import SEALER
 from tests.support.raft.streams import Network
 
 WAIT_SECONDS = 40.0
-CALM: dict[str, Any] = {"election_min_seconds": 1.5, "election_max_seconds": 2.0}
+LONG_ELECTION_TIMEOUTS: dict[str, Any] = {"election_min_seconds": 1.5, "election_max_seconds": 2.0}
 """Long election timeouts. On a busy machine, a slow sync would otherwise trigger an election that the tests do not expect."""
 THREE = Membership(epoch=0, voters=pairs({name: f"{name}:1" for name in "abc"}))
 
 
 @dataclass
-class Running:
+class RunningMember:
     """A started member, with the entries and leadership changes that it has reported."""
 
     name: str
     member: ClusterMember
-    items: list[Entry | Installed] = field(default_factory=list)
+    items: list[Entry | InstalledSnapshot] = field(default_factory=list)
     leads: int = 0
     """The term in which this member is the leader, or 0."""
 
@@ -58,13 +58,13 @@ class Cluster:
 
     def __init__(self, path: Path, group: asyncio.TaskGroup, settings: Settings) -> None:
         self.network = Network()
-        self.running: dict[str, Running] = {}
+        self.running: dict[str, RunningMember] = {}
         self._path = path
         self._group = group
         self._settings = settings
 
-    async def start(self, name: str, initial: Membership = THREE) -> Running:
-        directory = open_directory(self._path / name, SEALER, Identity("cluster1", name))
+    async def start(self, name: str, initial: Membership = THREE) -> RunningMember:
+        directory = open_directory(self._path / name, SEALER, RaftIdentity("cluster1", name))
         member = ClusterMember(
             directory.disk,
             SEALER,
@@ -73,7 +73,7 @@ class Cluster:
             initial=initial,
             settings=self._settings,
         )
-        self.running[name] = running = Running(name, member)
+        self.running[name] = running = RunningMember(name, member)
         await member.start()
         self._group.create_task(running.follow_entries())
         self._group.create_task(running.follow_role())
@@ -82,12 +82,12 @@ class Cluster:
     async def stop(self, name: str) -> None:
         await self.running.pop(name).member.close()
 
-    async def until(self, is_so: Callable[[], bool]) -> None:
+    async def until(self, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(WAIT_SECONDS):
-            while not is_so():
+            while not condition():
                 await asyncio.sleep(0.005)
 
-    async def leader(self) -> Running:
+    async def leader(self) -> RunningMember:
         await self.until(lambda: any(running.leads for running in self.running.values()))
         return max(self.running.values(), key=lambda running: running.leads)
 
@@ -106,7 +106,7 @@ class Cluster:
 @asynccontextmanager
 async def a_cluster(path: Path, names: str = "abc", settings: Settings = DEFAULT_SETTINGS) -> AsyncIterator[Cluster]:
     async with asyncio.TaskGroup() as group:
-        cluster = Cluster(path, group, replace(settings, **CALM))
+        cluster = Cluster(path, group, replace(settings, **LONG_ELECTION_TIMEOUTS))
         try:
             for name in names:
                 await cluster.start(name)
@@ -116,23 +116,23 @@ async def a_cluster(path: Path, names: str = "abc", settings: Settings = DEFAULT
                 await cluster.stop(name)
 
 
-def run(story: Callable[[], Awaitable[None]]) -> None:
-    asyncio.run(asyncio.wait_for(story(), 100))  # type: ignore[arg-type]
+def run(scenario: Callable[[], Awaitable[None]]) -> None:
+    asyncio.run(asyncio.wait_for(scenario(), 100))  # type: ignore[arg-type]
 
 
 def test_raft_cluster_applies_acknowledged_entries_in_the_same_order_on_every_member(tmp_path: Path) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with a_cluster(tmp_path) as cluster:
             written = [b"%d" % number for number in range(500)]
             await cluster.write(*written)
             await cluster.until(lambda: all(len(running.data) == 500 for running in cluster.running.values()))
             assert [running.data for running in cluster.running.values()] == [written] * 3
 
-    run(story)
+    run(scenario)
 
 
 def test_stopped_raft_leader_is_replaced_and_rejoins_as_a_follower(tmp_path: Path) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with a_cluster(tmp_path) as cluster:
             await cluster.write(b"1")
             old = await cluster.leader()
@@ -142,11 +142,11 @@ def test_stopped_raft_leader_is_replaced_and_rejoins_as_a_follower(tmp_path: Pat
             await cluster.until(lambda: back.data == [b"1", b"2"])
             assert back.leads == 0
 
-    run(story)
+    run(scenario)
 
 
 def test_partitioned_raft_leader_fails_its_pending_proposals(tmp_path: Path) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with a_cluster(tmp_path) as cluster:
             await cluster.write(b"1")
             old = await cluster.leader()
@@ -163,40 +163,40 @@ def test_partitioned_raft_leader_fails_its_pending_proposals(tmp_path: Path) -> 
             cluster.network.isolate()
             await cluster.until(lambda: old.data == [b"1", b"2"])
 
-    run(story)
+    run(scenario)
 
 
 def test_lagging_raft_member_catches_up_from_a_snapshot(tmp_path: Path) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         content = bytes(range(256)) * 4096
         async with a_cluster(tmp_path, settings=Settings(kept_entries=0)) as cluster:
             await cluster.write(b"1")
             leader = await cluster.leader()
-            away = next(running for running in cluster.running.values() if running is not leader)
-            cluster.network.isolate(away.name)
+            lagging = next(running for running in cluster.running.values() if running is not leader)
+            cluster.network.isolate(lagging.name)
             await cluster.write(b"2", b"3")
             index = await leader.member.read_barrier()
             await leader.member.take_snapshot(SnapshotView(index, lambda: iter([content])))
             await cluster.write(b"4")
             cluster.network.isolate()
-            await cluster.until(lambda: away.data[-1:] == [b"4"])
-            assert Installed(index, content) in away.items
-            await cluster.stop(away.name)
-            again = await cluster.start(away.name)
+            await cluster.until(lambda: lagging.data[-1:] == [b"4"])
+            assert InstalledSnapshot(index, content) in lagging.items
+            await cluster.stop(lagging.name)
+            again = await cluster.start(lagging.name)
             await cluster.until(lambda: again.data == [b"4"])
 
-    run(story)
+    run(scenario)
 
 
 def test_raft_members_can_be_added_and_removed_while_the_cluster_accepts_writes(tmp_path: Path) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with a_cluster(tmp_path) as cluster:
             await cluster.write(b"1")
             leader = await cluster.leader()
-            told = await leader.member.add("d", "d:1")
-            new = await cluster.start("d", decode_membership(told))
+            membership = await leader.member.add("d", "d:1")
+            new = await cluster.start("d", decode_membership(membership))
             await cluster.until(lambda: new.data == [b"1"])
-            gone = next(name for name in "abc" if name != leader.name)
+            removed = next(name for name in "abc" if name != leader.name)
             assert {running.member.leader() for running in cluster.running.values()} == {leader.name}
             assert leader.member.feature_level() == 1
             members: dict[str, Member] = {}
@@ -204,20 +204,20 @@ def test_raft_members_can_be_added_and_removed_while_the_cluster_accepts_writes(
                 members = {member.node: member for member in await leader.member.members()}
             assert members[leader.name].is_leader
             await cluster.write(b"2")  # this also commits the earlier membership change
-            await leader.member.remove(gone)
-            error = await asyncio.wait_for(cluster.running[gone].member.ended(), WAIT_SECONDS)
+            await leader.member.remove(removed)
+            error = await asyncio.wait_for(cluster.running[removed].member.wait_failed(), WAIT_SECONDS)
             assert error.code == "raft.member.removed"
             with pytest.raises(StackdError) as refused:
-                await cluster.running[gone].member.propose(b"x", 1)
+                await cluster.running[removed].member.propose(b"x", 1)
             assert refused.value.code == "raft.member.removed"
             await cluster.write(b"3")
             await cluster.until(lambda: new.data == [b"1", b"2", b"3"])
 
-    run(story)
+    run(scenario)
 
 
 def test_leadership_transfer_loses_no_writes(tmp_path: Path) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with a_cluster(tmp_path) as cluster:
             acknowledged: list[bytes] = []
 
@@ -243,17 +243,17 @@ def test_leadership_transfer_loses_no_writes(tmp_path: Path) -> None:
                 await cluster.until(lambda running=running: running.data[-1:] == [b"299"])  # type: ignore[misc]
                 assert set(acknowledged) == set(running.data)
 
-    run(story)
+    run(scenario)
 
 
 def test_idle_raft_cluster_sends_few_messages(tmp_path: Path) -> None:
     """Check that idle members wake only for heartbeats and do not poll."""
 
-    async def story() -> None:
+    async def scenario() -> None:
         async with a_cluster(tmp_path) as cluster:
             await cluster.write(b"1")
             before, began = cluster.network.messages, time.monotonic()
             await asyncio.sleep(1.0)
             assert cluster.network.messages - before < 60 * (time.monotonic() - began)
 
-    run(story)
+    run(scenario)

@@ -21,7 +21,7 @@ def test_raft_chaos_run_loses_no_acknowledged_write(tmp_path: Path) -> None:
 
 
 def test_chaos_checker_detects_lost_writes_and_non_linearizable_histories(tmp_path: Path) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         recorder = Recorder()
         async with prepared(tmp_path) as ground:
             leader = await ground.cluster.leader()
@@ -37,4 +37,4 @@ def test_chaos_checker_detects_lost_writes_and_non_linearizable_histories(tmp_pa
             with pytest.raises(Violation, match="never written"):
                 await check(ground.cluster, recorder)
 
-    asyncio.run(story())
+    asyncio.run(scenario())

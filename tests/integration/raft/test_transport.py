@@ -22,15 +22,15 @@ import pytest
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.raft.address import listen
-from stackd.raft.credentials import Credentials
+from stackd.raft.credentials import PeerCredentials
 from stackd.raft.peers import MAX_MESSAGE_BYTES, Connected, Disconnected, Hello, PeerEvent, Received
 from stackd.raft.transport import TlsPeers, TransportLimits
 from tests.support.hosts.node import free_port
 from tests.support.pki.certificates import Authority, common_name, tls_context
 
 WAIT_SECONDS = 60.0
-CALM = TransportLimits(
-    opening_seconds=WAIT_SECONDS, higher_waits_seconds=WAIT_SECONDS, first_retry_seconds=0.01, longest_retry_seconds=0.05
+TEST_LIMITS = TransportLimits(
+    handshake_seconds=WAIT_SECONDS, higher_id_delay_seconds=WAIT_SECONDS, first_retry_seconds=0.01, max_retry_seconds=0.05
 )
 """Transport limits with fast redials but long handshake and dial-back timeouts.
 
@@ -76,21 +76,23 @@ class Network:
         self,
         name: str,
         *,
-        credentials: Credentials | None = None,
+        credentials: PeerCredentials | None = None,
         hello: Hello | None = None,
-        limits: TransportLimits = CALM,
+        limits: TransportLimits = TEST_LIMITS,
         port: int = 0,
-        elsewhere: Sequence[str] = (),
+        fallback_addresses: Sequence[str] = (),
     ) -> Member:
         listener = listen("127.0.0.1", port)
         address = f"127.0.0.1:{listener.getsockname()[1]}"
         hello = hello or Hello(node=name, cluster="cluster1")
         credentials = credentials or self.authority.credentials(name)
-        peers = TlsPeers(hello, listener, credentials, elsewhere=elsewhere, limits=limits, chance=random.Random(1))
+        peers = TlsPeers(
+            hello, listener, credentials, fallback_addresses=fallback_addresses, limits=limits, rng=random.Random(1)
+        )
         self.members.append(Member(name, peers, address))
         return self.members[-1]
 
-    def introduce(self) -> None:
+    def exchange_addresses(self) -> None:
         """Give every member the addresses of all the others."""
         addresses = {member.name: member.address for member in self.members}
         for member in self.members:
@@ -99,14 +101,14 @@ class Network:
     def pair(self) -> tuple[Member, Member]:
         """Create two members and wait until they are connected."""
         one, two = self.member("a"), self.member("b")
-        self.introduce()
+        self.exchange_addresses()
         self.until(lambda: one.is_connected() and two.is_connected())
         return one, two
 
     def until(self, condition: Callable[[], bool], seconds: float = WAIT_SECONDS) -> None:
         end = time.monotonic() + seconds
         while not condition():
-            assert time.monotonic() < end, [(member.name, member.peers.troubles()) for member in self.members]
+            assert time.monotonic() < end, [(member.name, member.peers.connection_errors()) for member in self.members]
             self.poll()
 
     def poll(self) -> None:
@@ -140,8 +142,8 @@ def network(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> Iterator[Networ
 
 def test_transport_delivers_messages_once_and_in_order_in_both_directions(network: Network) -> None:
     one, two = network.pair()
-    chance = random.Random(1)
-    there = [chance.randbytes(chance.choice([0, 1, 50, 70_000, 300_000])) for _ in range(60)]
+    rng = random.Random(1)
+    there = [rng.randbytes(rng.choice([0, 1, 50, 70_000, 300_000])) for _ in range(60)]
     back = [b"%d" % number for number in range(2000)]
     for message in there:
         one.peers.send("b", message)
@@ -155,7 +157,7 @@ def test_transport_delivers_messages_once_and_in_order_in_both_directions(networ
 
 def test_transport_opens_exactly_one_connection_per_pair_of_members(network: Network) -> None:
     members = [network.member(name) for name in "abcde"]
-    network.introduce()
+    network.exchange_addresses()
     network.until(lambda: all(member.connections() == 4 for member in members))
     for member in members:
         for other in members:
@@ -205,7 +207,7 @@ def test_transport_disconnects_a_removed_peer_but_accepts_its_next_inbound_conne
 
 @pytest.mark.parametrize("knows", [0, 1], ids=["the lower id knows", "the higher id knows"])
 def test_transport_connects_when_only_one_side_knows_the_other(network: Network, knows: int) -> None:
-    limits = dataclasses.replace(CALM, higher_waits_seconds=0.1)
+    limits = dataclasses.replace(TEST_LIMITS, higher_id_delay_seconds=0.1)
     pair = network.member("a", limits=limits), network.member("b", limits=limits)
     pair[knows].peers.set_peers({pair[1 - knows].name: pair[1 - knows].address})
     network.until(lambda: all(member.is_connected() for member in pair))
@@ -220,12 +222,12 @@ def test_transport_connects_when_only_one_side_knows_the_other(network: Network,
 
 def test_transport_finds_moved_peers_at_the_fallback_addresses(network: Network) -> None:
     ports = {name: free_port() for name in "abc"}
-    places = [f"127.0.0.1:{port}" for port in ports.values()]
-    members = [network.member(name, port=port, elsewhere=places) for name, port in ports.items()]
+    addresses = [f"127.0.0.1:{port}" for port in ports.values()]
+    members = [network.member(name, port=port, fallback_addresses=addresses) for name, port in ports.items()]
     for member in members:
         member.peers.set_peers({name: f"127.0.0.1:{9 + number}" for number, name in enumerate(ports)})
     network.until(lambda: all(len(member.connected()) == 2 for member in members))
-    assert not any(member.peers.troubles() for member in members)
+    assert not any(member.peers.connection_errors() for member in members)
     before = {member.name: member.connections() for member in members}
     for member in members:
         member.peers.set_peers({name: f"127.0.0.1:{port}" for name, port in ports.items()})
@@ -234,10 +236,10 @@ def test_transport_finds_moved_peers_at_the_fallback_addresses(network: Network)
 
 
 def test_transport_keeps_one_connection_when_both_peers_dial_at_once(network: Network) -> None:
-    eager = dataclasses.replace(CALM, higher_waits_seconds=0.0)
+    eager = dataclasses.replace(TEST_LIMITS, higher_id_delay_seconds=0.0)
     for _ in range(5):
         pair = network.member("a", limits=eager), network.member("b", limits=eager)
-        network.introduce()
+        network.exchange_addresses()
         network.until(lambda pair=pair: all(member.is_connected() for member in pair))  # type: ignore[misc]
         end = time.monotonic() + 0.2
         network.until(lambda end=end: time.monotonic() > end)  # type: ignore[misc]
@@ -254,7 +256,7 @@ def test_transport_keeps_one_connection_when_both_peers_dial_at_once(network: Ne
 def test_set_peers_keeps_connections_to_unchanged_peers(network: Network) -> None:
     one, two = network.pair()
     three = network.member("c")
-    network.introduce()
+    network.exchange_addresses()
     network.until(lambda: all(member.connections() == 2 for member in network.members))
     assert three.is_connected()
     one.peers.set_peers({"b": two.address})
@@ -264,50 +266,50 @@ def test_set_peers_keeps_connections_to_unchanged_peers(network: Network) -> Non
     assert Disconnected("c") in one.events
 
 
-def refused(network: Network, stranger: Member) -> tuple[str, str]:
+def rejection_errors(network: Network, bad_peer: Member) -> tuple[str, str]:
     """Return the errors reported by a member that dials the bad peer and by a member that the bad peer dials."""
     lower, higher = network.member("a"), network.member("z")
-    network.introduce()
-    network.until(lambda: stranger.name in lower.peers.troubles() and bool(network.last_rejection(higher)))
-    assert not any(event.peer == stranger.name for member in (lower, higher) for event in member.events)
-    return lower.peers.troubles()[stranger.name], network.last_rejection(higher)
+    network.exchange_addresses()
+    network.until(lambda: bad_peer.name in lower.peers.connection_errors() and bool(network.last_rejection(higher)))
+    assert not any(event.peer == bad_peer.name for member in (lower, higher) for event in member.events)
+    return lower.peers.connection_errors()[bad_peer.name], network.last_rejection(higher)
 
 
 def test_transport_rejects_a_certificate_from_another_ca(network: Network, tmp_path: Path) -> None:
     (tmp_path / "other").mkdir()
-    stranger = network.member("m", credentials=Authority(tmp_path / "other").credentials("m"))
-    dialling, dialled = refused(network, stranger)
+    bad_peer = network.member("m", credentials=Authority(tmp_path / "other").credentials("m"))
+    dialling, dialled = rejection_errors(network, bad_peer)
     assert "[raft.peer.untrusted]" in dialling
     assert "certificate" in dialled or "alert" in dialled
 
 
 def test_transport_rejects_an_expired_certificate(network: Network) -> None:
     expired = network.authority.credentials("m", valid=datetime.timedelta(minutes=-1))
-    dialling, dialled = refused(network, network.member("m", credentials=expired))
+    dialling, dialled = rejection_errors(network, network.member("m", credentials=expired))
     assert "expired [raft.peer.untrusted]" in dialling
     assert "expired" in dialled
 
 
 def test_transport_rejects_the_certificate_of_another_node(network: Network) -> None:
-    dialling, dialled = refused(network, network.member("m", credentials=network.authority.credentials("n")))
+    dialling, dialled = rejection_errors(network, network.member("m", credentials=network.authority.credentials("n")))
     assert "connected to node n at the address of node m [raft.peer.wrong_node]" in dialling
     assert "its certificate is for node n" in dialled
 
 
 def test_transport_rejects_a_hello_that_does_not_match_the_certificate(network: Network) -> None:
-    dialling, dialled = refused(network, network.member("m", hello=Hello(node="q", cluster="cluster1")))
+    dialling, dialled = rejection_errors(network, network.member("m", hello=Hello(node="q", cluster="cluster1")))
     assert "[raft.peer.wrong_node]" in dialling
     assert "claims to be node q" in dialled
 
 
 def test_transport_rejects_a_node_of_another_cluster(network: Network) -> None:
-    dialling, dialled = refused(network, network.member("m", hello=Hello(node="m", cluster="cluster2")))
+    dialling, dialled = rejection_errors(network, network.member("m", hello=Hello(node="m", cluster="cluster2")))
     assert "[raft.peer.other_cluster]" in dialling
     assert "cluster2" in dialled
 
 
 def test_transport_rejects_another_protocol_version(network: Network) -> None:
-    dialling, dialled = refused(network, network.member("m", hello=Hello(node="m", cluster="cluster1", protocol=2)))
+    dialling, dialled = rejection_errors(network, network.member("m", hello=Hello(node="m", cluster="cluster1", protocol=2)))
     assert "[raft.peer.protocol]" in dialling
     assert "version 2" in dialled
 
@@ -316,14 +318,14 @@ def test_transport_refuses_a_tls_context_that_does_not_require_certificates(netw
     lax = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     lax.check_hostname = False
     lax.verify_mode = ssl.CERT_NONE
-    credentials = Credentials(to_dial=lambda: lax, to_accept=lambda: lax, name_of=common_name)
+    credentials = PeerCredentials(client_context=lambda: lax, server_context=lambda: lax, node_id_of=common_name)
     member = network.member("a", credentials=credentials)
     member.peers.set_peers({"b": "127.0.0.1:9"})
     with pytest.raises(ValueError, match="require a certificate"):
         member.peers.poll(0.1)
 
 
-class Raw:
+class RawTlsClient:
     """A raw TLS client with the certificate of node "a", which can send arbitrary bytes."""
 
     def __init__(self, network: Network, member: Member) -> None:
@@ -333,7 +335,7 @@ class Raw:
         host, _, port = member.address.rpartition(":")
         connection = socket.create_connection((host, int(port)), timeout=WAIT_SECONDS)
         done = threading.Event()
-        thread = threading.Thread(target=self._answer, args=(network, done))
+        thread = threading.Thread(target=self._poll_until_done, args=(network, done))
         self.tls = context.wrap_socket(connection, do_handshake_on_connect=False)
         thread.start()
         try:
@@ -343,7 +345,7 @@ class Raw:
             thread.join()
 
     @staticmethod
-    def _answer(network: Network, done: threading.Event) -> None:
+    def _poll_until_done(network: Network, done: threading.Event) -> None:
         while not done.is_set():
             network.poll()
 
@@ -374,7 +376,7 @@ HELLO = encode(Hello(node="a", cluster="cluster1"))
 def test_transport_rejects_an_oversized_or_invalid_hello_frame(network: Network, greeting: bytes, why: str) -> None:
     member = network.member("b")
     member.peers.set_peers({"a": "127.0.0.1:9"})
-    raw = Raw(network, member)
+    raw = RawTlsClient(network, member)
     raw.tls.sendall(greeting)
     network.until(lambda: why in network.last_rejection(member))
     assert member.events == []
@@ -384,13 +386,13 @@ def test_transport_rejects_an_oversized_or_invalid_hello_frame(network: Network,
 def test_transport_closes_the_connection_on_an_oversized_frame(network: Network) -> None:
     member = network.member("b")
     member.peers.set_peers({"a": "127.0.0.1:9"})
-    raw = Raw(network, member)
+    raw = RawTlsClient(network, member)
     raw.frame(HELLO)
     raw.frame(b"whole")
     raw.tls.sendall((MAX_MESSAGE_BYTES + 1).to_bytes(4) + b"x")
     network.until(lambda: Disconnected("a") in member.events)
     assert member.messages() in ([b"whole"], [])
-    assert "[raft.peer.garbage]" in member.peers.troubles()["a"]
+    assert "[raft.peer.garbage]" in member.peers.connection_errors()["a"]
     raw.tls.close()
 
 
@@ -398,7 +400,7 @@ def test_transport_closes_the_connection_on_an_oversized_frame(network: Network)
 def test_transport_detects_a_peer_that_vanished_without_closing_the_connection(network: Network) -> None:
     member = network.member("b")
     member.peers.set_peers({"a": "127.0.0.1:9"})
-    raw = Raw(network, member)
+    raw = RawTlsClient(network, member)
     raw.frame(HELLO)
     network.until(member.is_connected)
     raw.vanish()
@@ -427,13 +429,13 @@ def test_transport_rejects_non_tls_connections_and_logs_the_address_once(
     assert caplog.text.count("rejected a Raft connection: address=127.0.0.1 ") == 1
 
 
-def silent(member: Member, number: int) -> list[socket.socket]:
+def open_idle_connections(member: Member, number: int) -> list[socket.socket]:
     """Open TCP connections to the member that never send anything."""
     host, _, port = member.address.rpartition(":")
     return [socket.create_connection((host, int(port))) for _ in range(number)]
 
 
-def closed(connections: list[socket.socket]) -> int:
+def count_closed(connections: list[socket.socket]) -> int:
     """Return how many of the connections the member has closed."""
     count = 0
     for connection in connections:
@@ -448,31 +450,31 @@ def closed(connections: list[socket.socket]) -> int:
 
 
 def test_transport_limits_and_times_out_idle_unauthenticated_connections(network: Network) -> None:
-    patient = network.member("b", limits=TransportLimits(opening_seconds=10 * WAIT_SECONDS, strangers=3))
-    hurried = network.member("c", limits=TransportLimits(opening_seconds=0.3))
-    many, few = silent(patient, 8), silent(hurried, 3)
-    network.until(lambda: closed(many) == 5 and closed(few) == 3)
+    patient = network.member("b", limits=TransportLimits(handshake_seconds=10 * WAIT_SECONDS, max_inbound_handshakes=3))
+    hurried = network.member("c", limits=TransportLimits(handshake_seconds=0.3))
+    many, few = open_idle_connections(patient, 8), open_idle_connections(hurried, 3)
+    network.until(lambda: count_closed(many) == 5 and count_closed(few) == 3)
     for connection in (*many, *few):
         connection.close()
 
 
 def test_transport_disconnects_a_peer_when_its_send_queue_is_full(network: Network) -> None:
-    slow = dataclasses.replace(CALM, queued_bytes=1_000_000, first_retry_seconds=30.0, longest_retry_seconds=30.0)
+    slow = dataclasses.replace(TEST_LIMITS, queued_bytes=1_000_000, first_retry_seconds=30.0, max_retry_seconds=30.0)
     one, two = network.member("a", limits=slow), network.member("b", limits=slow)
-    network.introduce()
+    network.exchange_addresses()
     network.until(lambda: one.is_connected() and two.is_connected())
     sent = 0
-    while not one.peers.troubles():
+    while not one.peers.connection_errors():
         one.peers.send("b", bytes(100_000))
         sent += 1
         assert sent < 1000
-    assert "[raft.peer.slow]" in one.peers.troubles()["b"]
+    assert "[raft.peer.slow]" in one.peers.connection_errors()["b"]
     assert [type(event) for event in one.peers.poll(0.0)] == [Disconnected]
     one.peers.send("b", b"dropped")
 
 
 def test_unresponsive_or_unresolvable_peers_do_not_block_the_transport(network: Network) -> None:
-    one, two = network.member("a", limits=dataclasses.replace(CALM, opening_seconds=2.0)), network.member("b")
+    one, two = network.member("a", limits=dataclasses.replace(TEST_LIMITS, handshake_seconds=2.0)), network.member("b")
     silent = socket.socket()
     silent.bind(("127.0.0.1", 0))
     silent.listen(0)
@@ -492,7 +494,7 @@ def test_unresponsive_or_unresolvable_peers_do_not_block_the_transport(network: 
         two.events += two.peers.poll(0.01)
     assert one.connections() == 1
     assert longest < 2.0, "poll blocked on an unresponsive peer"
-    network.until(lambda: set(one.peers.troubles()) == {"c", "d", "e"})
+    network.until(lambda: set(one.peers.connection_errors()) == {"c", "d", "e"})
     for connection in (silent, *waiting):
         connection.close()
 
@@ -510,11 +512,11 @@ def test_certificate_rotation_keeps_existing_raft_connections(network: Network) 
 
     def present() -> ssl.SSLContext:
         asked.append(len(issued))
-        return issued[-1].to_dial()
+        return issued[-1].client_context()
 
-    rotating = Credentials(to_dial=present, to_accept=present, name_of=common_name)
+    rotating = PeerCredentials(client_context=present, server_context=present, node_id_of=common_name)
     one, two = network.member("a", credentials=rotating), network.member("b")
-    network.introduce()
+    network.exchange_addresses()
     network.until(lambda: one.is_connected() and two.is_connected())
     issued.append(network.authority.credentials("a"))
     one.peers.send("b", b"still")
@@ -545,30 +547,30 @@ def test_transport_idle_leaves_messages_for_the_next_poll_and_ends_on_wake(netwo
     one, two = network.pair()
     two.peers.send("a", b"later")
     start = time.monotonic()
-    while one.peers.rest(0.05) and time.monotonic() - start < 0.05:
+    while one.peers.idle(0.05) and time.monotonic() - start < 0.05:
         pass  # an earlier wakeup makes the first call return immediately
     assert time.monotonic() - start >= 0.05
     assert list(one.peers.poll(0.0)) == [Received("b", b"later")]
     timer = threading.Timer(0.05, one.peers.wake)
     timer.start()
-    assert one.peers.rest(WAIT_SECONDS)
+    assert one.peers.idle(WAIT_SECONDS)
     assert time.monotonic() - start < WAIT_SECONDS
     timer.join()
 
 
 def test_transport_does_not_idle_during_a_handshake_or_while_a_peer_is_disconnected(network: Network) -> None:
     one, two = network.pair()
-    assert one.peers.rest(0.0)
-    stranger = socket.create_connection(("127.0.0.1", int(one.address.rpartition(":")[2])))
-    assert one.peers.rest(WAIT_SECONDS)  # returns when the connection arrives
+    assert one.peers.idle(0.0)
+    bad_peer = socket.create_connection(("127.0.0.1", int(one.address.rpartition(":")[2])))
+    assert one.peers.idle(WAIT_SECONDS)  # returns when the connection arrives
     one.peers.poll(0.0)
-    assert not one.peers.rest(WAIT_SECONDS)
-    stranger.close()
-    network.until(lambda: one.peers.rest(0.0))
+    assert not one.peers.idle(WAIT_SECONDS)
+    bad_peer.close()
+    network.until(lambda: one.peers.idle(0.0))
     two.peers.close()
     network.members.remove(two)
     network.until(lambda: not one.is_connected())
-    assert not one.peers.rest(WAIT_SECONDS)
+    assert not one.peers.idle(WAIT_SECONDS)
 
 
 def test_transport_reports_a_tls_context_error_and_retries(network: Network) -> None:
@@ -577,12 +579,14 @@ def test_transport_reports_a_tls_context_error_and_retries(network: Network) -> 
 
     working = network.authority.credentials("a")
     ready: list[bool] = []
-    credentials = Credentials(
-        to_dial=lambda: working.to_dial() if ready else none(), to_accept=working.to_accept, name_of=common_name
+    credentials = PeerCredentials(
+        client_context=lambda: working.client_context() if ready else none(),
+        server_context=working.server_context,
+        node_id_of=common_name,
     )
     one, two = network.member("a", credentials=credentials), network.member("b")
-    network.introduce()
-    network.until(lambda: "no certificate" in one.peers.troubles().get("b", ""))
+    network.exchange_addresses()
+    network.until(lambda: "no certificate" in one.peers.connection_errors().get("b", ""))
     ready.append(True)
     network.until(lambda: one.is_connected() and two.is_connected())
-    assert one.peers.troubles() == {}
+    assert one.peers.connection_errors() == {}

@@ -19,7 +19,7 @@ Proposals = int
 
 
 @dataclass
-class Life:
+class MemberRun:
     """One run of a member: its proposals in order, and the number of disk operations at each acknowledgement."""
 
     disk: MemoryDisk
@@ -30,28 +30,28 @@ class Life:
         return sum(length <= operations for length in self.acknowledged_at)
 
 
-async def live(life: Life, steps: list[Proposals]) -> None:
-    member = a_member(life.disk, segment_bytes=700)
+async def run_steps(member_run: MemberRun, steps: list[Proposals]) -> None:
+    member = a_member(member_run.disk, segment_bytes=700)
     await member.start()
     for count in steps:
         if count:
-            await asyncio.gather(*(propose(life, member.propose) for _ in range(count)))
+            await asyncio.gather(*(propose(member_run, member.propose) for _ in range(count)))
         else:
-            content = msgspec.msgpack.encode(life.proposed)
+            content = msgspec.msgpack.encode(member_run.proposed)
             index = await member.read_barrier()
             await member.take_snapshot(SnapshotView(index, lambda content=content: iter([content[:5], content[5:]])))
     await member.close()
 
 
-async def propose(life: Life, to: object) -> None:
+async def propose(member_run: MemberRun, to: object) -> None:
     assert callable(to)
-    data = b"%d" % len(life.proposed) + b"x" * 90
-    life.proposed.append(data)
+    data = b"%d" % len(member_run.proposed) + b"x" * 90
+    member_run.proposed.append(data)
     await to(data, 1)
-    life.acknowledged_at.append(len(life.disk.journal))
+    member_run.acknowledged_at.append(len(member_run.disk.journal))
 
 
-async def comes_back_with(disk: MemoryDisk) -> list[bytes]:
+async def recovered_data(disk: MemoryDisk) -> list[bytes]:
     """Start a member on `disk` and return the data recovered from its snapshot and log."""
     member = a_member(disk)
     snapshot = await member.start()
@@ -70,15 +70,15 @@ def crashes(journal: list) -> Iterator[MemoryDisk]:  # type: ignore[type-arg]
 @settings(max_examples=15, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(st.sampled_from([0, 0, 1, 1, 3, 8]), min_size=1, max_size=7))
 def test_raft_member_recovers_all_acknowledged_entries_after_a_crash_at_any_write(steps: list[Proposals]) -> None:
-    life = Life(a_disk_with_a_log())
-    created = len(life.disk.journal)
+    member_run = MemberRun(a_disk_with_a_log())
+    created = len(member_run.disk.journal)
 
-    async def story() -> None:
-        await live(life, steps)
-        for operations in range(created, len(life.disk.journal) + 1):
-            for crashed in crashes(life.disk.journal[:operations]):
-                have = await comes_back_with(crashed)
-                assert have == life.proposed[: len(have)]
-                assert len(have) >= life.acknowledged_before(operations)
+    async def scenario() -> None:
+        await run_steps(member_run, steps)
+        for operations in range(created, len(member_run.disk.journal) + 1):
+            for crashed in crashes(member_run.disk.journal[:operations]):
+                have = await recovered_data(crashed)
+                assert have == member_run.proposed[: len(have)]
+                assert len(have) >= member_run.acknowledged_before(operations)
 
-    asyncio.run(story())
+    asyncio.run(scenario())

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from stackd.base.errors import StackdError
 from stackd.raft.entry import Entry
-from stackd.raft.frame import Kind, Record
-from stackd.raft.recovery import Recovered
+from stackd.raft.frame import FileRecord, Kind
+from stackd.raft.recovery import RecoveredLog
 from tests.support.builders.raft import a_disk_with_a_log, open_log, read
 from tests.support.raft.memory_disk import Crash, MemoryDisk, Step
 
@@ -21,7 +21,7 @@ SEGMENT_BYTES = 600
 NO_EXPLAIN = (Phase.explicit, Phase.reuse, Phase.generate, Phase.shrink)
 """Hypothesis phases without `explain`, which traces every line and takes minutes here."""
 
-Facts = tuple[tuple[Entry, ...], int, int, str, int]
+WalState = tuple[tuple[Entry, ...], int, int, str, int]
 """The observable WAL state: entries after the snapshot, snapshot index, term, vote and commit index."""
 
 
@@ -37,10 +37,10 @@ class Model:
     vote: str = ""
     commit: int = 0
 
-    def facts(self) -> Facts:
+    def state(self) -> WalState:
         return tuple(self.entries), self.snapshot, self.term, self.vote, self.commit
 
-    def note(self, record: Record) -> None:
+    def apply(self, record: FileRecord) -> None:
         if record.kind is Kind.ENTRY:
             self.entries.append(Entry(record.index, record.term, record.body))
             self.last, self.last_term = record.index, record.term
@@ -61,11 +61,11 @@ class History:
     """A generated WAL history: the disk and, for each acknowledged step, the disk operation count and the expected state."""
 
     disk: MemoryDisk
-    acknowledged: list[tuple[int, Facts]]
-    between: list[list[Facts]]
+    acknowledged: list[tuple[int, WalState]]
+    between: list[list[WalState]]
     """For each acknowledged step, the intermediate states after each record of the next step."""
 
-    def allowed_after(self, operations: int) -> list[Facts]:
+    def allowed_after(self, operations: int) -> list[WalState]:
         """Return the WAL states that are valid after a crash following `operations` disk operations."""
         at = max(number for number, (length, _) in enumerate(self.acknowledged) if length <= operations)
         return [self.acknowledged[at][1], *self.between[at]]
@@ -76,25 +76,25 @@ def histories(draw: st.DrawFn) -> History:
     disk = a_disk_with_a_log()
     log = open_log(disk, SEGMENT_BYTES)
     model = Model()
-    history = History(disk, [(len(disk.journal), model.facts())], [])
+    history = History(disk, [(len(disk.journal), model.state())], [])
     for _ in range(draw(st.integers(1, 8))):
         records = draw(steps(model))
         facts = []
         for record in records:
-            model.note(record)
-            facts.append(model.facts())
+            model.apply(record)
+            facts.append(model.state())
         if records[0].kind is Kind.SNAPSHOT:
             log.drop_through(records[0].index)
         else:
             log.append(records)
         history.between.append(facts)
-        history.acknowledged.append((len(disk.journal), model.facts()))
+        history.acknowledged.append((len(disk.journal), model.state()))
     history.between.append([])
     return history
 
 
 @st.composite
-def steps(draw: st.DrawFn, model: Model) -> list[Record]:
+def steps(draw: st.DrawFn, model: Model) -> list[FileRecord]:
     choices = ["append"] * 3 + ["vote"]
     if model.last > max(model.commit, model.snapshot):
         choices += ["truncate", "commit"]
@@ -104,16 +104,16 @@ def steps(draw: st.DrawFn, model: Model) -> list[Record]:
         case "append":
             term = max(model.term, model.last_term)
             sizes = draw(st.lists(st.integers(0, 250), min_size=1, max_size=4))
-            return [Record(Kind.ENTRY, model.last + n, term, b"x" * size) for n, size in enumerate(sizes, 1)]
+            return [FileRecord(Kind.ENTRY, model.last + n, term, b"x" * size) for n, size in enumerate(sizes, 1)]
         case "vote":
-            return [Record(Kind.VOTE, term=model.term + 1, body=b"member2")]
+            return [FileRecord(Kind.VOTE, term=model.term + 1, body=b"member2")]
         case "truncate":
-            return [Record(Kind.TRUNCATE, draw(st.integers(max(model.commit, model.snapshot) + 1, model.last)))]
+            return [FileRecord(Kind.TRUNCATE, draw(st.integers(max(model.commit, model.snapshot) + 1, model.last)))]
         case "commit":
-            return [Record(Kind.COMMIT, draw(st.integers(model.commit + 1, model.last)))]
+            return [FileRecord(Kind.COMMIT, draw(st.integers(model.commit + 1, model.last)))]
         case _:
             index = draw(st.integers(model.snapshot + 1, model.commit))
-            return [Record(Kind.SNAPSHOT, index, next(entry.term for entry in model.entries if entry.index == index))]
+            return [FileRecord(Kind.SNAPSHOT, index, next(entry.term for entry in model.entries if entry.index == index))]
 
 
 def crashes(disk: MemoryDisk, operations: int) -> Iterator[MemoryDisk]:
@@ -128,7 +128,7 @@ def crashes(disk: MemoryDisk, operations: int) -> Iterator[MemoryDisk]:
                 yield MemoryDisk.after_crash(journal, Crash(torn=min(torn, size), tail=tail))
 
 
-def facts_of(recovered: Recovered) -> Facts:
+def state_of(recovered: RecoveredLog) -> WalState:
     state = recovered.state
     return tuple(recovered.entries), state.snapshot.index, state.term, state.vote, state.commit
 
@@ -143,10 +143,10 @@ def test_wal_keeps_acknowledged_records_and_stays_writable_after_a_crash_at_any_
         allowed = history.allowed_after(operations)
         for crashed in crashes(history.disk, operations):
             found = read(crashed)
-            assert facts_of(found) in allowed
+            assert state_of(found) in allowed
             log = open_log(crashed)
             last = log.state.last
-            log.append([Record(Kind.ENTRY, last.index + 1, last.term, b"next")])
+            log.append([FileRecord(Kind.ENTRY, last.index + 1, last.term, b"next")])
             assert read(crashed).entries == [*found.entries, Entry(last.index + 1, last.term, b"next")]
 
 
@@ -163,7 +163,7 @@ def test_wal_bit_flip_is_detected_or_loses_only_the_last_write(history: History,
         for at in range(0, len(whole), 3):
             disk.overwrite(name, whole[:at] + bytes([whole[at] ^ (1 << bit)]) + whole[at + 1 :])
             try:
-                found = facts_of(read(disk))
+                found = state_of(read(disk))
             except StackdError:
                 continue
             assert found == allowed or found in before_last

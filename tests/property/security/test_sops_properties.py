@@ -51,7 +51,7 @@ def test_sops_yaml_round_trip_preserves_values(tree: dict[str, Any]) -> None:
     file = opened(encrypt(yaml_text(tree).encode(), "a.yaml", RECIPIENTS, NOW), "a.yaml")
     content = file.open(key_of(file)).content
     assert plain(parse(content, "a.yaml", Problems())) == tree
-    assert opened(file.changed(key_of(file), content, NOW), "a.yaml").open(key_of(file)).content == content
+    assert opened(file.with_content(key_of(file), content, NOW), "a.yaml").open(key_of(file)).content == content
 
 
 @settings(max_examples=30, deadline=None)

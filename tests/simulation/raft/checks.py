@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from stackd.raft.consensus import Installed, Leadership
+from stackd.raft.consensus import InstalledSnapshot, Leadership
 from stackd.raft.entry import Entry
 from stackd.raft.membership import Membership
-from stackd.raft.message import Appended, AskVote, Vote, decode_message
+from stackd.raft.message import AppendEntriesResponse, VoteRequest, VoteResponse, decode_message
 from stackd.raft.node import Node
-from stackd.raft.storage import History
+from stackd.raft.storage import StoredHistory
 from tests.simulation.raft.host import Host
 from tests.simulation.raft.machine import Machine, Put, read_command
 
@@ -26,7 +26,7 @@ class Violation(BaseException):
 
 
 @dataclass(slots=True)
-class Agreed:
+class AppliedEntry:
     """An entry that some member has applied, with the digest of the log up to it."""
 
     entry: Entry
@@ -35,10 +35,10 @@ class Agreed:
 
 
 @dataclass(slots=True)
-class Checks:
+class InvariantChecker:
     """The observations made of one simulated cluster, and the invariant checks on them."""
 
-    agreed: list[Agreed] = field(default_factory=list)
+    agreed: list[AppliedEntry] = field(default_factory=list)
     """The applied entries; entry N is at position N - 1."""
     acknowledged: dict[str, int] = field(default_factory=dict)
     """Log index of each acknowledged command, by command value."""
@@ -60,16 +60,16 @@ class Checks:
 
     def saw_message(self, sender: Host, receiver: str, message: bytes) -> None:
         decoded = decode_message(message)
-        if isinstance(decoded, AskVote):
+        if isinstance(decoded, VoteRequest):
             self._voted(sender.name, decoded, sender.name)
-        elif isinstance(decoded, Vote):
+        elif isinstance(decoded, VoteResponse):
             self._voted(sender.name, decoded, receiver)
-        elif isinstance(decoded, Appended) and decoded.success and sender.node is not None:
+        elif isinstance(decoded, AppendEntriesResponse) and decoded.success and sender.node is not None:
             index = decoded.next_index - 1
             term = sender.node._journal.term_at(index) or 0
             self.promised[sender.name] = max((term, index), self.promised.get(sender.name, (0, 0)))
 
-    def _voted(self, voter: str, message: AskVote | Vote, candidate: str) -> None:
+    def _voted(self, voter: str, message: VoteRequest | VoteResponse, candidate: str) -> None:
         first = self.vote_of.setdefault((voter, message.epoch, message.term), candidate)
         if first != candidate:
             raise Violation(f"{voter} voted for {first} and for {candidate} in term {message.term}")
@@ -88,7 +88,7 @@ class Checks:
         if (node.last.term, node.last.index) < self.promised.get(host.name, (0, 0)):
             raise Violation(f"{host.name} had {self.promised[host.name]} (term, index) in its log, and starts with {node.last}")
 
-    def agrees_up_to(self, history: History) -> int:
+    def agrees_up_to(self, history: StoredHistory) -> int:
         """Return the last index at which a log matches the committed history.
 
         By the Log Matching Property, two logs with the same term at an index are identical up to that index.
@@ -99,7 +99,7 @@ class Checks:
                 found = entry.index
         return found
 
-    def give_up(self, after: int) -> None:
+    def discard_after(self, after: int) -> None:
         """Record that a quorum recovery discarded the entries after index `after`. They must never reappear."""
         for lost in self.agreed[after:]:
             command = read_command(lost.entry)
@@ -126,7 +126,7 @@ class Checks:
         """Check that the commit index never decreases. If a failed write was `undone`, it may fall back to the applied
         index.
         """
-        life = (host.name, host.lives)
+        life = (host.name, host.start_count)
         before = host.machine.index if undone else self.commit_of.get(life, 0)
         if index < before:
             raise Violation(f"the commit index of {host.name} went back from {before} to {index}")
@@ -143,7 +143,7 @@ class Checks:
         else:
             self._agree(host, entry, command)
 
-    def saw_installed(self, host: Host, installed: Installed) -> None:
+    def saw_installed(self, host: Host, installed: InstalledSnapshot) -> None:
         """Install a snapshot on `host`, and check that it moves the state forward."""
         if installed.index <= host.machine.index:
             raise Violation(f"{host.name} goes back from entry {host.machine.index} to a snapshot at {installed.index}")
@@ -165,16 +165,16 @@ class Checks:
         if host.machine.level > host.feature_level:
             raise Violation(f"{host.name} has software of level {host.feature_level}, and is given level {host.machine.level}")
 
-    def _compare(self, host: Host, entry: Entry, agreed: Agreed) -> None:
+    def _compare(self, host: Host, entry: Entry, agreed: AppliedEntry) -> None:
         if entry != agreed.entry or host.machine.digest != agreed.digest:
             raise Violation(
-                f"{host.name} applies {_told(entry)} where {agreed.by} has applied {_told(agreed.entry)}"
+                f"{host.name} applies {_describe_entry(entry)} where {agreed.by} has applied {_describe_entry(agreed.entry)}"
                 if entry != agreed.entry
                 else f"{host.name} and {agreed.by} have come to entry {entry.index} by different ways"
             )
 
     def _agree(self, host: Host, entry: Entry, command: Put | None) -> None:
-        self.agreed.append(Agreed(entry, host.machine.digest, host.name))
+        self.agreed.append(AppliedEntry(entry, host.machine.digest, host.name))
         if command is None:
             return
         first = self.index_of.setdefault(command.value, entry.index)
@@ -232,5 +232,5 @@ def _same_term(one: Node, other: Node, index: int) -> bool:
     return len(terms) < 2
 
 
-def _told(entry: Entry) -> str:
+def _describe_entry(entry: Entry) -> str:
     return f"entry {entry.index} of term {entry.term} {entry.data[:40]!r}"

@@ -14,7 +14,7 @@ from tests.simulation.raft.host import Host
 from tests.simulation.raft.linearizability import Operation, Read, Write
 from tests.simulation.raft.machine import Put, encode
 
-PATIENCE_SECONDS = (0.15, 1.5)
+TIMEOUT_SECONDS = (0.15, 1.5)
 """Client timeouts, chosen at random per request. After a timeout, the outcome is unknown.
 
 The short one keeps clients from being stuck on a partitioned leader while the rest of the cluster moves on.
@@ -86,58 +86,58 @@ class Client:
     def _write(self, host: Host) -> None:
         key, value, called = self._key(), self._new_value(), self._cluster.next_event()
 
-        def answered(outcome: Outcome) -> None:
+        def on_outcome(outcome: Outcome) -> None:
             if outcome is Outcome.DONE:
                 self.history.append(Operation(key, Write(value), called, self._cluster.next_event()))
             elif outcome is Outcome.UNKNOWN:
                 self.history.append(Operation(key, Write(value), called))
 
-        self._propose(host, Put(key, value), self._patiently(answered))
+        self._propose(host, Put(key, value), self._with_timeout(on_outcome))
 
     def _read(self, host: Host) -> None:
         key, called = self._key(), self._cluster.next_event()
 
-        def told(ticket: Ticket | None) -> None:
+        def on_done(ticket: Ticket | None) -> None:
             if ticket is not None and ticket.index is not None:
                 self._cluster.checks.saw_read(host, ticket.index)
                 value = host.machine.table.get(key)
-                answered(Outcome.DONE, Operation(key, Read(value), called, self._cluster.next_event()))
+                on_outcome(Outcome.DONE, Operation(key, Read(value), called, self._cluster.next_event()))
             else:
-                answered(Outcome.REFUSED)
+                on_outcome(Outcome.REFUSED)
 
         def keep(outcome: Outcome, *operation: Operation) -> None:
             self.history.extend(operation)
 
-        answered = self._patiently(keep)
-        self._cluster.ask(host, lambda node: node.read(), told)
+        on_outcome = self._with_timeout(keep)
+        self._cluster.submit(host, lambda node: node.read(), on_done)
 
-    def _propose(self, host: Host, command: Put, answered: Callable[[Outcome], None]) -> None:
-        def told(ticket: Ticket | None) -> None:
+    def _propose(self, host: Host, command: Put, on_outcome: Callable[[Outcome], None]) -> None:
+        def on_done(ticket: Ticket | None) -> None:
             if ticket is None or isinstance(ticket.error, OutcomeUnknown):
-                answered(Outcome.UNKNOWN)
+                on_outcome(Outcome.UNKNOWN)
             elif ticket.index is not None:
                 self._cluster.checks.saw_acknowledgement(host, command.value, ticket.index)
-                answered(Outcome.DONE)
+                on_outcome(Outcome.DONE)
             else:
                 self._cluster.checks.saw_refusal(command.value)
-                answered(Outcome.REFUSED)
+                on_outcome(Outcome.REFUSED)
 
         if host.node is None:  # the host has just crashed
-            answered(Outcome.REFUSED)
+            on_outcome(Outcome.REFUSED)
         else:
-            self._cluster.ask(host, lambda node: node.propose(encode(at_level_of(node, command)), node.term), told)
+            self._cluster.submit(host, lambda node: node.propose(encode(at_level_of(node, command)), node.term), on_done)
 
-    def _patiently(self, answered: Callable[..., None]) -> Callable[..., None]:
+    def _with_timeout(self, on_outcome: Callable[..., None]) -> Callable[..., None]:
         """Wrap a callback to receive the first response, or Outcome.UNKNOWN on timeout, then schedule the next operation."""
         waiting = [True]
 
         def once(*answer: object) -> None:
             if waiting:
                 waiting.clear()
-                answered(*answer)
+                on_outcome(*answer)
                 self._think()
 
-        self._cluster.time.after(self._random.choice(PATIENCE_SECONDS), lambda: once(Outcome.UNKNOWN))
+        self._cluster.time.after(self._random.choice(TIMEOUT_SECONDS), lambda: once(Outcome.UNKNOWN))
         return once
 
 

@@ -17,22 +17,22 @@ class VirtualTime:
     def __init__(self, seed: int) -> None:
         self.seed = seed
         self.now = 0.0
-        self._agenda: list[tuple[float, int, Callable[[], None]]] = []
-        self._asked = 0
+        self._queue: list[tuple[float, int, Callable[[], None]]] = []
+        self._sequence = 0
 
     def random(self, purpose: str) -> Random:
         return Random(f"{self.seed}/{purpose}")
 
-    def at(self, time: float, act: Callable[[], None]) -> None:
+    def at(self, time: float, callback: Callable[[], None]) -> None:
         """Schedule a callback at `time`, or immediately if that time has passed."""
-        self._asked += 1
-        heapq.heappush(self._agenda, (max(time, self.now), self._asked, act))
+        self._sequence += 1
+        heapq.heappush(self._queue, (max(time, self.now), self._sequence, callback))
 
-    def after(self, seconds: float, act: Callable[[], None]) -> None:
-        self.at(self.now + seconds, act)
+    def after(self, seconds: float, callback: Callable[[], None]) -> None:
+        self.at(self.now + seconds, callback)
 
     def run_until(self, time: float) -> None:
-        while self._agenda and self._agenda[0][0] <= time:
-            self.now, _, act = heapq.heappop(self._agenda)
-            act()
+        while self._queue and self._queue[0][0] <= time:
+            self.now, _, callback = heapq.heappop(self._queue)
+            callback()
         self.now = time

@@ -10,9 +10,9 @@ from random import Random
 from stackd.raft.entry import Entry
 from stackd.raft.frame import Kind
 from stackd.raft.membership import Membership, decode_membership
-from stackd.raft.message import Vote, decode_message
-from stackd.raft.node import Node, Output, Settings, Ticket
-from tests.simulation.raft.checks import Checks, Violation
+from stackd.raft.message import VoteResponse, decode_message
+from stackd.raft.node import Node, NodeOutput, Settings, Ticket
+from tests.simulation.raft.checks import InvariantChecker, Violation
 from tests.simulation.raft.clock import VirtualTime
 from tests.simulation.raft.host import Host
 from tests.simulation.raft.network import Network
@@ -38,7 +38,7 @@ TRACE_LENGTH = 60
 
 
 @dataclass(slots=True)
-class Waiting:
+class PendingRequest:
     """A request pending in one run of a host's process. `answer` receives the ticket, or None if the process exits."""
 
     life: int
@@ -55,10 +55,10 @@ class Cluster:
     settings: Settings
     time: VirtualTime = field(init=False)
     network: Network = field(init=False)
-    checks: Checks = field(default_factory=Checks)
+    checks: InvariantChecker = field(default_factory=InvariantChecker)
     hosts: dict[str, Host] = field(default_factory=dict)
     trace: deque[str] = field(default_factory=lambda: deque(maxlen=TRACE_LENGTH))
-    _waiting: dict[str, list[Waiting]] = field(default_factory=dict)
+    _waiting: dict[str, list[PendingRequest]] = field(default_factory=dict)
     _events: int = 0
     _names: int = 0
     _on_vote: Callable[[Host], None] | None = None
@@ -75,7 +75,7 @@ class Cluster:
             self.add_host(name, initial, self.settings.feature_level)
         self._supervise()
 
-    def note(self, text: str) -> None:
+    def log_event(self, text: str) -> None:
         """Append a line to the trace that is printed on failure."""
         self.trace.append(f"{self.time.now:8.4f} {text}")
 
@@ -84,13 +84,13 @@ class Cluster:
         self._events += 1
         return self._events
 
-    def when_someone_votes(self, then: Callable[[Host], None]) -> None:
+    def after_next_vote(self, then: Callable[[Host], None]) -> None:
         """Call `then` once, shortly after the next vote is sent."""
         self._on_vote = then
 
     def _watch(self, sender: str, receiver: str, message: bytes) -> None:
         self.checks.saw_message(self.hosts[sender], receiver, message)
-        if self._on_vote is not None and isinstance(decode_message(message), Vote):
+        if self._on_vote is not None and isinstance(decode_message(message), VoteResponse):
             then, self._on_vote = self._on_vote, None
             self.time.after(self._random.uniform(0.0, 0.05), lambda: then(self.hosts[sender]))
 
@@ -100,7 +100,7 @@ class Cluster:
         """Create a host and start its process."""
         settings = replace(self.settings, feature_level=feature_level)
         host = self.hosts[name] = Host(self.time, self.network, name, settings, initial, self._observe)
-        host.lives = former_lives
+        host.start_count = former_lives
         self._waiting[name] = []
         self._start(host)
         return host
@@ -109,7 +109,7 @@ class Cluster:
         """Kill a host's process, or cut its power if `silently` is set, and restart it after `down_seconds`."""
         host.down_until = self.time.now + down_seconds
         if host.node is not None:
-            self.note(f"{host.name} {'loses power' if silently else 'is killed'}")
+            self.log_event(f"{host.name} {'loses power' if silently else 'is killed'}")
             host.end(silently=silently)
         self.time.at(host.down_until + BOOT_SECONDS, lambda: self._start_if_down(host))
 
@@ -117,14 +117,14 @@ class Cluster:
         """Shut down a host permanently."""
         host.retired = True
         if host.node is not None:
-            self.note(f"{host.name} is lost")
+            self.log_event(f"{host.name} is lost")
             host.end(silently=True)
 
     def set_software(self, host: Host, feature_level: int) -> None:
         """Restart a host's process with software of another feature level."""
         if host.feature_level == feature_level:
             return
-        self.note(f"{host.name} gets software of level {feature_level}")
+        self.log_event(f"{host.name} gets software of level {feature_level}")
         host.feature_level = feature_level
         self.crash(host, silently=False, down_seconds=0.0)
 
@@ -139,25 +139,25 @@ class Cluster:
             if host.node is not None:
                 host.end(silently=True)
             host.repair_disk()
-        kept = {host.name: self.checks.agrees_up_to(host.history()) for host in hosts if not host.is_of_the_past}
+        kept = {host.name: self.checks.agrees_up_to(host.history()) for host in hosts if not host.is_from_old_epoch}
         if max(kept.values()) < len(self.checks.agreed):
             raise Violation(f"no machine has entry {len(self.checks.agreed)} any more")
         whole = [name for name in sorted(kept) if kept[name] == len(self.checks.agreed)]
         one = self.hosts[self._random.choice(whole if self._random.random() < 0.5 else sorted(kept))]
-        self.checks.give_up(kept[one.name])
+        self.checks.discard_after(kept[one.name])
         others = [host for host in hosts if host is not one]
-        back = self._too_few_to_elect(self._random.sample(others, len(others)))
+        back = self._minority_of(self._random.sample(others, len(others)))
         for host in others:
             if host in back:
-                host.is_of_the_past = True
+                host.is_from_old_epoch = True
                 self.crash(host, silently=True, down_seconds=0.0)
             else:
                 self.retire(host)
         one.recover()
-        self.note(f"{one.name} is recovered from entry {kept[one.name]}; {[host.name for host in back]} don't know")
+        self.log_event(f"{one.name} is recovered from entry {kept[one.name]}; {[host.name for host in back]} don't know")
         self.crash(one, silently=True, down_seconds=0.0)
 
-    def _too_few_to_elect(self, hosts: list[Host]) -> list[Host]:
+    def _minority_of(self, hosts: list[Host]) -> list[Host]:
         """Return a subset of `hosts` that is not a quorum in any membership known to them."""
         found: list[Host] = []
         for host in hosts:
@@ -171,18 +171,18 @@ class Cluster:
             self._start(host)
 
     def _start(self, host: Host) -> None:
-        self.note(f"{host.name} starts")
+        self.log_event(f"{host.name} starts")
         if host.start() and host.node is not None:
-            if not host.is_of_the_past:
+            if not host.is_from_old_epoch:
                 self.checks.saw_start(host, host.node)
         elif host.refusal is not None:
-            self.note(f"{host.name} refuses to start: {host.refusal.message}")
+            self.log_event(f"{host.name} refuses to start: {host.refusal.message}")
             if host.refusal.code == TOO_OLD and host.feature_level < NEWEST_LEVEL:
                 host.down_until = self.time.now + 1.0
             elif not host.has_bad_disk:
                 raise Violation(f"{host.name} can't start from what was left to it: {host.refusal.message}")
 
-    def unanswered(self) -> list[str]:
+    def hosts_with_pending_requests(self) -> list[str]:
         """Return the names of the hosts with pending requests."""
         return [name for name, waiting in self._waiting.items() if waiting]
 
@@ -194,14 +194,14 @@ class Cluster:
                 if node.failure.code not in (REMOVED, UNUSABLE, TOO_OLD):
                     raise Violation(f"{host.name} ends: {node.failure.message}")
                 host.retired = node.failure.code == REMOVED
-                self.note(f"{host.name} stops{' for good' if host.retired else ''}: {node.failure.message}")
+                self.log_event(f"{host.name} stops{' for good' if host.retired else ''}: {node.failure.message}")
                 host.close()
                 host.down_until = self.time.now + self._random.uniform(0.1, 1.0)
             if host.node is None:
-                self._answer(host)
+                self._complete_requests(host)
                 self._start_if_down(host)
         self._start_new_members()
-        self.checks.saw_running({host.name: node for host, node in self.running() if not host.is_of_the_past})
+        self.checks.saw_running({host.name: node for host, node in self.running() if not host.is_from_old_epoch})
         self.time.after(SUPERVISE_SECONDS, self._supervise)
 
     def _start_new_members(self) -> None:
@@ -213,10 +213,10 @@ class Cluster:
             former = self.hosts.get(name)
             if former is None:
                 self.add_host(name, leader.node.membership, NEWEST_LEVEL)
-            elif former.retired and former.is_of_the_past:
-                self._answer(former)
+            elif former.retired and former.is_from_old_epoch:
+                self._complete_requests(former)
                 self.checks.forget(name)
-                self.add_host(name, leader.node.membership, NEWEST_LEVEL, former.lives)
+                self.add_host(name, leader.node.membership, NEWEST_LEVEL, former.start_count)
 
     def next_name(self) -> str:
         """Return a unique name for a new host. Two hosts with one name would be the same member."""
@@ -233,50 +233,50 @@ class Cluster:
         leaders = [(node.membership.epoch, node.term, host.name) for host, node in self.running() if node.leads]
         return self.hosts[max(leaders)[2]] if leaders else None
 
-    def ask(self, host: Host, request: Callable[[Node], Ticket], answer: Callable[[Ticket | None], None]) -> None:
+    def submit(self, host: Host, request: Callable[[Node], Ticket], answer: Callable[[Ticket | None], None]) -> None:
         """Submit a request to a host. The callback receives the completed ticket, or None if the process exits first."""
         node = host.node
         assert node is not None
         asked: list[Ticket] = []
         if not host.act(lambda: asked.append(request(node))):
-            self.note(f"{host.name} crashes")
+            self.log_event(f"{host.name} crashes")
             answer(None)
         elif asked[0].is_done:
             answer(asked[0])
         else:
-            self._waiting[host.name].append(Waiting(host.lives, asked[0], answer))
-            host.soon()
+            self._waiting[host.name].append(PendingRequest(host.start_count, asked[0], answer))
+            host.tick_soon()
 
     # -- Observation
 
-    def _observe(self, host: Host, output: Output) -> None:
+    def _observe(self, host: Host, output: NodeOutput) -> None:
         node = host.node
         assert node is not None
-        if host.is_of_the_past:
-            self._answer(host)
+        if host.is_from_old_epoch:
+            self._complete_requests(host)
             return
         for role in output.roles:
-            self.note(f"{host.name} {'leads' if role.is_leader else 'follows in'} term {role.term}")
+            self.log_event(f"{host.name} {'leads' if role.is_leader else 'follows in'} term {role.term}")
             self.checks.saw_role(host, node.membership.epoch, role)
         for item in output.items:
             if isinstance(item, Entry):
                 self.checks.saw_applied(host, item)
             else:
-                self.note(f"{host.name} installs a snapshot at {item.index}")
+                self.log_event(f"{host.name} installs a snapshot at {item.index}")
                 self.checks.saw_installed(host, item)
         if node.leads:
             self.checks.saw_level(self.hosts, node.membership)
         self.checks.saw_commit(host, node.commit_index, undone=host.has_bad_disk)
-        self._answer(host)
+        self._complete_requests(host)
         host.snapshot_if_due()
 
-    def _answer(self, host: Host) -> None:
+    def _complete_requests(self, host: Host) -> None:
         waiting = self._waiting[host.name]
         if not waiting:
             return
         self._waiting[host.name] = []
         for one in waiting:
-            if one.life != host.lives or host.node is None:
+            if one.life != host.start_count or host.node is None:
                 one.answer(None)
             elif one.ticket.is_done:
                 one.answer(one.ticket)
@@ -288,7 +288,7 @@ def _memberships_on(host: Host) -> list[Membership]:
     """Return every membership stored on a host's disk."""
     history = host.history()
     bodies = [entry.data for entry in history.entries if entry.kind == Kind.MEMBERS]
-    return [history.membership, history.told, *map(decode_membership, bodies)]
+    return [history.membership, history.initial, *map(decode_membership, bodies)]
 
 
 def address(name: str) -> str:

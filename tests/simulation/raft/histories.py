@@ -12,12 +12,12 @@ from stackd.raft.node import Settings, Ticket
 from tests.simulation.raft.checks import Violation
 from tests.simulation.raft.clients import Client
 from tests.simulation.raft.cluster import NEWEST_LEVEL, Cluster
-from tests.simulation.raft.faults import Faults
+from tests.simulation.raft.faults import FaultInjector
 from tests.simulation.raft.linearizability import Read, why_not_linearizable
 from tests.simulation.raft.machine import Put, encode
 
-TROUBLE_SECONDS = 10.0
-PEACE_SECONDS = 10.0
+FAULT_SECONDS = 10.0
+RECOVERY_SECONDS = 10.0
 """Time allowed after the last fault to elect a leader, catch up every member and commit a write."""
 
 CLIENTS = 5
@@ -43,7 +43,7 @@ class HistoryFailed(Exception):
 
 def run(seed: int, favourite: str = "") -> Report:
     """Run the simulation for `seed`, favouring the fault kind `favourite` if given. Raises HistoryFailed."""
-    cluster = Cluster(seed, *_shape(seed))
+    cluster = Cluster(seed, *_cluster_parameters(seed))
     try:
         return _run(cluster, favourite)
     except (Exception, Violation) as error:
@@ -53,7 +53,7 @@ def run(seed: int, favourite: str = "") -> Report:
         raise HistoryFailed(f"seed {seed}: {what}\n{trace}\nat {cluster.time.now:.4f} s; again: {again}") from error
 
 
-def _shape(seed: int) -> tuple[int, Settings]:
+def _cluster_parameters(seed: int) -> tuple[int, Settings]:
     """Return the cluster size and settings for a seed. Limits are small, so that rare code paths run often."""
     random = Random(f"{seed}/shape")
     return random.choice([1, 3, 3, 3, 4, 5]), Settings(
@@ -67,10 +67,10 @@ def _shape(seed: int) -> tuple[int, Settings]:
 
 def _run(cluster: Cluster, favourite: str) -> Report:
     clients = [Client(cluster, number) for number in range(CLIENTS)]
-    faults = Faults(cluster, favourite)
-    cluster.time.run_until(TROUBLE_SECONDS)
+    faults = FaultInjector(cluster, favourite)
+    cluster.time.run_until(FAULT_SECONDS)
     faults.heal()
-    _wait_for_peace(cluster)
+    _wait_for_recovery(cluster)
     for client in clients:
         client.is_active = False
     cluster.time.run_until(cluster.time.now + 3.0)
@@ -84,19 +84,19 @@ def _run(cluster: Cluster, favourite: str) -> Report:
     return Report(cluster.seed, faults.counts, len(cluster.checks.agreed), len(cluster.checks.acknowledged), reads)
 
 
-def _wait_for_peace(cluster: Cluster) -> None:
+def _wait_for_recovery(cluster: Cluster) -> None:
     """Wait until there is a leader, all members are caught-up voters at the newest feature level, and a new write commits."""
-    agreed, until = len(cluster.checks.agreed), cluster.time.now + PEACE_SECONDS
+    agreed, until = len(cluster.checks.agreed), cluster.time.now + RECOVERY_SECONDS
     written: list[int] = []
-    while missing := _missing_for_peace(cluster, agreed) or (not written and "a new write"):
+    while missing := _unmet_recovery_condition(cluster, agreed) or (not written and "a new write"):
         if cluster.time.now >= until:
-            raise Violation(f"{PEACE_SECONDS:.0f} s after the last fault, still waiting for: {missing}")
+            raise Violation(f"{RECOVERY_SECONDS:.0f} s after the last fault, still waiting for: {missing}")
         if missing == "a new write":
             _write(cluster, written)
         cluster.time.run_until(cluster.time.now + 0.1)
 
 
-def _missing_for_peace(cluster: Cluster, agreed: int) -> str:
+def _unmet_recovery_condition(cluster: Cluster, agreed: int) -> str:
     leader = cluster.leader()
     if leader is None or leader.node is None:
         return "a leader"
@@ -118,12 +118,12 @@ def _write(cluster: Cluster, written: list[int]) -> None:
     if leader is None or leader.node is None:
         return
 
-    def told(ticket: Ticket | None) -> None:
+    def on_done(ticket: Ticket | None) -> None:
         if ticket is not None and ticket.index is not None:
             written.append(ticket.index)
 
     command = Put("peace", f"peace-{cluster.next_event()}")
-    cluster.ask(leader, lambda node: node.propose(encode(command), node.term), told)
+    cluster.submit(leader, lambda node: node.propose(encode(command), node.term), on_done)
 
 
 def _check_all_equal(cluster: Cluster) -> None:
@@ -134,7 +134,7 @@ def _check_all_equal(cluster: Cluster) -> None:
     for name in leader.node.membership.addresses:
         if cluster.hosts[name].machine.index != agreed:
             raise Violation(f"{name} stays at entry {cluster.hosts[name].machine.index} of {agreed}")
-    if waiting := cluster.unanswered():
+    if waiting := cluster.hosts_with_pending_requests():
         raise Violation(f"requests are still pending on {', '.join(waiting)}")
 
 

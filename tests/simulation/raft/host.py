@@ -12,13 +12,13 @@ from dataclasses import replace
 from random import Random
 
 from stackd.base.errors import StackdError
-from stackd.raft.frame import Identity
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.membership import Membership
-from stackd.raft.node import Node, Output, Settings
+from stackd.raft.node import Node, NodeOutput, Settings
 from stackd.raft.peers import Hello
 from stackd.raft.restore import recover_disk
-from stackd.raft.storage import History, read_history
-from stackd.raft.wal import Log
+from stackd.raft.storage import StoredHistory, read_history
+from stackd.raft.wal import WriteAheadLog
 from tests.simulation.raft.clock import VirtualTime
 from tests.simulation.raft.keys import PlainKeys
 from tests.simulation.raft.machine import Machine
@@ -32,7 +32,7 @@ class Crash(BaseException):
     """A simulated crash. It derives from BaseException so that the code under test cannot catch it, like SIGKILL."""
 
 
-class HostDisk:
+class DiskFaults:
     """The current faults of a host's disk, applied before each disk operation."""
 
     def __init__(self, random: Random) -> None:
@@ -67,20 +67,20 @@ class Host:
         name: str,
         settings: Settings,
         initial: Membership,
-        observe: Callable[[Host, Output], None],
+        observe: Callable[[Host, NodeOutput], None],
     ) -> None:
         self.name = name
         self.node: Node | None = None
         self.machine = Machine(None)
-        self.lives = 0
+        self.start_count = 0
         self.refusal: StackdError | None = None
         """The error from the last failed start."""
-        self.trouble = HostDisk(time.random(f"disk/{name}"))
+        self.disk_faults = DiskFaults(time.random(f"disk/{name}"))
         self.disk = MemoryDisk()
         self._snapshotting = False
         self.busy_until = self.down_until = 0.0
         self.retired = False
-        self.is_of_the_past = False
+        self.is_from_old_epoch = False
         """True if the cluster was recovered without this host, which still belongs to the old epoch."""
         self.clock_rate = 1.0
         self.snapshot_padding_bytes = 0
@@ -95,21 +95,21 @@ class Host:
         self._network = network
         self._observe = observe
         self._random = time.random(f"host/{name}")
-        self._identity = Identity(CLUSTER, name)
+        self._identity = RaftIdentity(CLUSTER, name)
         self._peers: SimulatedPeers | None = None
         self._next_tick: float | None = None
-        Log.create(self.disk, self.keys, self._identity)
+        WriteAheadLog.create(self.disk, self.keys, self._identity)
 
     # -- The process
 
     def start(self) -> bool:
         """Start the process. Return False if it crashed or failed to start, which sets `refusal`."""
-        self.lives += 1
+        self.start_count += 1
         self.highest_level = max(self.highest_level, self.feature_level)
         self.refusal = None
-        self.disk.fail = self.trouble.before
+        self.disk.fail = self.disk_faults.before
         hello = Hello(node=self.name, cluster=CLUSTER, feature_level=self.feature_level)
-        self._peers = self._network.join(hello, self.soon, self._departure)
+        self._peers = self._network.join(hello, self.tick_soon, self._departure)
         node = Node(
             self.disk,
             self.keys,
@@ -117,7 +117,7 @@ class Host:
             self._peers,
             initial=self._initial,
             clock=self.clock,
-            random=self._time.random(f"node/{self.name}/{self.lives}"),
+            random=self._time.random(f"node/{self.name}/{self.start_count}"),
             settings=replace(self._settings, feature_level=self.feature_level),
         )
         try:
@@ -131,7 +131,7 @@ class Host:
             return False
         self.node = node
         self._snapshotting = False
-        self._plan(0.0)
+        self._schedule_tick(0.0)
         return True
 
     def end(self, *, silently: bool) -> None:
@@ -150,12 +150,12 @@ class Host:
     def repair_disk(self) -> None:
         """Remove the disk's capacity limit, errors and delays."""
         self.disk.capacity_bytes = None
-        self.trouble.heal()
+        self.disk_faults.heal()
 
     @property
     def has_bad_disk(self) -> bool:
         """Return True if disk writes can currently fail."""
-        return self.disk.capacity_bytes is not None or self.trouble.error_chance > 0
+        return self.disk.capacity_bytes is not None or self.disk_faults.error_chance > 0
 
     def rotate_key(self) -> None:
         """Switch to a new log key, and drop the keys that no file uses."""
@@ -163,20 +163,20 @@ class Host:
         if not self._snapshotting:  # the snapshot being written is still a temporary file
             self.keys.forget_unused(self.disk)
 
-    def history(self) -> History:
+    def history(self) -> StoredHistory:
         """Read the snapshot and log from the disk of a stopped host."""
         return read_history(self.disk, self.keys, self._identity, self._initial)
 
     def recover(self) -> None:
         """Force this stopped member to be the cluster's only member, possibly crashing and retrying on the way."""
-        self.trouble.operations_until_crash = self._random.choice([None, 0, 1, 2, 3])
-        self.disk.fail = self.trouble.before
+        self.disk_faults.operations_until_crash = self._random.choice([None, 0, 1, 2, 3])
+        self.disk.fail = self.disk_faults.before
         try:
             recover_disk(self.disk, self.keys, self._identity, self._initial)
         except Crash:
             self.disk = self.disk.after_power_cut(self._random)
             recover_disk(self.disk, self.keys, self._identity, self._initial)
-        self.trouble.heal()
+        self.disk_faults.heal()
 
     def close(self) -> None:
         """Stop the process cleanly."""
@@ -190,46 +190,46 @@ class Host:
         self.busy_until = max(self.busy_until, self._time.now + seconds)
 
     def clock(self) -> float:
-        return (self._time.now + self.trouble.spent_seconds) * self.clock_rate
+        return (self._time.now + self.disk_faults.spent_seconds) * self.clock_rate
 
     def _departure(self) -> float:
         """Return the virtual time at which a message sent now leaves the host, including disk delays in this tick."""
-        return self._time.now + self.trouble.spent_seconds
+        return self._time.now + self.disk_faults.spent_seconds
 
     def act(self, work: Callable[[], None]) -> bool:
         """Run `work` in the process, which stays busy for the disk time used. Return False if the process crashed."""
-        self.trouble.spent_seconds = 0.0
+        self.disk_faults.spent_seconds = 0.0
         try:
             work()
         except Crash:
             self.end(silently=self._random.random() < 0.5)
             return False
         finally:
-            self.busy_until = max(self.busy_until, self._time.now + self.trouble.spent_seconds)
-            self.trouble.spent_seconds = 0.0
+            self.busy_until = max(self.busy_until, self._time.now + self.disk_faults.spent_seconds)
+            self.disk_faults.spent_seconds = 0.0
         return True
 
     # -- Ticks
 
-    def soon(self) -> None:
+    def tick_soon(self) -> None:
         """Schedule a tick almost immediately."""
-        self._plan(self._random.uniform(0.0, 0.0005))
+        self._schedule_tick(self._random.uniform(0.0, 0.0005))
 
-    def _plan(self, delay: float | None) -> None:
+    def _schedule_tick(self, delay: float | None) -> None:
         """Ensure that the node is ticked within `delay` seconds."""
         if delay is None:
             return
         due = max(self._time.now + delay, self.busy_until)
         if self._next_tick is None or due < self._next_tick:
             self._next_tick = due
-            self._time.at(due, lambda life=self.lives: self._come_due(life, due))
+            self._time.at(due, lambda life=self.start_count: self._on_tick_due(life, due))
 
-    def _come_due(self, life: int, due: float) -> None:
-        if self.node is None or life != self.lives or self._next_tick != due:
+    def _on_tick_due(self, life: int, due: float) -> None:
+        if self.node is None or life != self.start_count or self._next_tick != due:
             return
         self._next_tick = None
         if self._time.now < self.busy_until:
-            self._plan(0.0)
+            self._schedule_tick(0.0)
         else:
             self.tick()
 
@@ -238,9 +238,9 @@ class Host:
         node = self.node
         assert node is not None
         if self.act(node.tick):
-            self._observe(self, node.take())
+            self._observe(self, node.take_output())
         if self.node is node:
-            self._plan(node.due_in())
+            self._schedule_tick(node.due_in())
 
     # -- Snapshots, simulating a background thread
 
@@ -255,17 +255,17 @@ class Host:
         content = self.machine.snapshot(self.snapshot_padding_bytes)
 
         def write() -> None:
-            self._beside(node, lambda: job.snapshots.write(job.position, [content], job.membership), finish)
+            self._run_in_background(node, lambda: job.snapshots.write(job.position, [content], job.membership), finish)
 
         def finish() -> None:
-            self._beside(node, lambda: node.finish_snapshot(job), end)
+            self._run_in_background(node, lambda: node.finish_snapshot(job), end)
 
         def end() -> None:
             self._snapshotting = False
 
         self._time.after(self._random.uniform(0.0, 0.2), write)
 
-    def _beside(self, node: Node, work: Callable[[], None], then: Callable[[], None]) -> None:
+    def _run_in_background(self, node: Node, work: Callable[[], None], then: Callable[[], None]) -> None:
         """Run one step of a background snapshot without blocking the node, then schedule `then`. A disk error aborts it."""
         busy_until = self.busy_until
 
@@ -276,7 +276,7 @@ class Host:
                 self._snapshotting = False
                 node.snapshot_failed()
             else:
-                took = self.trouble.spent_seconds + self._random.uniform(0.0, 0.2)
+                took = self.disk_faults.spent_seconds + self._random.uniform(0.0, 0.2)
                 self._time.after(took, then)
 
         if self.node is node and self.act(attempt):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import zlib
 
 from stackd.base.errors import StackdError
-from stackd.raft.disk import TEMPORARY
+from stackd.raft.disk import TEMPORARY_SUFFIX
 from stackd.raft.frame import HEADER_BYTES, LOG_MAGIC, SNAPSHOT_MAGIC, read_header
 from tests.support.raft.memory_disk import MemoryDisk
 
@@ -64,7 +64,7 @@ class PlainKeys:
 def _key_ids(disk: MemoryDisk) -> set[str]:
     found = set()
     for name in disk.names():
-        if not name.endswith(TEMPORARY):
+        if not name.endswith(TEMPORARY_SUFFIX):
             magic = LOG_MAGIC if name.startswith("log-") else SNAPSHOT_MAGIC
             found.add(read_header(name, disk.read_part(name, 0, HEADER_BYTES), magic).key_id)
     return found

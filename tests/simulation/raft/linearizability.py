@@ -47,13 +47,13 @@ def why_not_linearizable(history: Iterable[Operation]) -> str | None:
     for operation in history:
         by_key[operation.key].append(operation)
     for key in sorted(by_key):
-        operations = sorted(_that_matter(by_key[key]), key=lambda operation: operation.called)
-        if not _has_an_order(operations):
-            return f"no order of these operations on {key!r} explains them: {_shortest_bad_part(operations)}"
+        operations = sorted(_relevant_operations(by_key[key]), key=lambda operation: operation.called)
+        if not _is_linearizable(operations):
+            return f"no order of these operations on {key!r} explains them: {_describe_failing_prefix(operations)}"
     return None
 
 
-def _that_matter(operations: Sequence[Operation]) -> Iterator[Operation]:
+def _relevant_operations(operations: Sequence[Operation]) -> Iterator[Operation]:
     """Yield all operations except unobserved writes with an unknown outcome, which can be assumed never to have happened."""
     seen = {operation.action.value for operation in operations if isinstance(operation.action, Read)}
     for operation in operations:
@@ -61,43 +61,43 @@ def _that_matter(operations: Sequence[Operation]) -> Iterator[Operation]:
             yield operation
 
 
-def _has_an_order(operations: Sequence[Operation]) -> bool:
+def _is_linearizable(operations: Sequence[Operation]) -> bool:
     """Return True if the operations, sorted by call time, have a linearization.
 
     The search is depth first. A state is a bitmask of the ordered operations and the register's value.
     """
-    must = sum(1 << place for place, operation in enumerate(operations) if operation.returned != NEVER)
+    must = sum(1 << position for position, operation in enumerate(operations) if operation.returned != NEVER)
     start: tuple[int, str | None] = (0, None)
     to_visit, seen = [start], {start}
     while to_visit:
         ordered, value = to_visit.pop()
         if ordered & must == must:
             return True
-        for place in _may_come_next(operations, ordered):
-            action = operations[place].action
+        for position in _next_candidates(operations, ordered):
+            action = operations[position].action
             if isinstance(action, Read) and action.value != value:
                 continue
-            after = (ordered | 1 << place, action.value)
+            after = (ordered | 1 << position, action.value)
             if after not in seen:
                 seen.add(after)
                 to_visit.append(after)
     return False
 
 
-def _may_come_next(operations: Sequence[Operation], ordered: int) -> list[int]:
+def _next_candidates(operations: Sequence[Operation], ordered: int) -> list[int]:
     """Return the indexes of the unordered operations that were called before any other unordered one returned."""
     found = []
     first_return = NEVER
-    for place, operation in enumerate(operations):
+    for position, operation in enumerate(operations):
         if operation.called > first_return:
             break
-        if not ordered >> place & 1:
-            found.append(place)
+        if not ordered >> position & 1:
+            found.append(position)
             first_return = min(first_return, operation.returned)
     return found
 
 
-def _shortest_bad_part(operations: Sequence[Operation]) -> str:
+def _describe_failing_prefix(operations: Sequence[Operation]) -> str:
     """Describe the last few operations of the shortest prefix that is not linearizable."""
     returns = sorted(operation.returned for operation in operations if operation.returned != NEVER)
     for end in returns:
@@ -106,12 +106,12 @@ def _shortest_bad_part(operations: Sequence[Operation]) -> str:
             for operation in operations
             if operation.called < end and (operation.returned <= end or isinstance(operation.action, Write))
         ]
-        if not _has_an_order(part):
-            return ", ".join(_told(operation) for operation in part[-8:])
+        if not _is_linearizable(part):
+            return ", ".join(_describe_operation(operation) for operation in part[-8:])
     raise ValueError("the operations have an order")
 
 
-def _told(operation: Operation) -> str:
+def _describe_operation(operation: Operation) -> str:
     verb = "write" if isinstance(operation.action, Write) else "read"
     until = "?" if operation.returned == NEVER else str(operation.returned)
     return f"{verb} {operation.action.value} [{operation.called}-{until}]"

@@ -19,7 +19,7 @@ from tests.simulation.raft.clock import VirtualTime
 DIAL_SECONDS = 0.05
 """Maximum delay before a connection is attempted once it has become possible."""
 
-GIVE_UP_SECONDS = (0.3, 4.0)
+STREAM_TIMEOUT_SECONDS = (0.3, 4.0)
 """Bounds of the random time after which one side closes a silent stream."""
 
 
@@ -34,10 +34,10 @@ class Conditions:
 
 
 @dataclass(slots=True)
-class Way:
+class StreamDirection:
     """One direction of a stream. `overdue` counts the messages that became due while it was blocked."""
 
-    under_way: deque[bytes] = field(default_factory=deque)
+    in_flight: deque[bytes] = field(default_factory=deque)
     last_due: float = 0.0
     overdue: int = 0
     queued_bytes: int = 0
@@ -49,7 +49,7 @@ class Stream:
 
     sides: tuple[str, str]
     open_at: set[str]
-    ways: dict[str, Way]
+    ways: dict[str, StreamDirection]
 
     def other(self, side: str) -> str:
         return self.sides[1] if side == self.sides[0] else self.sides[0]
@@ -81,20 +81,20 @@ class Network:
             stream.open_at.discard(name)
             other = stream.other(name)
             if silently:
-                self._give_up_later(stream, other)
+                self._schedule_timeout(stream, other)
             else:
                 self._time.at(stream.ways[name].last_due + 1e-6, partial(self._end, stream, name))
 
-    def lose(self, directions: set[tuple[str, str]]) -> None:
+    def block(self, directions: set[tuple[str, str]]) -> None:
         """Block traffic for exactly these (sender, receiver) pairs, and unblock all others."""
         self.conditions.lost = directions
         for stream in list(self._streams.values()):
-            for sender, way in stream.ways.items():
+            for sender, direction in stream.ways.items():
                 if (sender, stream.other(sender)) in directions:
                     for side in sorted(stream.open_at):
-                        self._give_up_later(stream, side)
+                        self._schedule_timeout(stream, side)
                 else:
-                    overdue, way.overdue = way.overdue, 0
+                    overdue, direction.overdue = direction.overdue, 0
                     for _ in range(overdue):
                         self._due(stream, sender, self._time.now)
         self.dial()
@@ -113,10 +113,10 @@ class Network:
         if stream is None or sender not in stream.open_at:
             return
         self.watch(sender, receiver, message)
-        way = stream.ways[sender]
-        way.queued_bytes += len(message)
-        way.under_way.append(message)
-        if way.queued_bytes > self.conditions.queue_bytes:
+        direction = stream.ways[sender]
+        direction.queued_bytes += len(message)
+        direction.in_flight.append(message)
+        if direction.queued_bytes > self.conditions.queue_bytes:
             self._close_side(stream, sender)
         else:
             self._due(stream, sender, departs + len(message) / self.conditions.bytes_per_second)
@@ -157,41 +157,43 @@ class Network:
         old = self._streams.get(frozenset((one, other)))
         for side in sorted(old.open_at) if old else ():
             self._close_side(old, side)
-        self._streams[frozenset((one, other))] = Stream((one, other), {one, other}, {one: Way(), other: Way()})
+        self._streams[frozenset((one, other))] = Stream(
+            (one, other), {one, other}, {one: StreamDirection(), other: StreamDirection()}
+        )
         for name, peer in ((one, other), (other, one)):
-            self._peers[name].happened(Connected(peer, self._peers[peer].hello))
+            self._peers[name].push_event(Connected(peer, self._peers[peer].hello))
 
     def _due(self, stream: Stream, sender: str, departs: float) -> None:
         """Schedule delivery of the oldest in-flight message at a random time after `departs`, preserving order."""
-        way = stream.ways[sender]
+        direction = stream.ways[sender]
         arrival = departs + self._random.uniform(0.0002, self.conditions.slowest_seconds)
-        way.last_due = max(arrival, way.last_due + 1e-6)
-        self._time.at(way.last_due, lambda: self._arrive(stream, sender))
+        direction.last_due = max(arrival, direction.last_due + 1e-6)
+        self._time.at(direction.last_due, lambda: self._arrive(stream, sender))
 
     def _arrive(self, stream: Stream, sender: str) -> None:
-        receiver, way = stream.other(sender), stream.ways[sender]
+        receiver, direction = stream.other(sender), stream.ways[sender]
         if receiver not in stream.open_at:
             return
         if (sender, receiver) in self.conditions.lost:
-            way.overdue += 1
+            direction.overdue += 1
             return
-        message = way.under_way.popleft()
-        way.queued_bytes -= len(message)
-        self._peers[receiver].happened(Received(sender, message))
+        message = direction.in_flight.popleft()
+        direction.queued_bytes -= len(message)
+        self._peers[receiver].push_event(Received(sender, message))
 
     def _end(self, stream: Stream, sender: str) -> None:
         """Close the receiver's side after a dead sender's last message, or let it time out if the link is blocked."""
         receiver = stream.other(sender)
         if (sender, receiver) in self.conditions.lost:
-            self._give_up_later(stream, receiver)
+            self._schedule_timeout(stream, receiver)
         else:
             self._close_side(stream, receiver)
 
-    def _give_up_later(self, stream: Stream, side: str) -> None:
+    def _schedule_timeout(self, stream: Stream, side: str) -> None:
         """Close one side of a silent stream after a random timeout, unless the stream recovers first."""
-        self._time.after(self._random.uniform(*GIVE_UP_SECONDS), lambda: self._give_up(stream, side))
+        self._time.after(self._random.uniform(*STREAM_TIMEOUT_SECONDS), lambda: self._time_out(stream, side))
 
-    def _give_up(self, stream: Stream, side: str) -> None:
+    def _time_out(self, stream: Stream, side: str) -> None:
         other = stream.other(side)
         is_silent = other not in stream.open_at or {(side, other), (other, side)} & self.conditions.lost
         if side in stream.open_at and is_silent:
@@ -202,9 +204,9 @@ class Network:
             return
         stream.open_at.discard(side)
         if side in self._peers:
-            self._peers[side].happened(Disconnected(stream.other(side)))
+            self._peers[side].push_event(Disconnected(stream.other(side)))
         if stream.other(side) in stream.open_at:
-            self._give_up_later(stream, stream.other(side))
+            self._schedule_timeout(stream, stream.other(side))
         self.dial()
 
 
@@ -220,7 +222,7 @@ class SimulatedPeers:
         self._departure = departure
         self._events: deque[PeerEvent] = deque()
 
-    def happened(self, event: PeerEvent) -> None:
+    def push_event(self, event: PeerEvent) -> None:
         if not self.closed:
             self._events.append(event)
             self._wake()

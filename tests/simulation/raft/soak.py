@@ -27,14 +27,14 @@ def attempt(seed: int) -> raft_histories.Report | str:
         return str(failure)
 
 
-def quieten() -> None:
+def disable_logging() -> None:
     """Disable logging, because the injected faults produce many warnings."""
     logging.disable(logging.CRITICAL)
 
 
 def commit() -> str:
-    told = subprocess.run(["git", "describe", "--always", "--dirty"], capture_output=True, text=True, check=False)
-    return told.stdout.strip() or "unknown"
+    result = subprocess.run(["git", "describe", "--always", "--dirty"], capture_output=True, text=True, check=False)
+    return result.stdout.strip() or "unknown"
 
 
 @click.command()
@@ -46,7 +46,7 @@ def main(seed: int, count: int, jobs: int) -> None:
     started = time.monotonic()
     print(f"seeds {seed} to {seed + count - 1} at commit {commit()}", flush=True)
     failed, entries, acknowledged, faults = 0, 0, 0, Counter[str]()
-    with multiprocessing.get_context("spawn").Pool(jobs, quieten) as pool:
+    with multiprocessing.get_context("spawn").Pool(jobs, disable_logging) as pool:
         for done, result in enumerate(pool.imap_unordered(attempt, range(seed, seed + count)), 1):
             if isinstance(result, str):
                 failed += 1

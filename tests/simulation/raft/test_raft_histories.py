@@ -12,23 +12,23 @@ import pytest
 from stackd.raft.node import Settings
 from tests.simulation.raft import histories as raft_histories
 from tests.simulation.raft.cluster import Cluster
-from tests.simulation.raft.faults import Faults
+from tests.simulation.raft.faults import FaultInjector
 
 SEEDS = range(80)
 
-happened: Counter[str] = Counter()
+fault_counts: Counter[str] = Counter()
 
 
 @pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"seed-{seed}")
 def test_simulated_raft_cluster_loses_no_writes_and_recovers_from_faults(seed: int) -> None:
-    happened.update(raft_histories.run(seed).counts)
+    fault_counts.update(raft_histories.run(seed).counts)
 
 
 def test_raft_simulation_exercised_every_kind_of_fault() -> None:
     """Check the fault counts of the seeds above, which must run first. A fault that never occurs tests nothing."""
-    if not happened:
+    if not fault_counts:
         pytest.skip("no history was run")
-    assert set(happened) == set(Faults(Cluster(0, 3, Settings())).kinds)
+    assert set(fault_counts) == set(FaultInjector(Cluster(0, 3, Settings())).kinds)
 
 
 def test_raft_simulation_is_deterministic_for_a_seed() -> None:

@@ -24,11 +24,11 @@ from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, NodeCertificate, NodeDescription, Principal, PrincipalKind, Role
 from stackd.manager.auth.issuer import new_authority
 from stackd.manager.manager import Foundation, Manager
-from stackd.raft.frame import Identity
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.member import ClusterMember
 from stackd.raft.membership import Membership, decode_membership
 from stackd.raft.settings import Settings
-from stackd.raft.wal import Log
+from stackd.raft.wal import WriteAheadLog
 from stackd.security.identity import NodeKey, read_certificate
 from stackd.security.keys import Purpose, RootKey
 from tests.support.builders.raft import SEALER
@@ -59,7 +59,7 @@ class MemoryKeyFile:
     def __init__(self) -> None:
         self.unlock_key = ""
 
-    def follow(self, unlock_key: str) -> bool:
+    def set_unlock_key(self, unlock_key: str) -> bool:
         changed, self.unlock_key = unlock_key != self.unlock_key, unlock_key
         return changed
 
@@ -104,8 +104,8 @@ class Host:
         )
 
     async def start(self, cluster: Hosts, initial: Membership) -> None:
-        disk, identity = MemoryDisk(), Identity(CLUSTER, self.node_id)
-        Log.create(disk, SEALER, identity)
+        disk, identity = MemoryDisk(), RaftIdentity(CLUSTER, self.node_id)
+        WriteAheadLog.create(disk, SEALER, identity)
         settings = Settings()
         peers = cluster.network.join(self.node_id, feature_level=settings.feature_level)
         self.member = ClusterMember(disk, SEALER, identity, peers=peers, initial=initial, settings=settings)

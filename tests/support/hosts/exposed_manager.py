@@ -35,7 +35,7 @@ from stackd.base.records import encode
 from stackd.engine.state.values import NodeDescription, Principal, PrincipalKind, Role
 from stackd.manager.auth.peer_check import PeerCheck
 from stackd.raft.address import listen
-from stackd.raft.credentials import Credentials
+from stackd.raft.credentials import PeerCredentials
 from stackd.raft.peers import Connected
 from stackd.raft.peers import Hello as RaftHello
 from stackd.raft.transport import TlsPeers
@@ -85,7 +85,9 @@ class RaftPort:
     def __init__(self, host: Host, shown: TlsMaterial) -> None:
         contexts = {server: mutual_context(shown, server=server) for server in (False, True)}
         peers = PeerCheck(lambda: host.manager.writer.view, CLUSTER)
-        credentials = Credentials(to_dial=lambda: contexts[False], to_accept=lambda: contexts[True], name_of=peers.name_of)
+        credentials = PeerCredentials(
+            client_context=lambda: contexts[False], server_context=lambda: contexts[True], node_id_of=peers.name_of
+        )
         listener = listen("127.0.0.1", 0)
         self.port: int = listener.getsockname()[1]
         self.peers = TlsPeers(RaftHello(node=host.node_id, cluster=CLUSTER), listener, credentials)

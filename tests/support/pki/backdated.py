@@ -17,7 +17,7 @@ from stackd.security.keys import Purpose
 LIFE_DAYS = 90
 
 
-class _At:
+class _FixedClock:
     def __init__(self, now: Instant) -> None:
         self._now = now
 
@@ -25,7 +25,7 @@ class _At:
         return self._now
 
 
-def age(data: Path, manager: Path, *, days: int) -> str:
+def backdate_certificate(data: Path, manager: Path, *, days: int) -> str:
     """Give the stopped node in `data` a certificate issued `days` ago, and return its expiry time.
 
     `manager` is a manager's data directory. An expired certificate expired only minutes ago, because the root is no older.
@@ -50,6 +50,6 @@ def _issue(data: Path, manager: Path, then: Instant) -> str:
     assert authority is not None
     sealer = NodeKeys.open(manager / "key").cluster.sealer(Purpose.AUTHORITY)
     shown, key = Credentials.load(data).presented.node, NodeKey.create()
-    certificate = Issuer(lambda: authority, sealer, _At(then)).issue_node(key.request(), shown.node_id, shown.role)
+    certificate = Issuer(lambda: authority, sealer, _FixedClock(then)).issue_node(key.request(), shown.node_id, shown.role)
     (data / "tls/node.pem").write_bytes(certificate + key.pem())
     return rfc3339(Credentials.load(data).presented.not_after) or ""

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from stackd.raft.credentials import Credentials
+from stackd.raft.credentials import PeerCredentials
 
 
 @dataclass
@@ -46,12 +46,12 @@ class Authority:
         private = key.private_bytes(_PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
         return self._write(f"{name}.crt", certificate), self._write(f"{name}.key", private)
 
-    def credentials(self, name: str, *, valid: datetime.timedelta = datetime.timedelta(hours=1)) -> Credentials:
+    def credentials(self, name: str, *, valid: datetime.timedelta = datetime.timedelta(hours=1)) -> PeerCredentials:
         """Return Raft transport credentials for the member `name`, which trust this CA."""
         certificate, key = self.issue(name, valid=valid)
 
         dial, accept = contexts(self.certificate, certificate, key)
-        return Credentials(to_dial=lambda: dial, to_accept=lambda: accept, name_of=common_name)
+        return PeerCredentials(client_context=lambda: dial, server_context=lambda: accept, node_id_of=common_name)
 
     def _write(self, name: str, content: bytes) -> Path:
         path = self.directory / name

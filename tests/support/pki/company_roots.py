@@ -15,7 +15,7 @@ LIFE = timedelta(days=3650)
 
 
 def a_root(
-    now: Instant, *further: x509.ExtensionType, path_length: int | None = None, critical: bool = True
+    now: Instant, *extensions: x509.ExtensionType, path_length: int | None = None, critical: bool = True
 ) -> tuple[bytes, bytes]:
     """Return a root certificate and its key as PEM. By default it has no key usage, like `openssl req -x509` output."""
     key = ec.generate_private_key(ec.SECP256R1())
@@ -29,7 +29,7 @@ def a_root(
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()), critical=False)
         .add_extension(x509.BasicConstraints(ca=True, path_length=path_length), critical=critical)
     )
-    for extension in further:
+    for extension in extensions:
         builder = builder.add_extension(extension, critical=True)
     pem = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
     private = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
@@ -37,7 +37,14 @@ def a_root(
 
 
 def key_usage(*, key_cert_sign: bool) -> x509.KeyUsage:
-    further = ("content_commitment", "key_encipherment", "data_encipherment", "key_agreement", "encipher_only", "decipher_only")
+    extensions = (
+        "content_commitment",
+        "key_encipherment",
+        "data_encipherment",
+        "key_agreement",
+        "encipher_only",
+        "decipher_only",
+    )
     return x509.KeyUsage(
-        digital_signature=True, key_cert_sign=key_cert_sign, crl_sign=key_cert_sign, **dict.fromkeys(further, False)
+        digital_signature=True, key_cert_sign=key_cert_sign, crl_sign=key_cert_sign, **dict.fromkeys(extensions, False)
     )

@@ -33,11 +33,11 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.records import pairs
 from stackd.raft.address import listen
-from stackd.raft.consensus import Installed, Leadership, OutcomeUnknown, SnapshotView
-from stackd.raft.credentials import Credentials
+from stackd.raft.consensus import InstalledSnapshot, Leadership, OutcomeUnknown, SnapshotView
+from stackd.raft.credentials import PeerCredentials
 from stackd.raft.directory import DirectoryLock, open_directory
 from stackd.raft.disk import Disk, DiskFile
-from stackd.raft.frame import Identity
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.member import ClusterMember
 from stackd.raft.membership import Membership
 from stackd.raft.peers import Hello
@@ -51,7 +51,7 @@ SERVICE = "stackd.bench.Kv"
 UNLIMITED = [("grpc.max_receive_message_length", -1), ("grpc.max_send_message_length", -1)]
 SWITCH_SECONDS = 0.0002
 """The GIL switch interval. It is short because each write passes through several threads."""
-_GIVEN_UP = 3
+_FAILED_EXIT_CODE = 3
 """Exit code of a process whose Raft member has failed."""
 
 Change = tuple[str, bytes]
@@ -86,7 +86,7 @@ class Status(msgspec.Struct, kw_only=True):
     snapshotting: bool
 
 
-class Order(msgspec.Struct, kw_only=True):
+class ControlRequest(msgspec.Struct, kw_only=True):
     """A test's request to take a snapshot, make syncs fail or stall, or start a CPU-bound thread."""
 
     snapshot: bool = False
@@ -95,14 +95,14 @@ class Order(msgspec.Struct, kw_only=True):
     busy_seconds: float = 0.0
 
 
-class TroubledFile:
+class FaultyFile:
     """A file wrapper whose syncs fail or stall according to its disk's settings."""
 
-    def __init__(self, file: DiskFile, disk: TroubledDisk) -> None:
+    def __init__(self, file: DiskFile, disk: FaultyDisk) -> None:
         self._file = file
         self._disk = disk
         self.write = file.write
-        self.reserve = file.reserve
+        self.preallocate = file.preallocate
         self.truncate = file.truncate
         self.close = file.close
 
@@ -114,7 +114,7 @@ class TroubledFile:
         self._file.sync()
 
 
-class TroubledDisk:
+class FaultyDisk:
     """A wrapper around a real disk that can inject sync failures and delays."""
 
     def __init__(self, disk: Disk) -> None:
@@ -129,14 +129,14 @@ class TroubledDisk:
         self.remove = disk.remove
         self.sync_names = disk.sync_names
 
-    def create(self, name: str) -> TroubledFile:
-        return TroubledFile(self._disk.create(name), self)
+    def create(self, name: str) -> FaultyFile:
+        return FaultyFile(self._disk.create(name), self)
 
-    def extend(self, name: str) -> TroubledFile:
-        return TroubledFile(self._disk.extend(name), self)
+    def open_for_append(self, name: str) -> FaultyFile:
+        return FaultyFile(self._disk.open_for_append(name), self)
 
 
-class Dictionary:
+class KvState:
     """The replicated key-value state, with futures that wait for it to reach an index."""
 
     def __init__(self) -> None:
@@ -191,14 +191,14 @@ def _chunks(values: dict[str, bytes]) -> Iterable[bytes]:
         yield len(encoded).to_bytes(4) + encoded
 
 
-class Front:
+class KvServer:
     """A gRPC key-value server on top of a Raft member."""
 
-    def __init__(self, name: str, member: ClusterMember, disk: TroubledDisk) -> None:
+    def __init__(self, name: str, member: ClusterMember, disk: FaultyDisk) -> None:
         self._name = name
         self._member = member
         self._disk = disk
-        self._state = Dictionary()
+        self._state = KvState()
         self._role = Leadership(0, is_leader=False)
         self._ready_seconds = 0.0
         self._snapshot: asyncio.Task[None] | None = None
@@ -215,13 +215,13 @@ class Front:
         await server.start()
         doing = (self._follow_role(), self._follow_log(), self._note_ready(began))
         following = [asyncio.create_task(part) for part in doing]
-        print(await self._member.ended(), file=sys.stderr, flush=True)
+        print(await self._member.wait_failed(), file=sys.stderr, flush=True)
         for task in following:
             task.cancel()
 
     async def _follow_log(self) -> None:
         async for item in self._member.committed():
-            if isinstance(item, Installed):
+            if isinstance(item, InstalledSnapshot):
                 self._state.restore(item.index, item.content)
             else:
                 self._state.apply(item.index, item.data)
@@ -251,7 +251,7 @@ class Front:
         calls: dict[str, Callable[[Any], Awaitable[Any]]] = {
             "Put": self._put, "Get": self._get, "Status": self._status, "Keys": self._keys, "Do": self._do,
         }  # fmt: skip
-        handlers = {name: grpc.unary_unary_rpc_method_handler(_answering(call)) for name, call in calls.items()}
+        handlers = {name: grpc.unary_unary_rpc_method_handler(_grpc_handler(call)) for name, call in calls.items()}
         return grpc.method_handlers_generic_handler(SERVICE, handlers)
 
     async def _put(self, request: bytes) -> int:
@@ -278,12 +278,12 @@ class Front:
         )
 
     async def _do(self, request: bytes) -> None:
-        order = msgspec.msgpack.decode(request, type=Order)
-        self._disk.fail_syncs, self._disk.sync_seconds = order.fail_syncs, order.sync_seconds
-        if order.snapshot:
+        control = msgspec.msgpack.decode(request, type=ControlRequest)
+        self._disk.fail_syncs, self._disk.sync_seconds = control.fail_syncs, control.sync_seconds
+        if control.snapshot:
             self._take_snapshot()
-        if order.busy_seconds:
-            threading.Thread(target=_keep_busy, args=(order.busy_seconds,), daemon=True).start()
+        if control.busy_seconds:
+            threading.Thread(target=_keep_busy, args=(control.busy_seconds,), daemon=True).start()
 
 
 def _keep_busy(seconds: float) -> None:
@@ -294,8 +294,8 @@ def _keep_busy(seconds: float) -> None:
             numbers[number] = numbers.get(number, 0) + number
 
 
-def _answering(call: Callable[[bytes], Awaitable[Any]]) -> Callable[[bytes, grpc.aio.ServicerContext], Awaitable[bytes]]:
-    async def answer(request: bytes, context: grpc.aio.ServicerContext) -> bytes:
+def _grpc_handler(call: Callable[[bytes], Awaitable[Any]]) -> Callable[[bytes, grpc.aio.ServicerContext], Awaitable[bytes]]:
+    async def handle(request: bytes, context: grpc.aio.ServicerContext) -> bytes:
         try:
             return msgspec.msgpack.encode(await call(request))
         except OutcomeUnknown as error:
@@ -304,7 +304,7 @@ def _answering(call: Callable[[bytes], Awaitable[Any]]) -> Callable[[bytes, grpc
             await context.abort(grpc.StatusCode.FAILED_PRECONDITION, f"{error.code}: {error.message}")
         raise AssertionError("abort raises")
 
-    return answer
+    return handle
 
 
 async def run(settings: Settings) -> None:
@@ -313,10 +313,10 @@ async def run(settings: Settings) -> None:
     lock = DirectoryLock.acquire(directory)
     key = directory / "key"
     keys = NodeKeys.open(key) if key.exists() else NodeKeys.create(key)
-    opened = open_directory(directory / "raft", keys.log, Identity(CLUSTER, settings.name))
-    disk = TroubledDisk(opened.disk)
+    opened = open_directory(directory / "raft", keys.log, RaftIdentity(CLUSTER, settings.name))
+    disk = FaultyDisk(opened.disk)
     dial, accept = contexts(Path(settings.authority), Path(settings.certificate), Path(settings.key))
-    credentials = Credentials(to_dial=lambda: dial, to_accept=lambda: accept, name_of=common_name)
+    credentials = PeerCredentials(client_context=lambda: dial, server_context=lambda: accept, node_id_of=common_name)
     host, _, port = settings.listen.rpartition(":")
     peers = TlsPeers(Hello(node=settings.name, cluster=CLUSTER), listen(host, int(port)), credentials)
     member = ClusterMember(
@@ -330,7 +330,7 @@ async def run(settings: Settings) -> None:
     private, chain = Path(settings.key).read_bytes(), Path(settings.certificate).read_bytes()
     front = grpc.ssl_server_credentials([(private, chain)], Path(settings.authority).read_bytes(), require_client_auth=True)
     try:
-        await Front(settings.name, member, disk).run(settings.serve, front)
+        await KvServer(settings.name, member, disk).run(settings.serve, front)
     finally:
         lock.release()
 
@@ -339,7 +339,7 @@ def main() -> int:
     """Run the member, and return a nonzero exit code once it fails. The parent process decides whether to restart it."""
     sys.setswitchinterval(SWITCH_SECONDS)
     asyncio.run(run(msgspec.json.decode(sys.argv[1], type=Settings)))
-    return _GIVEN_UP
+    return _FAILED_EXIT_CODE
 
 
 if __name__ == "__main__":

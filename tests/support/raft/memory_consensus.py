@@ -12,9 +12,9 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
 from stackd.base.errors import Unavailable
-from stackd.raft.channel import Announcements, Channel
-from stackd.raft.consensus import Installed, Leadership, NotLeader, OutcomeUnknown, SnapshotView
-from stackd.raft.entry import Entry, StorageFailed, check_size
+from stackd.raft.channel import Broadcast, Channel
+from stackd.raft.consensus import InstalledSnapshot, Leadership, NotLeader, OutcomeUnknown, SnapshotView
+from stackd.raft.entry import Entry, StorageFailed, check_entry_size
 
 RETRY_SECONDS = 0.5
 """Interval between attempts to become leader while the log is full."""
@@ -46,22 +46,22 @@ class MemoryConsensus:
         self._log = log
         self._delay_seconds = delay_seconds
         self._snapshot_entries = snapshot_entries
-        self._committed: Channel[Entry | Installed] = Channel()
-        self._role = Announcements(Leadership(log.term, is_leader=False))
+        self._committed: Channel[Entry | InstalledSnapshot] = Channel()
+        self._role = Broadcast(Leadership(log.term, is_leader=False))
         self._open = False
-        self._waits_for_room = False
+        self._waits_for_space = False
 
     async def start(self) -> bytes | None:
         for entry in self._log.entries:
             self._committed.put(entry)
         self._open = True
-        self._lead_when_there_is_room()
+        self._lead_when_writable()
         return self._log.snapshot
 
-    def _lead_when_there_is_room(self) -> None:
-        self._waits_for_room = self._open and self._log.full
-        if self._waits_for_room:
-            asyncio.get_running_loop().call_later(RETRY_SECONDS, self._lead_when_there_is_room)
+    def _lead_when_writable(self) -> None:
+        self._waits_for_space = self._open and self._log.full
+        if self._waits_for_space:
+            asyncio.get_running_loop().call_later(RETRY_SECONDS, self._lead_when_writable)
         elif self._open:
             self.lead()
 
@@ -69,19 +69,19 @@ class MemoryConsensus:
         """Become the leader of a new term and append its no-op entry."""
         self._log.term += 1
         self._append(b"")
-        self._role.announce(Leadership(self._log.term, is_leader=True))
+        self._role.publish(Leadership(self._log.term, is_leader=True))
 
     def step_down(self) -> None:
         """Give up leadership of the current term."""
-        self._role.announce(Leadership(self._log.term, is_leader=False))
+        self._role.publish(Leadership(self._log.term, is_leader=False))
 
     def install(self, index: int, content: bytes) -> None:
         """Simulate receiving a snapshot from the leader."""
         self._log.snapshot, self._log.snapshot_index, self._log.entries = content, index, []
-        self._committed.put(Installed(index, content))
+        self._committed.put(InstalledSnapshot(index, content))
 
     async def propose(self, data: bytes, term: int) -> int:
-        check_size(data)
+        check_entry_size(data)
         self._check_leads(term)
         await asyncio.sleep(self._delay_seconds)
         if not self._open:
@@ -96,9 +96,9 @@ class MemoryConsensus:
         return self._log.last_index
 
     def leadership(self) -> AsyncIterator[Leadership]:
-        return self._role.follow()
+        return self._role.subscribe()
 
-    def committed(self) -> AsyncIterator[Entry | Installed]:
+    def committed(self) -> AsyncIterator[Entry | InstalledSnapshot]:
         return self._committed.items()
 
     def snapshot_due(self) -> bool:
@@ -119,8 +119,8 @@ class MemoryConsensus:
     def crash(self) -> None:
         """Stop the member immediately, as if its process were killed."""
         self._open = False
-        self._committed.end()
-        self._role.end()
+        self._committed.close()
+        self._role.close()
 
     def _append(self, data: bytes) -> int:
         entry = Entry(self._log.last_index + 1, self._log.term, data)
@@ -131,5 +131,5 @@ class MemoryConsensus:
     def _check_leads(self, term: int) -> None:
         if not self._open:
             raise Unavailable("raft.closed", "the Raft member is not running")
-        if self._role.present != Leadership(term, is_leader=True):
-            raise StorageFailed("the log is full") if self._waits_for_room else NotLeader()
+        if self._role.current != Leadership(term, is_leader=True):
+            raise StorageFailed("the log is full") if self._waits_for_space else NotLeader()

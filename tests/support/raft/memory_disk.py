@@ -71,11 +71,11 @@ class _Inode:
         self.synced, self.old = len(self.content), b""
 
     def write(self, offset: int, data: bytes) -> None:
-        self._leave(offset)
+        self._mark_dirty(offset)
         self.content[offset : offset + len(data)] = data
 
     def truncate(self, size: int) -> None:
-        self._leave(size)
+        self._mark_dirty(size)
         del self.content[size:]
 
     def durable(self) -> bytes:
@@ -100,7 +100,7 @@ class _Inode:
             new[start:end] = old[start:end].ljust(end - start, b"\0")
         return bytes(self.content[: self.synced] + new)
 
-    def _leave(self, offset: int) -> None:
+    def _mark_dirty(self, offset: int) -> None:
         """Mark the content from `offset` onward as unsynced, remembering the durable bytes."""
         if offset < self.synced:
             self.old = bytes(self.content[offset : self.synced]) + self.old
@@ -131,17 +131,17 @@ class MemoryDisk:
         disk = cls()
         torn = crash.torn if journal and journal[-1].step is Step.WRITE else None
         for operation in journal[:-1] if torn is not None else journal:
-            disk._do(operation)
+            disk._apply(operation)
         if torn is not None:
             last = journal[-1]
-            disk._do(replace(last, data=last.data[:torn] + crash.tail))
+            disk._apply(replace(last, data=last.data[:torn] + crash.tail))
         if not crash.keep_unsynced:
-            return disk._found(dict(disk._synced_names), _Inode.durable)
+            return disk._copy_with(dict(disk._synced_names), _Inode.durable)
         return disk.after_kill()
 
     def after_kill(self) -> MemoryDisk:
         """Return the disk as it would be after a process crash, with all written data."""
-        return self._found(dict(self._names), lambda inode: bytes(inode.content))
+        return self._copy_with(dict(self._names), lambda inode: bytes(inode.content))
 
     def after_power_cut(self, random: Random) -> MemoryDisk:
         """Return the disk as it could be after a power failure, with a random part of the unsynced data.
@@ -151,7 +151,7 @@ class MemoryDisk:
         names = dict(self._synced_names)
         for operation in self._unsynced_namings[: random.randint(0, len(self._unsynced_namings))]:
             _change_name(names, operation)
-        return self._found(names, lambda inode: inode.torn(random))
+        return self._copy_with(names, lambda inode: inode.torn(random))
 
     def path_of(self, name: str) -> str:
         return f"memory/{name}"
@@ -160,10 +160,10 @@ class MemoryDisk:
         return sorted(self._names)
 
     def read(self, name: str) -> bytes:
-        return bytes(self._inodes[self._named(name)].content)
+        return bytes(self._inodes[self._inode_of(name)].content)
 
     def read_part(self, name: str, offset: int, size: int) -> bytes:
-        return bytes(self._inodes[self._named(name)].content[offset : offset + size])
+        return bytes(self._inodes[self._inode_of(name)].content[offset : offset + size])
 
     def create(self, name: str) -> MemoryFile:
         if name in self._names:
@@ -172,15 +172,15 @@ class MemoryDisk:
         self._record(Operation(Step.CREATE, inode=inode, name=name))
         return MemoryFile(self, inode)
 
-    def extend(self, name: str) -> MemoryFile:
-        return MemoryFile(self, self._named(name))
+    def open_for_append(self, name: str) -> MemoryFile:
+        return MemoryFile(self, self._inode_of(name))
 
     def rename(self, old: str, new: str) -> None:
-        self._named(old)
+        self._inode_of(old)
         self._record(Operation(Step.RENAME, name=old, new_name=new))
 
     def remove(self, name: str) -> None:
-        self._named(name)
+        self._inode_of(name)
         self._record(Operation(Step.REMOVE, name=name))
 
     def sync_names(self) -> None:
@@ -188,7 +188,7 @@ class MemoryDisk:
 
     def overwrite(self, name: str, content: bytes) -> None:
         """Replace a file's content without recording an operation, to simulate corruption or tampering."""
-        inode = self._inodes[self._named(name)]
+        inode = self._inodes[self._inode_of(name)]
         inode.content = bytearray(content)
         inode.sync()
 
@@ -214,7 +214,7 @@ class MemoryDisk:
     def cut(self, inode: int, size: int) -> None:
         self._record(Operation(Step.TRUNCATE, inode=inode, size=size))
 
-    def _named(self, name: str) -> int:
+    def _inode_of(self, name: str) -> int:
         if name not in self._names:
             raise FileNotFoundError(errno.ENOENT, "no such file", name)
         return self._names[name]
@@ -222,9 +222,9 @@ class MemoryDisk:
     def _record(self, operation: Operation) -> None:
         self.fail(operation)
         self.journal.append(operation)
-        self._do(operation)
+        self._apply(operation)
 
-    def _do(self, operation: Operation) -> None:
+    def _apply(self, operation: Operation) -> None:
         if operation.step in _NAMING:
             _change_name(self._names, operation)
             self._unsynced_namings.append(operation)
@@ -245,7 +245,7 @@ class MemoryDisk:
             case _:
                 assert_never(operation.step)
 
-    def _found(self, names: dict[str, int], content: Callable[[_Inode], bytes]) -> MemoryDisk:
+    def _copy_with(self, names: dict[str, int], content: Callable[[_Inode], bytes]) -> MemoryDisk:
         """Return a new disk with the given names and contents, all of it synced."""
         found = MemoryDisk()
         found._names, found._synced_names = names, dict(names)
@@ -277,7 +277,7 @@ class MemoryFile:
         self._end += written
         return written
 
-    def reserve(self, size: int) -> None:
+    def preallocate(self, size: int) -> None:
         self._disk.write(self._inode, self._end, bytes(size))
 
     def sync(self) -> None:

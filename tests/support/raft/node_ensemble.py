@@ -12,17 +12,17 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.records import pairs
-from stackd.raft.channel import Announcements, Channel
-from stackd.raft.consensus import Installed, Leadership, SnapshotView
-from stackd.raft.ensemble import Pace
+from stackd.raft.channel import Broadcast, Channel
+from stackd.raft.consensus import InstalledSnapshot, Leadership, SnapshotView
+from stackd.raft.ensemble import EnsembleTiming
 from stackd.raft.entry import Entry, StorageFailed
-from stackd.raft.frame import Identity
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.membership import Membership
 from stackd.raft.node import Node
 from stackd.raft.peers import Connected, Disconnected, Hello, PeerEvent, Received
 from stackd.raft.settings import Settings
 from stackd.raft.ticket import Ticket
-from stackd.raft.wal import Log
+from stackd.raft.wal import WriteAheadLog
 from tests.support.builders.raft import SEALER
 from tests.support.raft.memory_disk import MemoryDisk
 
@@ -35,9 +35,9 @@ HEARTBEAT_SECONDS = 0.5
 class NodeEnsemble:
     """A cluster of real Raft nodes and the in-memory streams between them."""
 
-    def __init__(self, names: Sequence[str], chance: random.Random, pace: Pace) -> None:
+    def __init__(self, names: Sequence[str], rng: random.Random, timing: EnsembleTiming) -> None:
         self.names = names
-        self.chance = chance
+        self.rng = rng
         self.failures: list[str] = []
         """Errors of members that stopped unexpectedly. Tests require this list to stay empty."""
         self.settings = Settings(
@@ -45,15 +45,15 @@ class NodeEnsemble:
             heartbeat_seconds=HEARTBEAT_SECONDS,
             election_min_seconds=4 * HEARTBEAT_SECONDS,
             election_max_seconds=9 * HEARTBEAT_SECONDS,
-            snapshot_entries=pace.snapshot_entries,
-            kept_entries=pace.snapshot_entries // 3,
+            snapshot_entries=timing.snapshot_entries,
+            kept_entries=timing.snapshot_entries // 3,
         )
         self.initial = Membership(epoch=0, voters=pairs({name: f"{name}:1" for name in names}))
         self.disks = {name: MemoryDisk() for name in names}
         for name in names:
-            Log.create(self.disks[name], SEALER, Identity(CLUSTER, name))
+            WriteAheadLog.create(self.disks[name], SEALER, RaftIdentity(CLUSTER, name))
         self._members: dict[str, NodeMember] = {}
-        self._cut: set[str] = set()
+        self._partitioned: set[str] = set()
         self._full: set[str] = set()
 
     def member(self, name: str) -> NodeMember:
@@ -71,14 +71,14 @@ class NodeEnsemble:
     def last_index(self) -> int:
         return max(member.node.commit_index for member in self._members.values())
 
-    def cut(self, name: str) -> None:
+    def partition(self, name: str) -> None:
         """Partition a member from all other members."""
-        self._cut.add(name)
+        self._partitioned.add(name)
         self.connect()
 
-    def join(self, name: str) -> None:
+    def heal_partition(self, name: str) -> None:
         """Heal a member's partition."""
-        self._cut.discard(name)
+        self._partitioned.discard(name)
         self.connect()
 
     def set_full(self, name: str, full: bool) -> None:
@@ -90,7 +90,7 @@ class NodeEnsemble:
         """Ask the leader to transfer leadership. A sole member remains the leader."""
         if self.leader:
             member = self._members[self.leader]
-            member.ask(lambda: member.node.transfer_leadership(successor)).cancel()  # the result is ignored
+            member.submit(lambda: member.node.transfer_leadership(successor)).cancel()  # the result is ignored
 
     def campaign(self, name: str) -> None:
         """Make a member start an election now."""
@@ -103,17 +103,17 @@ class NodeEnsemble:
         for at, one in enumerate(self.names):
             for other in self.names[at + 1 :]:
                 ends = [self._members.get(one), self._members.get(other)]
-                can_be = all(end is not None and end.is_open for end in ends) and not {one, other} & self._cut
+                can_be = all(end is not None and end.is_open for end in ends) and not {one, other} & self._partitioned
                 for end, peer in zip(ends, (other, one), strict=True):
                     if end is not None:
                         end.set_stream(peer, is_up=can_be)
 
     def send(self, sender: str, receiver: str, message: bytes) -> None:
-        self._members[receiver].happened(Received(sender, message))
+        self._members[receiver].push_event(Received(sender, message))
 
-    def left_by(self, name: str, disk: MemoryDisk) -> None:
+    def on_crash(self, name: str, disk: MemoryDisk) -> None:
         """Keep a crashed member's disk for its next instance, and close its streams."""
-        self.disks[name] = disk.after_power_cut(self.chance) if self.chance.random() < 0.5 else disk.after_kill()
+        self.disks[name] = disk.after_power_cut(self.rng) if self.rng.random() < 0.5 else disk.after_kill()
         self.set_full(name, name in self._full)
         self.connect()
 
@@ -129,25 +129,25 @@ class NodeMember:
         self._events: list[PeerEvent] = []
         self._streams: set[str] = set()
         self._futures: dict[Ticket, asyncio.Future[int]] = {}
-        self._committed: Channel[Entry | Installed] = Channel()
-        self._role = Announcements(Leadership(0, is_leader=False))
+        self._committed: Channel[Entry | InstalledSnapshot] = Channel()
+        self._role = Broadcast(Leadership(0, is_leader=False))
         self._next: asyncio.Handle | None = None
         loop = asyncio.get_running_loop()
         self.node = Node(
             self._disk,
             SEALER,
-            Identity(CLUSTER, name),
+            RaftIdentity(CLUSTER, name),
             self,
             initial=ensemble.initial,
             clock=loop.time,
-            random=random.Random(ensemble.chance.random()),
+            random=random.Random(ensemble.rng.random()),
             settings=ensemble.settings,
         )
 
     @property
     def leads(self) -> bool:
         """Return True if the member believes that it is the leader."""
-        return self.is_open and self._role.present.is_leader
+        return self.is_open and self._role.current.is_leader
 
     @property
     def term(self) -> int:
@@ -167,15 +167,15 @@ class NodeMember:
         return content
 
     async def propose(self, data: bytes, term: int) -> int:
-        return await self.ask(lambda: self.node.propose(data, term))
+        return await self.submit(lambda: self.node.propose(data, term))
 
     async def read_barrier(self) -> int:
-        return await self.ask(self.node.read)
+        return await self.submit(self.node.read)
 
     def leadership(self) -> AsyncIterator[Leadership]:
-        return self._role.follow()
+        return self._role.subscribe()
 
-    def committed(self) -> AsyncIterator[Entry | Installed]:
+    def committed(self) -> AsyncIterator[Entry | InstalledSnapshot]:
         return self._committed.items()
 
     def snapshot_due(self) -> bool:
@@ -205,16 +205,16 @@ class NodeMember:
         for future in self._futures.values():
             if not future.done():
                 future.set_exception(Unavailable("raft.closed", "the Raft member is not running"))
-        self._committed.end()
-        self._role.end()
-        self._ensemble.left_by(self.name, self._disk)
+        self._committed.close()
+        self._role.close()
+        self._ensemble.on_crash(self.name, self._disk)
 
-    def ask(self, request: Callable[[], Ticket]) -> asyncio.Future[int]:
+    def submit(self, request: Callable[[], Ticket]) -> asyncio.Future[int]:
         """Submit a request to the node, and return a future for its result."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         if self.is_open:
             self._futures[request()] = future
-            self._soon()
+            self._tick_soon()
         else:
             future.set_exception(Unavailable("raft.closed", "the Raft member is not running"))
         return future
@@ -222,7 +222,7 @@ class NodeMember:
     def campaign(self) -> None:
         """Start an election without waiting for the election timeout."""
         self.node._raft.campaign()
-        self._soon()
+        self._tick_soon()
 
     # -- The Peers interface
 
@@ -238,29 +238,29 @@ class NodeMember:
         return events
 
     def wake(self) -> None:
-        self._soon()
+        self._tick_soon()
 
     # -- Events
 
     def set_stream(self, peer: str, *, is_up: bool) -> None:
         if is_up and peer not in self._streams:
             self._streams.add(peer)
-            self.happened(
+            self.push_event(
                 Connected(peer, Hello(node=peer, cluster=CLUSTER, feature_level=self._ensemble.settings.feature_level))
             )
         elif not is_up and peer in self._streams:
             self._streams.discard(peer)
-            self.happened(Disconnected(peer))
+            self.push_event(Disconnected(peer))
 
-    def happened(self, event: PeerEvent) -> None:
+    def push_event(self, event: PeerEvent) -> None:
         if self.is_open:
             self._events.append(event)
-            self._soon()
+            self._tick_soon()
 
-    def _soon(self) -> None:
-        self._plan(0.0)
+    def _tick_soon(self) -> None:
+        self._schedule_tick(0.0)
 
-    def _plan(self, seconds: float | None) -> None:
+    def _schedule_tick(self, seconds: float | None) -> None:
         if self._next is not None:
             self._next.cancel()
         loop = asyncio.get_running_loop()
@@ -273,23 +273,23 @@ class NodeMember:
 
     def _tick(self) -> None:
         self.node.tick()
-        output = self.node.take()
+        output = self.node.take_output()
         for item in output.items:
             self._committed.put(item)
         for role in output.roles:
-            self._role.announce(role)
+            self._role.publish(role)
         for ticket in output.done:
-            _settle(self._futures.pop(ticket, None), ticket)
+            _resolve_future(self._futures.pop(ticket, None), ticket)
         if self.node.failure is not None:
             self._ensemble.failures.append(f"{self.name}: {self.node.failure.message}")
             self.crash()
         elif self._events:
-            self._soon()
+            self._tick_soon()
         else:
-            self._plan(self.node.due_in())
+            self._schedule_tick(self.node.due_in())
 
 
-def _settle(future: asyncio.Future[int] | None, ticket: Ticket) -> None:
+def _resolve_future(future: asyncio.Future[int] | None, ticket: Ticket) -> None:
     if future is None or future.done():
         return
     if ticket.index is not None:

@@ -6,14 +6,14 @@ from collections.abc import Callable, Mapping, Sequence
 from random import Random
 
 from stackd.base.records import pairs
-from stackd.raft.consensus import Installed, Leadership
+from stackd.raft.consensus import InstalledSnapshot, Leadership
 from stackd.raft.entry import Entry
-from stackd.raft.frame import Identity
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.membership import Membership
 from stackd.raft.node import Node
 from stackd.raft.peers import Connected, Disconnected, Hello, PeerEvent, Received
 from stackd.raft.settings import Settings
-from stackd.raft.wal import Log
+from stackd.raft.wal import WriteAheadLog
 from tests.support.builders.raft import SEALER
 from tests.support.raft.memory_disk import MemoryDisk
 
@@ -31,7 +31,7 @@ class Host:
         self.name = name
         self.settings = settings
         self.disk = MemoryDisk()
-        Log.create(self.disk, SEALER, self._identity)
+        WriteAheadLog.create(self.disk, SEALER, self._identity)
         self.wanted: set[str] = set()
         self.streams: set[str] = set()
         self.events: list[PeerEvent] = []
@@ -41,8 +41,8 @@ class Host:
         self.start()
 
     @property
-    def _identity(self) -> Identity:
-        return Identity("cluster1", self.name)
+    def _identity(self) -> RaftIdentity:
+        return RaftIdentity("cluster1", self.name)
 
     def start(self) -> None:
         self.node = Node(
@@ -56,7 +56,7 @@ class Host:
             settings=self.settings,
         )
         self.content = self.node.open()
-        self.items: list[Entry | Installed] = []
+        self.items: list[Entry | InstalledSnapshot] = []
         self.roles: list[Leadership] = []
 
     def restart(self, *, kill: bool = True) -> None:
@@ -69,7 +69,7 @@ class Host:
 
     def tick(self) -> None:
         self.node.tick()
-        output = self.node.take()
+        output = self.node.take_output()
         self.items += output.items
         self.roles += output.roles
 
@@ -121,7 +121,7 @@ class Nodes:
     def run(self, seconds: float) -> None:
         until = self.now + seconds
         while self.now < until:
-            self._settle_streams()
+            self._update_streams()
             for host in self.hosts.values():
                 host.tick()
             arrived, self.in_flight = self.in_flight, []
@@ -130,19 +130,19 @@ class Nodes:
                     self.hosts[receiver].events.append(Received(sender, message))
             self.now += STEP_SECONDS
 
-    def run_until(self, is_so: Callable[[], bool], seconds: float = 10.0) -> None:
+    def run_until(self, condition: Callable[[], bool], seconds: float = 10.0) -> None:
         until = self.now + seconds
-        while not is_so():
+        while not condition():
             assert self.now < until, f"the condition was not met within {seconds} s"
             self.run(STEP_SECONDS)
 
-    def lead(self) -> Host:
+    def wait_for_leader(self) -> Host:
         """Run until there is exactly one leader, and return it."""
         self.run_until(lambda: len(self._leaders()) == 1)
         return self._leaders()[0]
 
     def followers(self) -> list[Host]:
-        leader = self.lead()
+        leader = self.wait_for_leader()
         return [host for host in self.hosts.values() if host is not leader]
 
     def isolate(self, *names: str) -> None:
@@ -156,7 +156,7 @@ class Nodes:
 
     def write(self, *data: bytes) -> None:
         """Propose `data` on the leader and run until it is committed."""
-        leader = self.lead()
+        leader = self.wait_for_leader()
         tickets = [leader.node.propose(one, leader.node.term) for one in data]
         self.run_until(lambda: all(ticket.is_done for ticket in tickets))
         assert [ticket.error for ticket in tickets] == [None] * len(data)
@@ -172,7 +172,7 @@ class Nodes:
     def _leaders(self) -> list[Host]:
         return [host for host in self.hosts.values() if host.node.leads]
 
-    def _settle_streams(self) -> None:
+    def _update_streams(self) -> None:
         names = sorted(self.hosts)
         for one, other in ((a, b) for a in names for b in names if a < b):
             wanted = other in self[one].wanted or one in self[other].wanted

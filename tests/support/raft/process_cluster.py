@@ -15,7 +15,7 @@ import grpc
 import msgspec
 
 from tests.support.pki.certificates import Authority
-from tests.support.raft.member_process import SERVICE, UNLIMITED, Order, Settings, Status
+from tests.support.raft.member_process import SERVICE, UNLIMITED, ControlRequest, Settings, Status
 
 T = TypeVar("T")
 START_SECONDS = 20.0
@@ -32,7 +32,7 @@ _CHANNEL_OPTIONS = [
 ]
 
 
-class Lost(Exception):
+class CallFailed(Exception):
     """A failed call, with a stackd error code or gRPC status. It may have taken effect only if `unknown` is set."""
 
     def __init__(self, code: str, *, unknown: bool) -> None:
@@ -61,7 +61,7 @@ class Channel:
         except grpc.aio.AioRpcError as error:
             code = (error.details() or "").partition(":")[0]
             refused = error.code() is grpc.StatusCode.FAILED_PRECONDITION
-            raise Lost(code if refused else str(error.code()), unknown=not refused) from error
+            raise CallFailed(code if refused else str(error.code()), unknown=not refused) from error
         return reply
 
     async def close(self) -> None:
@@ -88,7 +88,7 @@ class KvClient:
         reply = await self.channel.call(f"/{SERVICE}/Status", msgspec.msgpack.encode(digest), 5.0)
         return msgspec.msgpack.decode(reply, type=Status)
 
-    async def do(self, order: Order) -> None:
+    async def do(self, order: ControlRequest) -> None:
         await self._call("Do", order, CALL_SECONDS)
 
     async def _call(self, name: str, request: object, seconds: float) -> Any:
@@ -114,7 +114,7 @@ class MemberProcess:
         return self._process is not None and self._process.poll() is None
 
     @property
-    def has_given_up(self) -> bool:
+    def has_failed(self) -> bool:
         """Return True if the process exited with an error by itself, rather than being killed."""
         return self._process is not None and (self._process.poll() or 0) > 0
 
@@ -139,7 +139,7 @@ class MemberProcess:
             self._process.kill()
             self._process.wait()
 
-    def said(self) -> str:
+    def log_tail(self) -> str:
         """Return the tail of the process's log, for failure messages."""
         return self._log.read_text(errors="replace")[-2000:] if self._log.exists() else ""
 
@@ -166,7 +166,7 @@ class Cluster:
     async def leader(self, seconds: float = START_SECONDS) -> MemberProcess:
         """Wait for a leader, and return the one with the highest term. Raises TimeoutError."""
         return await until(
-            self._leader, seconds, lambda: "no leader was elected: " + "".join(member.said() for member in self.members)
+            self._leader, seconds, lambda: "no leader was elected: " + "".join(member.log_tail() for member in self.members)
         )
 
     async def _leader(self) -> MemberProcess | None:
@@ -190,14 +190,14 @@ async def status_of(member: MemberProcess, *, digest: bool = False) -> Status | 
     """Return the member's status, or None if it does not respond."""
     try:
         return await member.kv.status(digest=digest) if member.is_running else None
-    except Lost:
+    except CallFailed:
         return None
 
 
-async def until(look: Callable[[], Awaitable[T | None]], seconds: float, why: Callable[[], str]) -> T:
+async def until(probe: Callable[[], Awaitable[T | None]], seconds: float, why: Callable[[], str]) -> T:
     """Poll a function until it returns a value other than None, and return that value. Raises TimeoutError."""
     end = time.monotonic() + seconds
-    while (found := await look()) is None:
+    while (found := await probe()) is None:
         if time.monotonic() > end:
             raise TimeoutError(why())
         await asyncio.sleep(POLL_SECONDS)

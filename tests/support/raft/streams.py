@@ -31,11 +31,11 @@ class Network:
         """Partition each named member from all others, and reconnect the rest."""
         with self._lock:
             self._isolated = set(names)
-            self._settle()
+            self._update_streams()
 
-    def settle(self) -> None:
+    def update_streams(self) -> None:
         with self._lock:
-            self._settle()
+            self._update_streams()
 
     def send(self, sender: LocalPeers, receiver: str, message: bytes) -> None:
         with self._lock:
@@ -43,7 +43,7 @@ class Network:
                 self.messages += 1
                 self._peers[receiver].put(Received(sender.hello.node, message))
 
-    def _settle(self) -> None:
+    def _update_streams(self) -> None:
         names = sorted(self._peers)
         for first, second in ((a, b) for a in names for b in names if a < b):
             one, other = self._peers[first], self._peers[second]
@@ -72,7 +72,7 @@ class LocalPeers:
 
     def set_peers(self, addresses: Mapping[str, str]) -> None:
         self.wanted = set(addresses) - {self.hello.node}
-        self._network.settle()
+        self._network.update_streams()
 
     def poll(self, timeout: float | None) -> Sequence[PeerEvent]:
         if timeout is None or timeout > 0:
@@ -81,7 +81,7 @@ class LocalPeers:
         events, self._events = self._events, []
         return events
 
-    def rest(self, timeout: float | None) -> bool:
+    def idle(self, timeout: float | None) -> bool:
         return False
 
     def wake(self) -> None:

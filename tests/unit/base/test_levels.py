@@ -3,7 +3,7 @@
 import enum
 from typing import Annotated, ClassVar
 
-from stackd.base.levels import Need, lowered, need_of, since, word_since
+from stackd.base.levels import LevelRequirement, downgrade, members_since, required_level, since
 from stackd.base.records import Record
 
 
@@ -12,7 +12,7 @@ class Shape(enum.StrEnum):
     SPIKY = "spiky"
 
 
-word_since(3, Shape.SPIKY)
+members_since(3, Shape.SPIKY)
 
 
 class Shaped(Record):
@@ -49,30 +49,30 @@ RED = Part(name="red", colour="red")
 
 def test_record_without_newer_fields_requires_feature_level_1():
     whole = Whole(first=PLAIN, others=(PLAIN,), size=7)
-    assert need_of(whole) == Need(1)
-    assert lowered(whole, 1) is whole
+    assert required_level(whole) == LevelRequirement(1)
+    assert downgrade(whole, 1) is whole
 
 
 def test_required_level_finds_newer_fields_in_nested_records():
-    assert need_of(Whole(first=RED)) == Need(2, "colour")
-    assert need_of(Whole(first=PLAIN, others=(PLAIN, RED))) == Need(2, "colour")
-    assert need_of(Whole(first=PLAIN, spare=RED)) == Need(2, "colour")
-    assert need_of(Whole(first=PLAIN, named=(("a", RED),))) == Need(2, "colour")
-    assert need_of(Whole(first=RED, weight=1)) == Need(3, "weight")
-    assert need_of(Novelty()) == Need(3)
-    assert need_of(Keeper(kept=Novelty())) == Need(3)
+    assert required_level(Whole(first=RED)) == LevelRequirement(2, "colour")
+    assert required_level(Whole(first=PLAIN, others=(PLAIN, RED))) == LevelRequirement(2, "colour")
+    assert required_level(Whole(first=PLAIN, spare=RED)) == LevelRequirement(2, "colour")
+    assert required_level(Whole(first=PLAIN, named=(("a", RED),))) == LevelRequirement(2, "colour")
+    assert required_level(Whole(first=RED, weight=1)) == LevelRequirement(3, "weight")
+    assert required_level(Novelty()) == LevelRequirement(3)
+    assert required_level(Keeper(kept=Novelty())) == LevelRequirement(3)
 
 
 def test_downgrade_resets_fields_above_the_target_feature_level():
     whole = Whole(first=RED, others=(PLAIN, RED), spare=RED, named=(("a", RED),), size=7, weight=9)
     bare = Part(name="red")
-    assert lowered(whole, 1) == Whole(first=bare, others=(PLAIN, bare), spare=bare, named=(("a", bare),), size=7)
-    assert lowered(whole, 2) == Whole(first=RED, others=(PLAIN, RED), spare=RED, named=(("a", RED),), size=7)
-    assert lowered(whole, 3) is whole
+    assert downgrade(whole, 1) == Whole(first=bare, others=(PLAIN, bare), spare=bare, named=(("a", bare),), size=7)
+    assert downgrade(whole, 2) == Whole(first=RED, others=(PLAIN, RED), spare=RED, named=(("a", RED),), size=7)
+    assert downgrade(whole, 3) is whole
 
 
 def test_newer_enum_member_raises_the_required_level_and_survives_downgrade():
     spiky = Shaped(shapes=(Shape.ROUND, Shape.SPIKY))
-    assert need_of(spiky) == Need(3, "spiky")
-    assert need_of(Shaped(shapes=(Shape.ROUND,))) == Need(1)
-    assert lowered(spiky, 1) is spiky
+    assert required_level(spiky) == LevelRequirement(3, "spiky")
+    assert required_level(Shaped(shapes=(Shape.ROUND,))) == LevelRequirement(1)
+    assert downgrade(spiky, 1) is spiky

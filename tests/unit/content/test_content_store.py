@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import NotFound, Refused, StackdError
-from stackd.content.store import Content, ContentStore
+from stackd.content.store import ContentStore, StoredContent
 
 DATA = b"0123456789" * 5
 NAME = hashlib.sha256(DATA).hexdigest()
@@ -19,7 +19,7 @@ NAME = hashlib.sha256(DATA).hexdigest()
 def test_content_store_finds_added_content_by_its_sha256(tmp_path: Path) -> None:
     store = ContentStore(tmp_path / "content")
     assert not store.has(NAME)
-    assert store.add(lambda file: file.write(DATA)) == Content(NAME, 50)
+    assert store.add(lambda file: file.write(DATA)) == StoredContent(NAME, 50)
     assert store.path(NAME).read_bytes() == DATA
     assert [path.name for path in (tmp_path / "content").iterdir()] == [NAME]
 
@@ -38,7 +38,7 @@ def test_content_store_exposes_appended_content_only_when_it_is_complete(tmp_pat
     assert store.append(NAME, 0, DATA[:20], 50) == 20
     with pytest.raises(NotFound):
         store.path(NAME)
-    assert ContentStore(tmp_path).arrived(NAME) == 20  # partial content survives a restart
+    assert ContentStore(tmp_path).received_bytes(NAME) == 20  # partial content survives a restart
     assert store.append(NAME, 20, DATA[20:], 50) == 50
     assert store.path(NAME).read_bytes() == DATA
     assert store.append(NAME, 0, DATA[:20], 50) == 50  # a second sender is told that it is complete
@@ -57,7 +57,7 @@ def test_content_store_discards_content_that_does_not_match_its_digest(tmp_path:
     with pytest.raises(StackdError) as caught:
         store.append(NAME, 0, b"something else", 14)
     assert caught.value.code == "content.damaged"
-    assert store.arrived(NAME) == 0
+    assert store.received_bytes(NAME) == 0
     assert not list(tmp_path.iterdir())
 
 
@@ -66,7 +66,7 @@ def test_content_store_rejects_content_that_would_fill_the_disk(tmp_path: Path) 
     with pytest.raises(Refused) as caught:
         store.append(NAME, 0, DATA, 1 << 60)
     assert caught.value.code == "content.room"
-    assert store.arrived(NAME) == 0
+    assert store.received_bytes(NAME) == 0
 
 
 def test_content_store_rejects_names_that_are_not_sha256_digests(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from stackd.content.copies import Unfit, base_of, pack, unpack
+from stackd.content.copies import InvalidArchive, archive_base_name, pack, unpack
 
 
 def packed(path: Path | str, name: str) -> io.BytesIO:
@@ -39,7 +39,7 @@ def an_archive(*members: tuple[str, bytes, str | bytes]) -> io.BytesIO:
     ("path", "name"), [("/a/b", "b"), ("/a/b/", "b"), ("/a/b/.", "."), ("/", "/"), ("b", "b"), (".", "."), ("/.", ".")]
 )
 def test_cp_archive_name_is_the_last_path_component(path: str, name: str) -> None:
-    assert base_of(path) == name
+    assert archive_base_name(path) == name
 
 
 def test_cp_preserves_file_types_modes_and_mtimes(tmp_path: Path) -> None:
@@ -90,7 +90,7 @@ def test_cp_unpack_rejects_unsafe_archive_entries(tmp_path: Path, members: list[
     (folder / "kept").mkdir(parents=True)
     (folder / "there").symlink_to(tmp_path)
     (tmp_path / "secret").write_text("secret")
-    with pytest.raises(Unfit):
+    with pytest.raises(InvalidArchive):
         unpack(an_archive(*members), str(folder))
     assert sorted(path.name for path in tmp_path.iterdir()) == ["folder", "secret"]
 

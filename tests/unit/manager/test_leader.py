@@ -17,7 +17,7 @@ from stackd.engine.state.values import NodeState
 from stackd.manager.core.controller import RETRY_SECONDS, Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.leader import NOT_LEADING, LeaderRole
-from stackd.raft.ensemble import Ensemble, Pace
+from stackd.raft.ensemble import Ensemble, EnsembleTiming
 from stackd.simulation.loop import EPOCH, VirtualClock, run
 from tests.support.builders.manager import NODE, a_hello, opened
 
@@ -43,7 +43,7 @@ def scenario(story: Callable[[Manager], Awaitable[None]], *controllers: Controll
     """Run a test against a manager that starts as the leader."""
 
     async def whole() -> None:
-        ensemble = Ensemble(["here", "there"], random.Random(1), Pace(lag_seconds=(0.1, 0.1)))
+        ensemble = Ensemble(["here", "there"], random.Random(1), EnsembleTiming(lag_seconds=(0.1, 0.1)))
         here, there = ensemble.member("here"), ensemble.member("there")
         await here.start()
         await there.start()

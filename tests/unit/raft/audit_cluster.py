@@ -21,7 +21,7 @@ class Outcome:
 
 
 @dataclass(frozen=True)
-class Flight:
+class InFlightMessage:
     """A message in flight. The kinds that scenarios use are append, snapshot, ack, vote and granted."""
 
     sender: str
@@ -30,7 +30,7 @@ class Flight:
     message: Any
 
 
-def all_of_them(flight: Flight) -> bool:
+def allow_all(flight: InFlightMessage) -> bool:
     return True
 
 
@@ -41,7 +41,7 @@ class Cluster:
 
     def __init__(self) -> None:
         self.now = 1000.0
-        self.in_flight: list[Flight] = []
+        self.in_flight: list[InFlightMessage] = []
         self.members: dict[str, Any] = {}
         self.connections: set[tuple[str, str]] = set()
         self.errors: list[Exception] = []
@@ -52,11 +52,11 @@ class Cluster:
     def tick(self, name: str) -> None:
         raise AssertionError("to be overridden")
 
-    def hand_over(self, flight: Flight) -> None:
+    def deliver(self, flight: InFlightMessage) -> None:
         """Deliver a message to its receiver, regardless of the current connections."""
         raise AssertionError("to be overridden")
 
-    def tell_connection(self, name: str, peer: str, *, is_up: bool) -> None:
+    def notify_connection(self, name: str, peer: str, *, is_up: bool) -> None:
         """Notify member `name` that its connection to `peer` is up or down."""
         raise AssertionError("to be overridden")
 
@@ -100,7 +100,7 @@ class Cluster:
         """Ask the leader to remove `name` from the cluster."""
         raise AssertionError("to be overridden")
 
-    def request_to_add(self, sender: str, receiver: str, name: str) -> Flight:
+    def request_to_add(self, sender: str, receiver: str, name: str) -> InFlightMessage:
         """Return a message in which a follower asks the leader to add `name`."""
         raise AssertionError("to be overridden")
 
@@ -116,18 +116,18 @@ class Cluster:
         """Ask the leader to transfer leadership to `to`."""
         raise AssertionError("to be overridden")
 
-    def vote_request(self, sender: str, receiver: str, term: int) -> Flight:
+    def vote_request(self, sender: str, receiver: str, term: int) -> InFlightMessage:
         """Return a vote request from a candidate with an empty log."""
         raise AssertionError("to be overridden")
 
-    def granted_vote(self, sender: str, receiver: str, term: int) -> Flight:
+    def granted_vote(self, sender: str, receiver: str, term: int) -> InFlightMessage:
         raise AssertionError("to be overridden")
 
     def poison(self, value: bytes) -> None:
         """Make applying `value` raise an exception on every member."""
         raise AssertionError("to be overridden")
 
-    def counted(self, leader: str, follower: str) -> int:
+    def match_index(self, leader: str, follower: str) -> int:
         """Return the leader's match index for a follower."""
         raise AssertionError("to be overridden")
 
@@ -136,7 +136,7 @@ class Cluster:
 
     # -- Shared helpers
 
-    def carry(self, allowed: Callable[[Flight], bool] = all_of_them, rounds: int = 500) -> list[Flight]:
+    def deliver_all(self, allowed: Callable[[InFlightMessage], bool] = allow_all, rounds: int = 500) -> list[InFlightMessage]:
         """Deliver in-flight messages and their responses, and return those that `allowed` rejected, in order."""
         held = []
         for _ in range(rounds):
@@ -144,25 +144,25 @@ class Cluster:
                 break
             flight = self.in_flight.pop(0)
             if allowed(flight) and flight.receiver in self.members:
-                self.hand_over(flight)
+                self.deliver(flight)
             else:
                 held.append(flight)
         return held
 
-    def pass_time(self, ticks: int = 6, allowed: Callable[[Flight], bool] = all_of_them) -> list[Flight]:
+    def pass_time(self, ticks: int = 6, allowed: Callable[[InFlightMessage], bool] = allow_all) -> list[InFlightMessage]:
         """Tick every member `ticks` times, delivering messages after each tick. Return the messages that were held back."""
         held = []
         for _ in range(ticks):
             self.now += TICK_SECONDS
             for name in sorted(self.members):
                 self.tick(name)
-                held += self.carry(allowed)
+                held += self.deliver_all(allowed)
         return held
 
-    def elect(self, name: str, allowed: Callable[[Flight], bool] = all_of_them) -> None:
+    def elect(self, name: str, allowed: Callable[[InFlightMessage], bool] = allow_all) -> None:
         """Make a member campaign, and assert that it wins the election."""
         self.campaign(name)
-        self.carry(allowed)
+        self.deliver_all(allowed)
         assert self.leads(name)
 
     def send(self, sender: str, receiver: str, kind: str, message: Any) -> None:
@@ -170,18 +170,18 @@ class Cluster:
         if len(self.in_flight) >= MAX_IN_FLIGHT:
             raise OverflowError("nobody can carry so much")
         if (sender, receiver) in self.connections:
-            self.in_flight.append(Flight(sender, receiver, kind, message))
+            self.in_flight.append(InFlightMessage(sender, receiver, kind, message))
 
     def connect(self, one: str, other: str) -> None:
         for pair in ((one, other), (other, one)):
             self.connections.add(pair)
-            self.tell_connection(*pair, is_up=True)
+            self.notify_connection(*pair, is_up=True)
 
     def cut(self, one: str, other: str) -> None:
         """Close the connection between two members and drop its in-flight messages."""
         for pair in ((one, other), (other, one)):
             self.connections.discard(pair)
-            self.tell_connection(*pair, is_up=False)
+            self.notify_connection(*pair, is_up=False)
         self.in_flight = [flight for flight in self.in_flight if {flight.sender, flight.receiver} != {one, other}]
 
     def isolate(self, name: str) -> None:

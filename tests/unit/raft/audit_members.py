@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 
 from tests.unit.raft.audit_cluster import Cluster
-from tests.unit.raft.audit_ours import OurCluster
+from tests.unit.raft.audit_ours import HardenedCluster
 from tests.unit.raft.audit_stock import StockCluster
 
 NewCluster = Callable[..., Cluster]
 
-both = pytest.mark.parametrize("new_cluster", [StockCluster, OurCluster], ids=["stock", "ours"])
+both = pytest.mark.parametrize("new_cluster", [StockCluster, HardenedCluster], ids=["stock", "ours"])

@@ -11,23 +11,32 @@ import msgspec
 import pytest
 
 from stackd.raft.entry import Entry
-from stackd.raft.frame import Identity
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.membership import Membership
-from stackd.raft.message import Append, Appended, AskVote, Piece, TakeOver, Vote, decode_message, encode_message
+from stackd.raft.message import (
+    AppendEntries,
+    AppendEntriesResponse,
+    InstallSnapshot,
+    TimeoutNow,
+    VoteRequest,
+    VoteResponse,
+    decode_message,
+    encode_message,
+)
 from stackd.raft.node import Node, Settings, Ticket
 from stackd.raft.peers import Connected, Disconnected, Hello, PeerEvent, Received
-from stackd.raft.wal import Log
+from stackd.raft.wal import WriteAheadLog
 from tests.support.builders.raft import SEALER
 from tests.support.raft.memory_disk import MemoryDisk
-from tests.unit.raft.audit_cluster import Cluster, Flight, Outcome
+from tests.unit.raft.audit_cluster import Cluster, InFlightMessage, Outcome
 
 _KINDS = {
-    Append: "append",
-    Appended: "ack",
-    AskVote: "vote",
-    Vote: "granted",
-    Piece: "snapshot",
-    TakeOver: "transfer",
+    AppendEntries: "append",
+    AppendEntriesResponse: "ack",
+    VoteRequest: "vote",
+    VoteResponse: "granted",
+    InstallSnapshot: "snapshot",
+    TimeoutNow: "transfer",
 }
 
 
@@ -38,10 +47,10 @@ class NoElections(Random):
         return 1e12
 
 
-class HandPeers:
+class ManualPeers:
     """A `Peers` implementation that queues messages in the cluster for the scenario to deliver."""
 
-    def __init__(self, me: str, cluster: OurCluster) -> None:
+    def __init__(self, me: str, cluster: HardenedCluster) -> None:
         self.me = me
         self.events: list[PeerEvent] = []
         self._cluster = cluster
@@ -67,15 +76,15 @@ class HandPeers:
 class Member:
     """A hardened Raft node with its disk and applied values."""
 
-    def __init__(self, name: str, cluster: OurCluster, initial: Membership, disk: MemoryDisk, feature_level: int) -> None:
+    def __init__(self, name: str, cluster: HardenedCluster, initial: Membership, disk: MemoryDisk, feature_level: int) -> None:
         self.disk = disk
-        self.peers = HandPeers(name, cluster)
+        self.peers = ManualPeers(name, cluster)
         self.values: list[bytes] = []
         self.hello = Hello(node=name, cluster="audit", feature_level=feature_level)
         self.node = Node(
             disk,
             SEALER,
-            Identity("audit", name),
+            RaftIdentity("audit", name),
             self.peers,
             initial=initial,
             clock=lambda: cluster.now,
@@ -87,24 +96,24 @@ class Member:
 
     def tick(self) -> None:
         self.node.tick()
-        for item in self.node.take().items:
+        for item in self.node.take_output().items:
             if not isinstance(item, Entry):
                 self.values = item.content.split(b"\n") if item.content else []
             elif item.data:
                 self.values.append(item.data)
 
 
-class OurCluster(Cluster):
+class HardenedCluster(Cluster):
     """An audit cluster of hardened nodes. Members named in `newer` support one more feature level than the others."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, names: str = "ABC", *, newer: str = "", **conf: Any) -> None:
         super().__init__()
         self.newer = newer
         self.initial = Membership(epoch=0, voters=tuple((name, f"{name}:1") for name in names))
-        self._asked: list[tuple[Ticket, Outcome, Callable[[], None] | None]] = []
+        self._pending: list[tuple[Ticket, Outcome, Callable[[], None] | None]] = []
         for name in names:
             disk = MemoryDisk()
-            Log.create(disk, SEALER, Identity("audit", name))
+            WriteAheadLog.create(disk, SEALER, RaftIdentity("audit", name))
             self.members[name] = self._member(name, disk)
         for name in names:
             self.rejoin(name)
@@ -124,10 +133,10 @@ class OurCluster(Cluster):
 
     def tick(self, name: str) -> None:
         self.members[name].tick()
-        waiting, self._asked = self._asked, []
+        waiting, self._pending = self._pending, []
         for ticket, outcome, then in waiting:
             if not ticket.is_done:
-                self._asked.append((ticket, outcome, then))
+                self._pending.append((ticket, outcome, then))
                 continue
             outcome.state = "committed" if ticket.error is None else "failed"
             outcome.why = ticket.error.code if ticket.error is not None else ""
@@ -140,18 +149,18 @@ class OurCluster(Cluster):
         except Exception as error:
             self.errors.append(error)
 
-    def hand_over(self, flight: Flight) -> None:
+    def deliver(self, flight: InFlightMessage) -> None:
         self.members[flight.receiver].peers.events.append(Received(flight.sender, flight.message))
         self.tick(flight.receiver)
 
-    def hand_over_at_once(self, flights: list[Flight]) -> None:
+    def deliver_in_one_tick(self, flights: list[InFlightMessage]) -> None:
         """Deliver all the messages so that each receiver handles them in a single tick."""
         for flight in flights:
             self.members[flight.receiver].peers.events.append(Received(flight.sender, flight.message))
         for receiver in sorted({flight.receiver for flight in flights}):
             self.tick(receiver)
 
-    def tell_connection(self, name: str, peer: str, *, is_up: bool) -> None:
+    def notify_connection(self, name: str, peer: str, *, is_up: bool) -> None:
         event = Connected(peer, self.members[peer].hello) if is_up else Disconnected(peer)
         self.members[name].peers.events.append(event)
         self.tick(name)
@@ -163,7 +172,7 @@ class OurCluster(Cluster):
     def propose(self, name: str, data: bytes, then: Callable[[], None] | None = None) -> Outcome:
         outcome = Outcome()
         node = self.node(name)
-        self._asked.append((node.propose(data, node.term), outcome, then))
+        self._pending.append((node.propose(data, node.term), outcome, then))
         return outcome
 
     def add_member(self, leader: str, name: str) -> None:
@@ -171,12 +180,12 @@ class OurCluster(Cluster):
 
     def remove_member(self, leader: str, name: str) -> Outcome:
         outcome = Outcome()
-        self._asked.append((self.node(leader).remove(name), outcome, None))
+        self._pending.append((self.node(leader).remove(name), outcome, None))
         return outcome
 
-    def request_to_add(self, sender: str, receiver: str, name: str) -> Flight:
+    def request_to_add(self, sender: str, receiver: str, name: str) -> InFlightMessage:
         """Return the equivalent of pysyncobj's add request. stackd's protocol has no such message."""
-        return Flight(sender, receiver, "request", msgspec.msgpack.encode({"type": "apply_command", "command": name}))
+        return InFlightMessage(sender, receiver, "request", msgspec.msgpack.encode({"type": "apply_command", "command": name}))
 
     def use_newest_version(self, leader: str) -> None:
         """Do nothing: the leader raises the feature level automatically once every member supports it."""
@@ -206,7 +215,7 @@ class OurCluster(Cluster):
     def commit_index(self, name: str) -> int:
         return self.node(name).commit_index
 
-    def counted(self, leader: str, follower: str) -> int:
+    def match_index(self, leader: str, follower: str) -> int:
         return self.node(leader)._raft.match_index(follower)
 
     def applied(self, name: str) -> list[bytes]:
@@ -218,9 +227,9 @@ class OurCluster(Cluster):
     def poison(self, value: bytes) -> None:
         """Do nothing: a node only publishes entries, so an error in the consumer cannot affect it."""
 
-    def vote_request(self, sender: str, receiver: str, term: int) -> Flight:
-        message = AskVote(epoch=0, term=term, last_index=0, last_term=0)
-        return Flight(sender, receiver, "vote", encode_message(message))
+    def vote_request(self, sender: str, receiver: str, term: int) -> InFlightMessage:
+        message = VoteRequest(epoch=0, term=term, last_index=0, last_term=0)
+        return InFlightMessage(sender, receiver, "vote", encode_message(message))
 
-    def granted_vote(self, sender: str, receiver: str, term: int) -> Flight:
-        return Flight(sender, receiver, "granted", encode_message(Vote(epoch=0, term=term)))
+    def granted_vote(self, sender: str, receiver: str, term: int) -> InFlightMessage:
+        return InFlightMessage(sender, receiver, "granted", encode_message(VoteResponse(epoch=0, term=term)))

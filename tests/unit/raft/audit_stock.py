@@ -18,7 +18,7 @@ from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, replicated
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
-from tests.unit.raft.audit_cluster import Cluster, Flight, Outcome
+from tests.unit.raft.audit_cluster import Cluster, InFlightMessage, Outcome
 
 NEVER = 1e12
 
@@ -130,7 +130,7 @@ class StockCluster(Cluster):
     def tick(self, name: str) -> None:
         self._guarded(lambda: self.members[name]._onTick(0))
 
-    def hand_over(self, flight: Flight) -> None:
+    def deliver(self, flight: InFlightMessage) -> None:
         wire = self.members[flight.receiver]._SyncObj__transport
         self._guarded(lambda: wire.receive(flight.sender, flight.message))
 
@@ -140,7 +140,7 @@ class StockCluster(Cluster):
         except Exception as error:
             self.errors.append(error)
 
-    def tell_connection(self, name: str, peer: str, *, is_up: bool) -> None:
+    def notify_connection(self, name: str, peer: str, *, is_up: bool) -> None:
         self.members[name]._SyncObj__transport.connection(peer, is_up=is_up)
 
     def begin_snapshot(self, name: str) -> None:
@@ -180,7 +180,7 @@ class StockCluster(Cluster):
     def commit_index(self, name: str) -> int:
         return int(self.members[name].raftCommitIndex)
 
-    def counted(self, leader: str, follower: str) -> int:
+    def match_index(self, leader: str, follower: str) -> int:
         return int(self.members[leader]._SyncObj__raftMatchIndex[Name(follower)])
 
     def applied(self, name: str) -> list[bytes]:
@@ -202,9 +202,9 @@ class StockCluster(Cluster):
         self.members[leader].removeNodeFromCluster(Name(name), callback=done)
         return outcome
 
-    def request_to_add(self, sender: str, receiver: str, name: str) -> Flight:
+    def request_to_add(self, sender: str, receiver: str, name: str) -> InFlightMessage:
         command = b"\x02" + pickle.dumps(["add", name, Name(name)])
-        return Flight(sender, receiver, "request", {"type": "apply_command", "command": command})
+        return InFlightMessage(sender, receiver, "request", {"type": "apply_command", "command": command})
 
     def use_newest_version(self, leader: str) -> None:
         self.members[leader].setCodeVersion(1)
@@ -216,9 +216,9 @@ class StockCluster(Cluster):
         for member in self.members.values():
             member.poisonous.add(value)
 
-    def vote_request(self, sender: str, receiver: str, term: int) -> Flight:
+    def vote_request(self, sender: str, receiver: str, term: int) -> InFlightMessage:
         message = {"type": "request_vote", "term": term, "last_log_index": 1, "last_log_term": 0}
-        return Flight(sender, receiver, "vote", message)
+        return InFlightMessage(sender, receiver, "vote", message)
 
-    def granted_vote(self, sender: str, receiver: str, term: int) -> Flight:
-        return Flight(sender, receiver, "granted", {"type": "response_vote", "term": term})
+    def granted_vote(self, sender: str, receiver: str, term: int) -> InFlightMessage:
+        return InFlightMessage(sender, receiver, "granted", {"type": "response_vote", "term": term})

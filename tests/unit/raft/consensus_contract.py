@@ -62,23 +62,23 @@ class ConsensusContract:
         finally:
             await member.close()
 
-    def run(self, story: Callable[[object], Awaitable[None]]) -> None:
-        asyncio.run(self._tell(story))
+    def run(self, scenario: Callable[[object], Awaitable[None]]) -> None:
+        asyncio.run(self._run_scenario(scenario))
 
-    async def _tell(self, story: Callable[[object], Awaitable[None]]) -> None:
-        await story(self.storage())
+    async def _run_scenario(self, scenario: Callable[[object], Awaitable[None]]) -> None:
+        await scenario(self.storage())
 
     def test_started_member_becomes_leader_and_commits_a_no_op_entry(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, snapshot, term):
                 assert snapshot is None
                 assert await next_role(member) == Leadership(term, is_leader=True)
                 assert await take_entries(member.committed(), 1) == [Entry(1, term, b"")]
 
-        self.run(story)
+        self.run(scenario)
 
     def test_proposals_are_committed_in_index_order(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 committed = member.committed()
                 indexes = [await member.propose(data, term) for data in (b"a", b"b", b"c")]
@@ -86,10 +86,10 @@ class ConsensusContract:
                 assert indexes == [2, 3, 4]
                 assert [(entry.index, entry.data) for entry in entries] == [(1, b""), (2, b"a"), (3, b"b"), (4, b"c")]
 
-        self.run(story)
+        self.run(scenario)
 
     def test_concurrent_proposals_get_distinct_indexes(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 proposed = [b"%d" % number for number in range(200)]
                 indexes = await asyncio.gather(*(member.propose(data, term) for data in proposed))
@@ -98,38 +98,38 @@ class ConsensusContract:
                 assert [entry.index for entry in entries] == list(range(1, 202))
                 assert [by_index[index] for index in indexes] == proposed
 
-        self.run(story)
+        self.run(scenario)
 
     def test_proposal_for_another_term_raises_not_leader(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 for other in (term - 1, term + 1):
                     with pytest.raises(NotLeader):
                         await member.propose(b"late", other)
                 assert await member.read_barrier() == 1
 
-        self.run(story)
+        self.run(scenario)
 
     def test_propose_accepts_an_entry_at_the_size_limit_and_rejects_a_larger_one(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 with pytest.raises(StackdError) as refused:
                     await member.propose(b"x" * (MAX_ENTRY_BYTES + 1), term)
                 assert refused.value.code == "raft.entry.too_large"
                 assert await member.propose(b"x" * MAX_ENTRY_BYTES, term) == 2
 
-        self.run(story)
+        self.run(scenario)
 
     def test_read_barrier_covers_every_acknowledged_write(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 index = await member.propose(b"a", term)
                 assert await member.read_barrier() >= index
 
-        self.run(story)
+        self.run(scenario)
 
     def test_restarted_member_replays_all_entries_and_starts_a_higher_term(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, first_term):
                 for data in (b"a", b"b"):
                     await member.propose(data, first_term)
@@ -140,10 +140,10 @@ class ConsensusContract:
                 assert content(entries) == [b"a", b"b"]
                 assert entries[-1] == Entry(4, term, b"")
 
-        self.run(story)
+        self.run(scenario)
 
     def test_restarted_member_returns_the_snapshot_and_replays_later_entries(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 for data in (b"a", b"b", b"c"):
                     await member.propose(data, term)
@@ -155,10 +155,10 @@ class ConsensusContract:
                 assert [entry.index for entry in entries] == [4, 5, 6]
                 assert content(entries) == [b"c", b"d"]
 
-        self.run(story)
+        self.run(scenario)
 
     def test_take_snapshot_does_not_replace_a_newer_snapshot(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 for data in (b"a", b"b"):
                     await member.propose(data, term)
@@ -167,10 +167,10 @@ class ConsensusContract:
             async with self.running(storage) as (_, snapshot, _):
                 assert snapshot == b"new"
 
-        self.run(story)
+        self.run(scenario)
 
     def test_cancelling_a_proposal_does_not_affect_later_proposals(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 cancelled = asyncio.ensure_future(member.propose(b"cancelled", term))
                 await asyncio.sleep(0)
@@ -179,10 +179,10 @@ class ConsensusContract:
                 entries = await take_entries(member.committed(), index)
                 assert entries[-1].data == b"kept"
 
-        self.run(story)
+        self.run(scenario)
 
     def test_closing_a_member_ends_its_iterators_and_rejects_proposals(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 roles, entries = member.leadership(), member.committed()
                 await anext(roles)
@@ -191,10 +191,10 @@ class ConsensusContract:
             with pytest.raises(Unavailable):
                 await member.propose(b"late", term)
 
-        self.run(story)
+        self.run(scenario)
 
     def test_proposal_pending_at_close_is_either_durable_or_not_acknowledged(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 proposal = asyncio.ensure_future(member.propose(b"a", term))
                 await asyncio.sleep(0)
@@ -206,10 +206,10 @@ class ConsensusContract:
                 replayed = await take_entries(member.committed(), await member.read_barrier())
                 assert content(replayed)[: len(acknowledged)] == acknowledged
 
-        self.run(story)
+        self.run(scenario)
 
 
-class AloneContract(ConsensusContract):
+class SingleMemberContract(ConsensusContract):
     """Additional contract tests for a single-member cluster, where no other member can take over from a full disk."""
 
     def set_full(self, storage: object, full: bool) -> None:
@@ -217,7 +217,7 @@ class AloneContract(ConsensusContract):
         raise AssertionError("to be overridden")
 
     def test_member_rejects_proposals_on_a_full_disk_and_resumes_when_space_is_freed(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 await member.propose(b"a", term)
                 self.set_full(storage, True)
@@ -231,10 +231,10 @@ class AloneContract(ConsensusContract):
                 assert snapshot is None
                 assert content(await take_entries(member.committed(), 4)) == [b"a", b"b"]
 
-        self.run(story)
+        self.run(scenario)
 
     def test_member_started_on_a_full_disk_replays_its_log_and_leads_once_space_is_freed(self) -> None:
-        async def story(storage: object) -> None:
+        async def scenario(storage: object) -> None:
             async with self.running(storage) as (member, _, term):
                 await member.propose(b"a", term)
             self.set_full(storage, True)
@@ -250,4 +250,4 @@ class AloneContract(ConsensusContract):
             async with self.running(storage) as (member, _, _):
                 assert content(await take_entries(member.committed(), 4)) == [b"a", b"b"]
 
-        self.run(story)
+        self.run(scenario)

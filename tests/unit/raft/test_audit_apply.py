@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.raft.audit_cluster import TICK_SECONDS
 from tests.unit.raft.audit_members import NewCluster, both
-from tests.unit.raft.audit_ours import OurCluster
+from tests.unit.raft.audit_ours import HardenedCluster
 from tests.unit.raft.audit_stock import EarlyValues, StockCluster
 
 
@@ -79,7 +79,7 @@ class EarlyCluster(StockCluster):
     member_class = EarlyValues
 
 
-@pytest.mark.parametrize("new_cluster", [EarlyCluster, OurCluster], ids=["stock", "ours"])
+@pytest.mark.parametrize("new_cluster", [EarlyCluster, HardenedCluster], ids=["stock", "ours"])
 def test_only_stock_pysyncobj_snapshots_omit_attributes_set_before_init(
     new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -100,7 +100,7 @@ def test_only_stock_pysyncobj_snapshots_omit_attributes_set_before_init(
 
 def test_snapshot_from_a_new_leader_does_not_acknowledge_the_old_leaders_proposal(monkeypatch: pytest.MonkeyPatch) -> None:
     """Regression test: a partitioned leader learns in one tick that it is deposed and that its proposal's index is taken."""
-    cluster = OurCluster(monkeypatch)
+    cluster = HardenedCluster(monkeypatch)
     cluster.elect("A")
     cluster.pass_time()
     cluster.isolate("A")
@@ -116,6 +116,6 @@ def test_snapshot_from_a_new_leader_does_not_acknowledge_the_old_leaders_proposa
     cluster.tick("B")
     to_a = [flight for flight in cluster.in_flight if flight.receiver == "A"]
     assert "snapshot" in {flight.kind for flight in to_a}
-    cluster.hand_over_at_once(to_a)
+    cluster.deliver_in_one_tick(to_a)
     assert cluster.members["A"].node.applied_index == index
     assert lost.state == "failed"

@@ -11,10 +11,10 @@ from tests.unit.raft.audit_members import NewCluster, both
 def test_only_stock_pysyncobj_counts_a_duplicate_vote_twice(new_cluster: NewCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = new_cluster(monkeypatch, "ABCDE")
     cluster.campaign("A")
-    asked = cluster.carry(lambda flight: flight.kind != "vote")
+    asked = cluster.deliver_all(lambda flight: flight.kind != "vote")
     assert {flight.receiver for flight in asked} == set("BCDE")
     for _ in range(2):
-        cluster.hand_over(cluster.granted_vote("B", "A", cluster.term("A")))
+        cluster.deliver(cluster.granted_vote("B", "A", cluster.term("A")))
     assert cluster.leads("A") == cluster.is_stock
 
 
@@ -25,7 +25,7 @@ def test_only_stock_pysyncobj_lets_a_candidate_with_an_empty_log_depose_the_lead
     cluster = new_cluster(monkeypatch)
     cluster.elect("A")
     cluster.pass_time()
-    cluster.hand_over(cluster.vote_request("C", "A", 99))
+    cluster.deliver(cluster.vote_request("C", "A", 99))
     assert cluster.leads("A") != cluster.is_stock
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.raft.audit_members import NewCluster, both
-from tests.unit.raft.audit_ours import OurCluster
+from tests.unit.raft.audit_ours import HardenedCluster
 
 
 @both
@@ -33,7 +33,7 @@ def test_only_stock_pysyncobj_adds_a_member_at_a_followers_request(
     cluster = new_cluster(monkeypatch)
     cluster.elect("A")
     cluster.pass_time()
-    cluster.hand_over(cluster.request_to_add("C", "A", "X"))
+    cluster.deliver(cluster.request_to_add("C", "A", "X"))
     cluster.pass_time()
     assert ("X" in cluster.voters("A")) == cluster.is_stock
 
@@ -86,7 +86,7 @@ def test_only_stock_pysyncobj_never_tells_a_former_leader_that_it_was_removed(
 
 
 def test_removed_raft_node_stops_with_a_member_removed_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = OurCluster(monkeypatch)
+    cluster = HardenedCluster(monkeypatch)
     cluster.elect("B")
     cluster.pass_time()
     cluster.remove_member("B", "A")

@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.unit.raft.audit_cluster import TICK_SECONDS, Cluster, Flight
+from tests.unit.raft.audit_cluster import TICK_SECONDS, Cluster, InFlightMessage
 from tests.unit.raft.audit_members import NewCluster, both
 
 
-def link(kind: str, sender: str, receiver: str) -> Callable[[Flight], bool]:
+def link(kind: str, sender: str, receiver: str) -> Callable[[InFlightMessage], bool]:
     return lambda flight: (flight.kind, flight.sender, flight.receiver) == (kind, sender, receiver)
 
 
@@ -36,10 +36,10 @@ def test_only_stock_pysyncobj_counts_an_acknowledgement_from_an_old_term(
     assert late
     lose_leadership(cluster, "A")
     cluster.elect("A", lambda flight: flight.sender != "B")
-    assert cluster.counted("A", "B") == 0
+    assert cluster.match_index("A", "B") == 0
     for flight in late:
-        cluster.hand_over(flight)
-    assert (cluster.counted("A", "B") > 0) == cluster.is_stock
+        cluster.deliver(flight)
+    assert (cluster.match_index("A", "B") > 0) == cluster.is_stock
 
 
 @both
@@ -51,7 +51,7 @@ def test_only_stock_pysyncobj_truncates_its_log_on_a_delayed_duplicate_append(
     cluster.pass_time()
     sent = []
 
-    def noted(flight: Flight) -> bool:
+    def noted(flight: InFlightMessage) -> bool:
         if link("append", "A", "B")(flight):
             sent.append(flight)
         return True
@@ -62,10 +62,10 @@ def test_only_stock_pysyncobj_truncates_its_log_on_a_delayed_duplicate_append(
         cluster.propose("A", value)
     cluster.pass_time(4)
     last = cluster.last_index("B")
-    assert cluster.counted("A", "B") == last == cluster.commit_index("A")
+    assert cluster.match_index("A", "B") == last == cluster.commit_index("A")
     assert sent
     for flight in sent:
-        cluster.hand_over(flight)
+        cluster.deliver(flight)
     assert (cluster.last_index("B") < last) == cluster.is_stock
 
 
@@ -91,7 +91,7 @@ def test_only_stock_pysyncobj_acknowledges_lost_writes_while_receiving_a_snapsho
         cluster.tick("B")
         while cluster.in_flight:
             kinds.add(cluster.in_flight[0].kind)
-            cluster.carry(rounds=1)
+            cluster.deliver_all(rounds=1)
             cluster.tick("A")
     assert "snapshot" in kinds
     assert ([outcome.state for outcome in lost] == ["committed", "committed"]) == cluster.is_stock
@@ -127,8 +127,8 @@ def test_only_stock_pysyncobj_resends_in_flight_entries_after_an_acknowledgement
     first = next(flight for flight in sent if "first" in repr(flight.message))
     assert [flight for flight in sent if "second" in repr(flight.message)] != [first]
     cluster.in_flight.clear()
-    cluster.hand_over(first)
-    cluster.carry(link("ack", "B", "A"))
+    cluster.deliver(first)
+    cluster.deliver_all(link("ack", "B", "A"))
     cluster.now += TICK_SECONDS
     cluster.tick("A")
     sent = [flight for flight in cluster.in_flight if link("append", "A", "B")(flight)]

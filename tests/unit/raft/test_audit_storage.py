@@ -13,13 +13,13 @@ import pysyncobj.journal
 import pytest
 from pysyncobj.journal import FileJournal, MemoryJournal
 
-from stackd.raft.frame import Identity
-from stackd.raft.message import AnyMessage, Appended, decode_message
+from stackd.raft.frame import RaftIdentity
+from stackd.raft.message import AnyMessage, AppendEntriesResponse, decode_message
 from stackd.raft.recovery import read_log
 from tests.support.builders.raft import SEALER
 from tests.support.raft.memory_disk import Crash, MemoryDisk, Operation
-from tests.unit.raft.audit_cluster import Flight
-from tests.unit.raft.audit_ours import OurCluster
+from tests.unit.raft.audit_cluster import InFlightMessage
+from tests.unit.raft.audit_ours import HardenedCluster
 from tests.unit.raft.audit_stock import StockCluster
 
 
@@ -59,14 +59,14 @@ def test_stock_pysyncobj_journal_never_syncs_to_disk(tmp_path: Path, monkeypatch
 
 
 def test_acknowledged_write_survives_losing_unsynced_data(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = OurCluster(monkeypatch)
+    cluster = HardenedCluster(monkeypatch)
     cluster.elect("A")
     outcome = cluster.propose("A", b"kept")
     cluster.pass_time(1, lambda flight: flight.kind != "ack" or flight.sender == "B")
     assert outcome.state == "committed"
     for name in "AB":
         left = MemoryDisk.after_crash(cluster.members[name].disk.journal, Crash(keep_unsynced=False))
-        assert b"kept" in [entry.data for entry in read_log(left, SEALER, Identity("audit", name)).entries]
+        assert b"kept" in [entry.data for entry in read_log(left, SEALER, RaftIdentity("audit", name)).entries]
 
 
 def test_stock_pysyncobj_loses_entries_when_killed_during_compaction(tmp_path: Path) -> None:
@@ -90,7 +90,7 @@ def test_stock_pysyncobj_loses_entries_when_killed_during_compaction(tmp_path: P
 
 
 def test_crash_during_log_compaction_loses_no_entries(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = OurCluster(monkeypatch, "A")
+    cluster = HardenedCluster(monkeypatch, "A")
     cluster.pass_time(1)
     values = [b"a", b"b", b"c"]
     for value in values:
@@ -104,7 +104,7 @@ def test_crash_during_log_compaction_loses_no_entries(monkeypatch: pytest.Monkey
     for end in range(before, len(disk.journal) + 1):
         for keep_unsynced in (True, False):
             left = MemoryDisk.after_crash(disk.journal[:end], Crash(keep_unsynced=keep_unsynced))
-            again = OurCluster(monkeypatch, "A")
+            again = HardenedCluster(monkeypatch, "A")
             again.restart("A", left)
             again.pass_time(1)
             assert again.applied("A") == values
@@ -157,16 +157,16 @@ def test_stock_pysyncobj_votes_twice_in_one_term_after_a_restart(monkeypatch: py
     for candidate in ("B", "C"):
         cluster = StockCluster(monkeypatch)
         assert isinstance(cluster.members["A"]._SyncObj__raftLog, MemoryJournal)
-        cluster.hand_over(cluster.vote_request(candidate, "A", 2))
+        cluster.deliver(cluster.vote_request(candidate, "A", 2))
         granted += [flight.receiver for flight in cluster.in_flight if flight.kind == "granted"]
     assert granted == ["B", "C"]
 
 
 def test_raft_node_does_not_vote_twice_after_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster = OurCluster(monkeypatch)
+    cluster = HardenedCluster(monkeypatch)
     granted = []
     for candidate in ("B", "C"):
-        cluster.hand_over(cluster.vote_request(candidate, "A", 2))
+        cluster.deliver(cluster.vote_request(candidate, "A", 2))
         granted += [flight.receiver for flight in cluster.in_flight if flight.kind == "granted"]
         cluster.in_flight.clear()
         cluster.restart("A", cluster.members["A"].disk.after_power_cut(Random(1)))
@@ -193,9 +193,9 @@ def test_follower_does_not_acknowledge_a_snapshot_that_it_failed_to_write(monkey
 
     cluster.members["C"].disk.fail = fail
     cluster.rejoin("C")
-    said = told_by(cluster, "C")
-    assert not [message for message in said if isinstance(message, Appended) and message.success]
-    assert cluster.counted("A", "C") == 0
+    sent = messages_sent_by(cluster, "C")
+    assert not [message for message in sent if isinstance(message, AppendEntriesResponse) and message.success]
+    assert cluster.match_index("A", "C") == 0
     assert cluster.applied("C") == []
 
 
@@ -203,13 +203,15 @@ def test_follower_acknowledges_a_snapshot_once_it_is_durable(monkeypatch: pytest
     """This is the control case for the previous test, without the disk error."""
     cluster = a_cluster_whose_leader_has_to_send_a_snapshot(monkeypatch)
     cluster.rejoin("C")
-    assert [message for message in told_by(cluster, "C") if isinstance(message, Appended) and message.success]
+    assert [
+        message for message in messages_sent_by(cluster, "C") if isinstance(message, AppendEntriesResponse) and message.success
+    ]
     assert cluster.applied("C") == cluster.applied("A")
 
 
-def a_cluster_whose_leader_has_to_send_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> OurCluster:
+def a_cluster_whose_leader_has_to_send_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> HardenedCluster:
     """Return a cluster in which leader A has compacted its log, and C is partitioned with an empty log."""
-    cluster = OurCluster(monkeypatch)
+    cluster = HardenedCluster(monkeypatch)
     cluster.isolate("C")
     cluster.elect("A")
     for value in (b"a", b"b", b"c"):
@@ -219,17 +221,17 @@ def a_cluster_whose_leader_has_to_send_a_snapshot(monkeypatch: pytest.MonkeyPatc
     return cluster
 
 
-def told_by(cluster: OurCluster, name: str) -> list[AnyMessage]:
+def messages_sent_by(cluster: HardenedCluster, name: str) -> list[AnyMessage]:
     """Run the cluster for a few ticks and return the messages that `name` sent."""
-    told = []
+    sent = []
 
-    def noted(flight: Flight) -> bool:
+    def record(flight: InFlightMessage) -> bool:
         if flight.sender == name:
-            told.append(decode_message(flight.message))
+            sent.append(decode_message(flight.message))
         return True
 
-    cluster.pass_time(6, noted)
-    return told
+    cluster.pass_time(6, record)
+    return sent
 
 
 def test_stock_pysyncobj_reverts_its_state_on_receiving_an_older_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -256,17 +258,17 @@ def test_follower_ignores_a_snapshot_older_than_its_state(monkeypatch: pytest.Mo
     cluster.rejoin("C")
     pieces = []
 
-    def noted(flight: Flight) -> bool:
+    def record(flight: InFlightMessage) -> bool:
         if flight.kind == "snapshot":
             pieces.append(flight)
         return True
 
-    cluster.pass_time(4, noted)
+    cluster.pass_time(4, record)
     cluster.propose("A", b"d")
     cluster.pass_time(2)
     applied = cluster.applied("C")
     for piece in pieces:
-        cluster.hand_over(piece)
+        cluster.deliver(piece)
     assert pieces
     assert cluster.applied("C") == applied == [b"a", b"b", b"c", b"d"]
     assert cluster.last_index("C") == cluster.last_index("A")

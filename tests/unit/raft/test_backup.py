@@ -11,16 +11,16 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
-from stackd.raft.backup import Content, content_of, key_file_in, open_backup, write_backup
+from stackd.raft.backup import Content, content_of, open_backup, read_embedded_key_file, write_backup
 from stackd.raft.consensus import SnapshotView
 from stackd.raft.directory import is_created, open_directory
-from stackd.raft.frame import HEADER_BYTES, Identity, Kind, Record
+from stackd.raft.frame import HEADER_BYTES, FileRecord, Kind, RaftIdentity
 from stackd.raft.member import ClusterMember
 from stackd.raft.membership import Membership
 from stackd.raft.restore import recover, restore
 from stackd.raft.sealing import Keyring
 from stackd.raft.settings import Settings
-from stackd.raft.state import Position
+from stackd.raft.state import EntryPosition
 from stackd.raft.storage import read_history
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import Purpose, RootKey
@@ -32,11 +32,11 @@ THREE = Membership(epoch=4, voters=(("member1", "a:1"), ("member2", "b:1"), ("me
 FOUR = Membership(epoch=4, voters=THREE.voters, learners=(("member4", "d:1"),), feature_level=2)
 STATE = [b"x" * 100_000, b"y" * 400_000]
 TAIL = (
-    Record(Kind.ENTRY, 8, 2, b"eight"),
-    Record(Kind.MEMBERS, 9, 3, encode(FOUR)),
-    Record(Kind.ENTRY, 10, 3, b""),
+    FileRecord(Kind.ENTRY, 8, 2, b"eight"),
+    FileRecord(Kind.MEMBERS, 9, 3, encode(FOUR)),
+    FileRecord(Kind.ENTRY, 10, 3, b""),
 )
-WHOLE = Content(US, Position(7, 2), THREE, STATE, TAIL)
+WHOLE = Content(US, EntryPosition(7, 2), THREE, STATE, TAIL)
 
 
 @pytest.fixture
@@ -46,12 +46,12 @@ def backup(tmp_path: Path) -> Path:
     return path
 
 
-def read(path: Path) -> tuple[bytes, list[Record]]:
+def read(path: Path) -> tuple[bytes, list[FileRecord]]:
     with open_backup(path, BACKUP_SEALER) as backup:
         return b"".join(backup.chunks()), list(backup.entries())
 
 
-def restored(backup: Path, path: Path, keys: Keyring = SEALER, member: str = "member9") -> Identity:
+def restored(backup: Path, path: Path, keys: Keyring = SEALER, member: str = "member9") -> RaftIdentity:
     return restore(backup, path, keys, BACKUP_SEALER, member, "z:1")
 
 
@@ -66,10 +66,10 @@ async def state_of(path: Path, keys: Keyring = SEALER) -> tuple[bytes | None, li
 
 def test_backup_round_trips_its_contents(backup: Path) -> None:
     assert read(backup) == (b"".join(STATE), list(TAIL))
-    assert key_file_in(backup) == KEY_FILE
+    assert read_embedded_key_file(backup) == KEY_FILE
     assert backup.stat().st_mode & 0o777 == 0o600
     with open_backup(backup, BACKUP_SEALER) as opened:
-        assert (opened.identity, opened.position, opened.membership) == (US, Position(7, 2), THREE)
+        assert (opened.identity, opened.position, opened.membership) == (US, EntryPosition(7, 2), THREE)
 
 
 def test_write_backup_does_not_overwrite_an_existing_file(backup: Path) -> None:
@@ -86,7 +86,7 @@ def test_failed_backup_write_leaves_no_file(tmp_path: Path) -> None:
         raise StackdError("engine.fault", "the state can't be encoded")
 
     with pytest.raises(StackdError):
-        write_backup(tmp_path / "b", Content(US, Position(1, 1), THREE, failing()), BACKUP_SEALER, b"")  # type: ignore[arg-type]
+        write_backup(tmp_path / "b", Content(US, EntryPosition(1, 1), THREE, failing()), BACKUP_SEALER, b"")  # type: ignore[arg-type]
     assert os.listdir(tmp_path) == []
     with pytest.raises(StackdError) as refused:
         write_backup(tmp_path / "missing" / "b", WHOLE, BACKUP_SEALER, b"")
@@ -95,15 +95,15 @@ def test_failed_backup_write_leaves_no_file(tmp_path: Path) -> None:
 
 def test_restore_creates_a_single_member_cluster_with_a_new_node_id_and_epoch(backup: Path, tmp_path: Path) -> None:
     identity = restored(backup, tmp_path / "raft")
-    assert identity == Identity("cluster1", "member9")
+    assert identity == RaftIdentity("cluster1", "member9")
     history = read_history(open_directory(tmp_path / "raft", SEALER, US).disk, SEALER, identity, THREE)
     assert history.last_membership == Membership(epoch=5, voters=(("member9", "z:1"),), feature_level=2, index=11)
     assert asyncio.run(state_of(tmp_path / "raft")) == (b"".join(STATE), [b"eight"])
 
 
 def test_backup_without_a_snapshot_is_restored_from_its_entries(tmp_path: Path) -> None:
-    entries = [Record(Kind.ENTRY, index, 1, b"%d" % index) for index in range(1, 1000)]
-    write_backup(tmp_path / "b", Content(US, Position(), THREE, (), entries), BACKUP_SEALER, b"")
+    entries = [FileRecord(Kind.ENTRY, index, 1, b"%d" % index) for index in range(1, 1000)]
+    write_backup(tmp_path / "b", Content(US, EntryPosition(), THREE, (), entries), BACKUP_SEALER, b"")
     restored(tmp_path / "b", tmp_path / "raft")
     snapshot, found = asyncio.run(state_of(tmp_path / "raft"))
     assert snapshot is None
@@ -120,7 +120,7 @@ def test_restore_rejects_a_non_empty_directory(backup: Path, tmp_path: Path) -> 
     assert os.listdir(path) == ["note"]
 
 
-def refusal(path: Path, target: Path) -> str:
+def restore_error_code(path: Path, target: Path) -> str:
     """Return the error code of a failed restore, after checking that it left nothing behind."""
     with pytest.raises(StackdError) as refused:
         restored(path, target)
@@ -134,7 +134,7 @@ def test_restore_rejects_a_backup_truncated_at_any_offset(backup: Path, tmp_path
     codes = set()
     for size in [*range(0, 400, 7), 100_000, 300_000, len(whole) - 70, len(whole) - 1]:
         backup.write_bytes(whole[:size])
-        codes.add(refusal(backup, tmp_path / "raft"))
+        codes.add(restore_error_code(backup, tmp_path / "raft"))
     assert codes == {"raft.backup.foreign", "raft.file.damaged_header", "raft.backup.damaged"}
 
 
@@ -143,21 +143,21 @@ def test_restore_rejects_a_backup_corrupted_at_any_offset(backup: Path, tmp_path
     keys = range(HEADER_BYTES + 4, HEADER_BYTES + 4 + len(KEY_FILE))
     for at in [at for at in [*range(HEADER_BYTES, 400, 11), 200_000, 450_000, len(whole) - 1] if at not in keys]:
         backup.write_bytes(whole[:at] + bytes([whole[at] ^ 0x40]) + whole[at + 1 :])
-        assert refusal(backup, tmp_path / "raft") == "raft.backup.damaged"
+        assert restore_error_code(backup, tmp_path / "raft") == "raft.backup.damaged"
     backup.write_bytes(whole + b"x")
-    assert refusal(backup, tmp_path / "raft") == "raft.backup.damaged"
+    assert restore_error_code(backup, tmp_path / "raft") == "raft.backup.damaged"
 
 
 def test_restore_rejects_a_backup_with_a_newer_format_version(backup: Path, tmp_path: Path) -> None:
     whole = backup.read_bytes()
     backup.write_bytes(whole[:8] + (99).to_bytes(2, "little") + whole[10:])
-    assert refusal(backup, tmp_path / "raft") == "raft.file.newer_version"
+    assert restore_error_code(backup, tmp_path / "raft") == "raft.file.newer_version"
 
 
 def test_restore_rejects_a_missing_file_or_one_that_is_not_a_backup(tmp_path: Path) -> None:
     (tmp_path / "b").write_text("hello" * 100)
-    assert refusal(tmp_path / "b", tmp_path / "raft") == "raft.backup.foreign"
-    assert refusal(tmp_path / "missing", tmp_path / "raft") == "raft.backup.unreadable"
+    assert restore_error_code(tmp_path / "b", tmp_path / "raft") == "raft.backup.foreign"
+    assert restore_error_code(tmp_path / "missing", tmp_path / "raft") == "raft.backup.unreadable"
 
 
 def test_restore_rejects_a_backup_encrypted_with_another_cluster_key(backup: Path, tmp_path: Path) -> None:
@@ -206,7 +206,7 @@ def test_autolocked_cluster_can_be_restored_from_only_the_backup_and_unlock_key(
     write_backup(tmp_path / "b", source, keys.cluster.sealer(Purpose.BACKUP), keys.copy())
 
     (tmp_path / "new").mkdir()
-    found = NodeKeys.parse(key_file_in(tmp_path / "b"), tmp_path / "new" / "key", unlock_key)
+    found = NodeKeys.parse(read_embedded_key_file(tmp_path / "b"), tmp_path / "new" / "key", unlock_key)
     fresh = found.copy_to(tmp_path / "new" / "key")
     restore(tmp_path / "b", tmp_path / "new" / "raft", fresh.log, found.cluster.sealer(Purpose.BACKUP), "member1")
     again = NodeKeys.open(tmp_path / "new" / "key", unlock_key)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.base.records import encode
 from stackd.raft.frame import Kind
-from stackd.raft.message import Append, LogEntry, encode_message
+from stackd.raft.message import AppendEntries, LogEntry, encode_message
 from stackd.raft.peers import Connected, Hello, Received
 from tests.support.raft.nodes import Host, Nodes, membership_of
 
@@ -21,9 +21,9 @@ def a_follower(feature_level: int) -> Host:
 
 def goes_to_level_2() -> Received:
     """Return the leader's AppendEntries message that raises the cluster to feature level 2."""
-    said = membership_of("abc").at_level(2).said_at(1)
-    entry = LogEntry(encode(said), 1, 1, int(Kind.MEMBERS))
-    message = Append(epoch=0, term=1, previous_index=0, previous_term=0, commit=0, round=0, entries=(entry,))
+    membership = membership_of("abc").at_level(2).at_index(1)
+    entry = LogEntry(encode(membership), 1, 1, int(Kind.MEMBERS))
+    message = AppendEntries(epoch=0, term=1, previous_index=0, previous_term=0, commit=0, round=0, entries=(entry,))
     return Received("a", encode_message(message))
 
 

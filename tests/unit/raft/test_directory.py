@@ -10,7 +10,7 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.raft.directory import DirectoryLock, is_created, open_directory
-from stackd.raft.frame import Identity
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.recovery import read_log
 from tests.support.builders.raft import SEALER, US
 
@@ -29,7 +29,7 @@ def test_new_raft_directory_has_an_empty_log_and_keeps_its_identity(tmp_path: Pa
     assert not is_created(path)
     assert open_directory(path, SEALER, US).identity == US
     assert is_created(path)
-    again = open_directory(path, SEALER, Identity("another", "identity"))
+    again = open_directory(path, SEALER, RaftIdentity("another", "identity"))
     assert again.identity == US
     assert read_log(again.disk, SEALER, US).entries == []
     assert os.listdir(tmp_path) == ["raft"]
@@ -71,7 +71,7 @@ def test_regular_file_in_place_of_the_raft_directory_is_rejected(tmp_path: Path)
 
 def test_raft_log_copied_from_another_cluster_is_rejected(tmp_path: Path) -> None:
     ours = open_directory(tmp_path / "ours", SEALER, US)
-    open_directory(tmp_path / "theirs", SEALER, Identity("cluster2", "member1"))
+    open_directory(tmp_path / "theirs", SEALER, RaftIdentity("cluster2", "member1"))
     shutil.copy(tmp_path / "theirs" / "log-0000000000000001", tmp_path / "ours" / "log-0000000000000001")
     with pytest.raises(StackdError) as refused:
         read_log(ours.disk, SEALER, ours.identity)

@@ -10,29 +10,29 @@ from contextlib import asynccontextmanager
 import pytest
 
 from stackd.raft.consensus import Consensus, Leadership, NotLeader, OutcomeUnknown
-from stackd.raft.ensemble import Ensemble, EnsembleMember, Pace
+from stackd.raft.ensemble import Ensemble, EnsembleMember, EnsembleTiming
 from stackd.simulation.loop import run
-from tests.unit.raft.consensus_contract import AloneContract, ConsensusContract, content, next_role, take_entries
+from tests.unit.raft.consensus_contract import ConsensusContract, SingleMemberContract, content, next_role, take_entries
 
-PACE = Pace(commit_seconds=0.01, lag_seconds=(0.01, 0.2))
+TIMING = EnsembleTiming(commit_seconds=0.01, lag_seconds=(0.01, 0.2))
 
 
 def an_ensemble(members: int = 3, seed: int = 1) -> Ensemble:
-    return Ensemble([f"m{n}" for n in range(1, members + 1)], random.Random(seed), PACE)
+    return Ensemble([f"m{n}" for n in range(1, members + 1)], random.Random(seed), TIMING)
 
 
 class OnEnsemble(ConsensusContract):
     """The consensus contract tests, run against member m1 of the model cluster."""
 
-    def run(self, story: Callable[[object], Awaitable[None]]) -> None:
-        run(self._tell(story))
+    def run(self, scenario: Callable[[object], Awaitable[None]]) -> None:
+        run(self._run_scenario(scenario))
 
     def new_member(self, storage: object) -> EnsembleMember:
         assert isinstance(storage, Ensemble)
         return storage.member("m1")
 
 
-class TestEnsembleOfOne(OnEnsemble, AloneContract):
+class TestEnsembleOfOne(OnEnsemble, SingleMemberContract):
     def storage(self) -> Ensemble:
         return an_ensemble(1)
 
@@ -74,7 +74,7 @@ async def three() -> tuple[Ensemble, dict[str, EnsembleMember]]:
 
 
 def test_consensus_model_elects_one_leader_among_three_members() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         ensemble = an_ensemble()
         members = [ensemble.member(name) for name in ensemble.names]
         for member in members:
@@ -83,22 +83,22 @@ def test_consensus_model_elects_one_leader_among_three_members() -> None:
         await asyncio.sleep(1)
         assert [member.name for member in members if member.leads] == [ensemble.leader]
 
-    run(story())
+    run(scenario())
 
 
 def test_consensus_model_followers_receive_all_entries_in_order_after_a_delay() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         _, members = await three()
         for data in (b"a", b"b", b"c"):
             await members["m1"].propose(data, 1)
         assert members["m2"].delivered < 4
         assert content(await take_entries(members["m2"].committed(), 4)) == [b"a", b"b", b"c"]
 
-    run(story())
+    run(scenario())
 
 
 def test_consensus_model_elects_a_new_leader_after_the_leader_crashes() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         ensemble, members = await three()
         await members["m1"].propose(b"a", 1)
         members["m1"].crash()
@@ -108,13 +108,13 @@ def test_consensus_model_elects_a_new_leader_after_the_leader_crashes() -> None:
         assert content(await take_entries(successor.committed(), 3)) == [b"a"]
         assert await successor.propose(b"b", 2) == 4
 
-    run(story())
+    run(scenario())
 
 
 def test_consensus_model_partitioned_leader_commits_nothing_and_steps_down() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         ensemble, members = await three()
-        ensemble.cut("m1")
+        ensemble.partition("m1")
         with pytest.raises(OutcomeUnknown):
             await members["m1"].propose(b"lost", 1)
         assert not members["m1"].leads
@@ -122,17 +122,17 @@ def test_consensus_model_partitioned_leader_commits_nothing_and_steps_down() -> 
             await members["m1"].read_barrier()
         await asyncio.sleep(1)
         assert ensemble.leader != "m1"
-        ensemble.join("m1")
+        ensemble.heal_partition("m1")
         entries = await take_entries(members["m1"].committed(), 2)
         assert content(entries) == []
 
-    run(story())
+    run(scenario())
 
 
 def test_consensus_model_stale_leader_proposal_does_not_block_the_new_leader() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         ensemble, members = await three()
-        ensemble.cut("m1")
+        ensemble.partition("m1")
         ensemble.depose("m2")
         late = asyncio.ensure_future(members["m1"].propose(b"late", 1))
         await asyncio.sleep(0)
@@ -140,24 +140,24 @@ def test_consensus_model_stale_leader_proposal_does_not_block_the_new_leader() -
         with pytest.raises(OutcomeUnknown):
             await late
 
-    run(story())
+    run(scenario())
 
 
 def test_consensus_model_read_barrier_waits_while_the_leader_is_partitioned() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         ensemble, members = await three()
-        ensemble.cut("m1")
+        ensemble.partition("m1")
         barrier = asyncio.ensure_future(members["m1"].read_barrier())
         await asyncio.sleep(0.1)
         assert not barrier.done()
-        ensemble.join("m1")
+        ensemble.heal_partition("m1")
         assert await barrier == 1
 
-    run(story())
+    run(scenario())
 
 
 def test_consensus_model_has_a_leader_only_while_a_majority_is_running() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         ensemble, members = await three()
         members["m2"].crash()
         members["m3"].crash()
@@ -168,13 +168,13 @@ def test_consensus_model_has_a_leader_only_while_a_majority_is_running() -> None
         assert ensemble.leader in ("m1", "m2")
         assert ensemble.term == 2
 
-    run(story())
+    run(scenario())
 
 
 def test_consensus_model_may_keep_or_lose_a_crashed_leaders_proposal() -> None:
     async def proposed(seed: int) -> bool:
         ensemble, members = await three()
-        ensemble.chance.seed(seed)
+        ensemble.rng.seed(seed)
         proposal = asyncio.ensure_future(members["m1"].propose(b"a", 1))
         await asyncio.sleep(0)
         members["m1"].crash()
@@ -187,7 +187,7 @@ def test_consensus_model_may_keep_or_lose_a_crashed_leaders_proposal() -> None:
 
 
 def test_consensus_model_notifies_a_deposed_leader() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         ensemble, members = await three()
         ensemble.depose("m2")
         assert await next_role(members["m1"]) == Leadership(1, is_leader=False)
@@ -195,11 +195,11 @@ def test_consensus_model_notifies_a_deposed_leader() -> None:
         with pytest.raises(NotLeader, match="m2"):
             await members["m1"].propose(b"a", 1)
 
-    run(story())
+    run(scenario())
 
 
 def test_consensus_model_member_restarts_from_its_disk_and_catches_up() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         ensemble, members = await three()
         await members["m1"].propose(b"a", 1)
         await asyncio.sleep(0.3)
@@ -210,17 +210,17 @@ def test_consensus_model_member_restarts_from_its_disk_and_catches_up() -> None:
         assert again.delivered == 2
         assert content(await take_entries(again.committed(), 3)) == [b"a", b"b"]
 
-    run(story())
+    run(scenario())
 
 
 def test_consensus_model_commits_a_proposal_when_its_timer_fires_early() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         ensemble = an_ensemble(1)
         member = ensemble.member("m1")
         await member.start()
         loop = asyncio.get_running_loop()
-        loop.call_at(loop.time() + PACE.commit_seconds - 2e-10, lambda: None)
+        loop.call_at(loop.time() + TIMING.commit_seconds - 2e-10, lambda: None)
         async with asyncio.timeout(1):
             assert await member.propose(b"a", 1) == 2
 
-    run(story())
+    run(scenario())

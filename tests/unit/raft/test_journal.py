@@ -10,7 +10,7 @@ from stackd.raft.entry import StorageFailed
 from stackd.raft.frame import Kind
 from stackd.raft.journal import Journal
 from stackd.raft.membership import Membership
-from stackd.raft.state import Position
+from stackd.raft.state import EntryPosition
 from stackd.raft.storage import open_storage
 from tests.support.builders.raft import SEALER, US, a_disk_with_a_log
 from tests.support.raft.memory_disk import MemoryDisk
@@ -37,12 +37,12 @@ def written(journal: Journal) -> None:
     journal.sync()
 
 
-def told(journal: Journal) -> list[tuple[int, int, bytes]]:
+def entries_of(journal: Journal) -> list[tuple[int, int, bytes]]:
     return [(entry.index, entry.term, entry.data) for entry in journal[1:]]
 
 
 def a_change(index: int, member: str) -> bytes:
-    return encode(ALONE.with_member(member, f"{member}:1").said_at(index))
+    return encode(ALONE.with_member(member, f"{member}:1").at_index(index))
 
 
 def test_journal_restores_entries_term_and_vote_after_a_restart() -> None:
@@ -51,14 +51,14 @@ def test_journal_restores_entries_term_and_vote_after_a_restart() -> None:
     journal.setCurrentTerm(5, "member2")
     written(journal)
     again = opened(disk.after_kill())
-    assert told(again) == [(1, 1, b"1"), (2, 1, b"2")]
+    assert entries_of(again) == [(1, 1, b"1"), (2, 1, b"2")]
     assert (again.getCurrentTerm(), again.getVotedForNodeId()) == (5, "member2")
 
 
 def test_journal_roll_back_undoes_a_failed_write() -> None:
     disk = a_disk_with_a_log()
     journal = a_journal(disk, 3)
-    before = told(journal)
+    before = entries_of(journal)
     journal.deleteEntriesFrom(2)
     journal.add(b"x", 2, 2)
     journal.deleteEntriesFrom(1)
@@ -67,12 +67,12 @@ def test_journal_roll_back_undoes_a_failed_write() -> None:
     with pytest.raises(StorageFailed):
         journal.write()
     journal.roll_back()
-    assert told(journal) == before
+    assert entries_of(journal) == before
     assert journal.membership == ALONE
     disk.capacity_bytes = None
     journal.add(b"4", 4, 1)
     written(journal)
-    assert told(opened(disk.after_kill())) == told(journal)
+    assert entries_of(opened(disk.after_kill())) == entries_of(journal)
 
 
 def test_journal_truncation_survives_a_restart() -> None:
@@ -81,7 +81,7 @@ def test_journal_truncation_survives_a_restart() -> None:
     journal.deleteEntriesFrom(2)
     journal.add(b"x", 2, 2)
     written(journal)
-    assert told(opened(disk.after_kill())) == [(1, 1, b"1"), (2, 2, b"x")]
+    assert entries_of(opened(disk.after_kill())) == [(1, 1, b"1"), (2, 2, b"x")]
 
 
 def test_journal_refuses_to_truncate_committed_entries() -> None:
@@ -107,11 +107,11 @@ def test_journal_membership_comes_from_the_last_membership_entry() -> None:
 
 
 def test_journal_uses_the_join_membership_until_the_log_catches_up() -> None:
-    told_at_joining = ALONE.with_member("member9", "member9:1").said_at(3)
-    journal = open_storage(a_disk_with_a_log(), SEALER, US, told_at_joining).journal
+    join_membership = ALONE.with_member("member9", "member9:1").at_index(3)
+    journal = open_storage(a_disk_with_a_log(), SEALER, US, join_membership).journal
     for index, member in ((1, "member2"), (2, "member3")):
         journal.add(a_change(index, member), index, 1, Kind.MEMBERS)
-        assert journal.membership == told_at_joining
+        assert journal.membership == join_membership
     journal.add(a_change(3, "member9"), 3, 1, Kind.MEMBERS)
     journal.add(a_change(4, "member4"), 4, 1, Kind.MEMBERS)
     assert journal.membership.learner_ids == {"member4"}
@@ -121,14 +121,14 @@ def test_journal_compaction_keeps_the_configured_number_of_entries_in_memory() -
     disk = a_disk_with_a_log()
     journal = a_journal(disk, 20)
     storage = open_storage(disk.after_kill(), SEALER, US, ALONE)
-    storage.snapshots.write(Position(15, 1), [b"state"], encode(ALONE))
+    storage.snapshots.write(EntryPosition(15, 1), [b"state"], encode(ALONE))
     journal = storage.journal
-    journal.compact(Position(15, 1), kept_entries=5)
-    assert journal.anchor == Position(10, 1)
-    assert journal.snapshot == Position(15, 1)
+    journal.compact(EntryPosition(15, 1), kept_entries=5)
+    assert journal.anchor == EntryPosition(10, 1)
+    assert journal.snapshot == EntryPosition(15, 1)
     assert journal.term_at(9) is None
     assert journal.entry(12).data == b"12"
-    assert journal.last == Position(20, 1)
+    assert journal.last == EntryPosition(20, 1)
 
 
 def test_journal_batch_is_limited_in_bytes_and_contains_only_written_entries() -> None:
@@ -159,15 +159,15 @@ def test_journal_roll_back_does_not_mark_restored_entries_as_committed() -> None
     with pytest.raises(StorageFailed):
         journal.write()
     journal.roll_back()
-    assert told(journal)[-1] == (3, 1, b"3")
+    assert entries_of(journal)[-1] == (3, 1, b"3")
     assert journal.getRaftCommitIndex() == 2
 
 
 def test_journal_compaction_does_not_mark_pending_entries_as_written() -> None:
     journal = a_journal(a_disk_with_a_log(), 5)
     journal.add(b"unwritten", 6, 1)
-    journal.compact(Position(4, 1), kept_entries=0)
+    journal.compact(EntryPosition(4, 1), kept_entries=0)
     assert journal.written_index == 5
     assert [entry.index for entry in journal.batch(5, 1000)] == [5]
     journal.roll_back()
-    assert journal.last == Position(5, 1)
+    assert journal.last == EntryPosition(5, 1)

@@ -10,17 +10,17 @@ from stackd.base.errors import StackdError
 from stackd.raft.directory import open_directory
 from stackd.raft.disk import Disk
 from stackd.raft.recovery import read_log
-from stackd.raft.snapshot import Snapshots
-from stackd.raft.state import Position
-from stackd.raft.wal import Log
+from stackd.raft.snapshot import SnapshotStore
+from stackd.raft.state import EntryPosition
+from stackd.raft.wal import WriteAheadLog
 from stackd.security.keyring import LogKeys
 from tests.support.builders.raft import US, an_entry, entries_of
 
 KEYS = [b"1" * 32, b"2" * 32, b"3" * 32]
 
 
-def open_log(disk: Disk, keys: LogKeys) -> Log:
-    return Log.resume(disk, keys, US, read_log(disk, keys, US))
+def open_log(disk: Disk, keys: LogKeys) -> WriteAheadLog:
+    return WriteAheadLog.resume(disk, keys, US, read_log(disk, keys, US))
 
 
 def test_wal_starts_a_new_segment_for_a_new_key_and_reads_all_segments(tmp_path: Path) -> None:
@@ -55,12 +55,12 @@ def test_old_log_key_is_not_needed_once_compaction_deletes_its_files(tmp_path: P
     log.close()
     log = open_log(disk, both)
     log.append([an_entry(2)])
-    Snapshots(disk, both, US).write(Position(1, 1), [b"state"])
+    SnapshotStore(disk, both, US).write(EntryPosition(1, 1), [b"state"])
     log.drop_through(1)
     log.close()
 
     assert len(read_log(disk, new, US).entries) == 1
-    assert Snapshots(disk, new, US).latest() is not None
+    assert SnapshotStore(disk, new, US).latest() is not None
 
 
 def test_wal_with_a_missing_key_is_rejected_with_the_key_id(tmp_path: Path) -> None:

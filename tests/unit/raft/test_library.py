@@ -12,7 +12,7 @@ import pysyncobj.syncobj
 import pytest
 
 from stackd.raft import library
-from stackd.raft.hardened import Hardened
+from stackd.raft.hardened import HardenedSyncObj
 from tests.support.raft.nodes import Nodes
 
 SOURCE = Path(pysyncobj.__file__).parent
@@ -36,8 +36,8 @@ def test_pysyncobj_source_matches_the_reviewed_digests(name: str) -> None:
 
 
 def test_every_private_override_exists_in_pysyncobj() -> None:
-    private = [name for name in vars(Hardened) if name.startswith(("_SyncObj__", "_onTick", "_check"))]
-    callables = [name for name in private if callable(getattr(Hardened, name))]
+    private = [name for name in vars(HardenedSyncObj) if name.startswith(("_SyncObj__", "_onTick", "_check"))]
+    callables = [name for name in private if callable(getattr(HardenedSyncObj, name))]
     assert callables
     assert [name for name in callables if not hasattr(pysyncobj.syncobj.SyncObj, name)] == []
 
@@ -64,13 +64,13 @@ def test_raft_cluster_never_uses_pickle(monkeypatch: pytest.MonkeyPatch) -> None
     away = nodes.followers()[0]
     nodes.isolate(away.name)
     nodes.write(b"1", b"2")
-    nodes.compact(nodes.lead())
+    nodes.compact(nodes.wait_for_leader())
     nodes.isolate()
     nodes.run(1.0)
-    ticket = nodes.lead().node.add("d", "d:1")
+    ticket = nodes.wait_for_leader().node.add("d", "d:1")
     nodes.run_until(lambda: ticket.is_done)
     nodes.run(0.3)
-    assert away.node.applied_index == nodes.lead().node.applied_index
+    assert away.node.applied_index == nodes.wait_for_leader().node.applied_index
 
 
 def test_pickle_is_disabled_in_the_private_pysyncobj_copy() -> None:

@@ -14,10 +14,10 @@ from stackd.raft.member import ClusterMember
 from stackd.raft.wal import LogUnusable
 from tests.support.builders.raft import a_disk_with_a_log, a_member, last_segment, open_log
 from tests.support.raft.memory_disk import MemoryDisk, Operation, Step
-from tests.unit.raft.consensus_contract import AloneContract, content, take_entries
+from tests.unit.raft.consensus_contract import SingleMemberContract, content, take_entries
 
 
-class TestMemberAlone(AloneContract):
+class TestMemberAlone(SingleMemberContract):
     def storage(self) -> MemoryDisk:
         return a_disk_with_a_log()
 
@@ -40,7 +40,7 @@ def syncs(disk: MemoryDisk) -> int:
 
 
 def test_concurrent_proposals_share_a_wal_sync() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk)
         await member.start()
@@ -49,11 +49,11 @@ def test_concurrent_proposals_share_a_wal_sync() -> None:
         assert syncs(disk) - before < 20
         await member.close()
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def test_proposal_batches_are_limited_by_batch_bytes() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk, batch_bytes=1000)
         await member.start()
@@ -62,11 +62,11 @@ def test_proposal_batches_are_limited_by_batch_bytes() -> None:
         assert syncs(disk) - before >= 3
         await member.close()
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def test_member_rejects_proposals_above_the_pending_limit() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         member = a_member(a_disk_with_a_log(), waiting_proposals=2)
         await member.start()
         results = await asyncio.gather(*(member.propose(b"a", 1) for _ in range(5)), return_exceptions=True)
@@ -74,11 +74,11 @@ def test_member_rejects_proposals_above_the_pending_limit() -> None:
         assert refused == ["raft.overloaded"] * 3
         await member.close()
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def test_member_rejects_all_requests_after_a_failed_sync_until_restarted() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk)
         await member.start()
@@ -102,11 +102,11 @@ def test_member_rejects_all_requests_after_a_failed_sync_until_restarted() -> No
         assert replayed in ([b"kept"], [b"kept", b"unknown"])
         await restarted.close()
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def test_snapshot_is_due_after_enough_entries_or_bytes() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         member = a_member(a_disk_with_a_log(), snapshot_entries=5, snapshot_bytes=10_000)
         await member.start()
         for _ in range(3):
@@ -120,11 +120,11 @@ def test_snapshot_is_due_after_enough_entries_or_bytes() -> None:
         assert member.snapshot_due()
         await member.close()
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def test_failed_snapshot_is_retried_only_after_a_delay() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk, snapshot_entries=1, snapshot_retry_entries=3)
         await member.start()
@@ -139,11 +139,11 @@ def test_failed_snapshot_is_retried_only_after_a_delay() -> None:
         assert due == [False, False, False, True]
         await member.close()
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def test_member_accepts_proposals_while_writing_a_snapshot() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk)
         await member.start()
@@ -162,11 +162,11 @@ def test_member_accepts_proposals_while_writing_a_snapshot() -> None:
         assert content(await take_entries(restarted.committed(), 2)) == [b"meanwhile"]
         await restarted.close()
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def test_snapshot_removes_the_previous_snapshot_and_covered_segments() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         disk = a_disk_with_a_log()
         member = a_member(disk, segment_bytes=500)
         await member.start()
@@ -180,20 +180,20 @@ def test_snapshot_removes_the_previous_snapshot_and_covered_segments() -> None:
         assert len(segments) <= 6
         await member.close()
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def start_and_close(disk: MemoryDisk) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         member = a_member(disk)
         await member.start()
         await member.close()
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def a_disk_with_a_snapshot() -> MemoryDisk:
-    async def story() -> MemoryDisk:
+    async def scenario() -> MemoryDisk:
         disk = a_disk_with_a_log()
         member = a_member(disk)
         await member.start()
@@ -202,10 +202,10 @@ def a_disk_with_a_snapshot() -> MemoryDisk:
         await member.close()
         return disk
 
-    return asyncio.run(story())
+    return asyncio.run(scenario())
 
 
-def refusal(disk: MemoryDisk) -> str:
+def start_error_code(disk: MemoryDisk) -> str:
     """Return the error code of a failed member start, after checking that the disk is unchanged."""
     before = {name: disk.read(name) for name in disk.names()}
     with pytest.raises(StackdError) as refused:
@@ -217,13 +217,13 @@ def refusal(disk: MemoryDisk) -> str:
 def test_member_refuses_to_start_when_its_snapshot_is_missing() -> None:
     disk = a_disk_with_a_snapshot()
     disk.remove("snapshot-0000000000000002")
-    assert refusal(disk) == "raft.snapshot.missing"
+    assert start_error_code(disk) == "raft.snapshot.missing"
 
 
 def test_member_refuses_to_start_when_the_log_ends_before_the_snapshot() -> None:
     disk = a_disk_with_a_snapshot()
     disk.overwrite(last_segment(disk), a_disk_with_a_log().read("log-0000000000000001"))
-    assert refusal(disk) == "raft.log.behind_snapshot"
+    assert start_error_code(disk) == "raft.log.behind_snapshot"
 
 
 def test_member_refuses_to_start_when_any_snapshot_byte_is_corrupt() -> None:
@@ -232,10 +232,10 @@ def test_member_refuses_to_start_when_any_snapshot_byte_is_corrupt() -> None:
     whole = disk.read(name)
     for at in range(len(whole)):
         disk.overwrite(name, whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
-        assert refusal(disk).startswith(("raft.snapshot.damaged", "raft.file."))
+        assert start_error_code(disk).startswith(("raft.snapshot.damaged", "raft.file."))
     for size in range(len(whole)):
         disk.overwrite(name, whole[:size])
-        assert refusal(disk).startswith(("raft.snapshot.damaged", "raft.file."))
+        assert start_error_code(disk).startswith(("raft.snapshot.damaged", "raft.file."))
 
 
 def test_member_start_removes_temporary_files_left_by_a_crash() -> None:

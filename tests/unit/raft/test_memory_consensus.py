@@ -8,10 +8,10 @@ import pytest
 
 from stackd.raft.consensus import Leadership, NotLeader, OutcomeUnknown, SnapshotView
 from tests.support.raft.memory_consensus import MemoryConsensus, MemoryLog
-from tests.unit.raft.consensus_contract import AloneContract, content, take_entries
+from tests.unit.raft.consensus_contract import SingleMemberContract, content, take_entries
 
 
-class TestMemoryConsensus(AloneContract):
+class TestMemoryConsensus(SingleMemberContract):
     def storage(self) -> MemoryLog:
         return MemoryLog()
 
@@ -25,7 +25,7 @@ class TestMemoryConsensus(AloneContract):
 
 
 def test_memory_consensus_reports_losing_and_regaining_leadership() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         member = MemoryConsensus(MemoryLog())
         await member.start()
         roles = member.leadership()
@@ -40,11 +40,11 @@ def test_memory_consensus_reports_losing_and_regaining_leadership() -> None:
             await member.propose(b"a", 1)
         assert await member.propose(b"b", 2) == 3
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def test_memory_consensus_crash_drops_pending_proposals_with_outcome_unknown() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         log = MemoryLog()
         member = MemoryConsensus(log, delay_seconds=0.01)
         await member.start()
@@ -57,11 +57,11 @@ def test_memory_consensus_crash_drops_pending_proposals_with_outcome_unknown() -
         await restarted.start()
         assert content(await take_entries(restarted.committed(), 2)) == []
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 def test_memory_consensus_snapshot_is_due_after_the_configured_entry_count() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         member = MemoryConsensus(MemoryLog(), snapshot_entries=3)
         await member.start()
         await member.propose(b"a", 1)
@@ -71,4 +71,4 @@ def test_memory_consensus_snapshot_is_due_after_the_configured_entry_count() -> 
         await member.take_snapshot(SnapshotView(3, lambda: iter([b"ab"])))
         assert not member.snapshot_due()
 
-    asyncio.run(story())
+    asyncio.run(scenario())

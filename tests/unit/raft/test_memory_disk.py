@@ -36,20 +36,20 @@ def test_memory_disk_keeps_synced_data_after_a_power_cut() -> None:
 
 def test_memory_disk_power_cut_may_keep_a_prefix_of_unsynced_data_or_leave_holes() -> None:
     disk = a_disk_with(b"s")
-    disk.extend("file").write(b"ab")
+    disk.open_for_append("file").write(b"ab")
     contents = {found[1] for found in found_after_power_cuts(disk) if found}
     assert contents == {b"s", b"sa", b"sab", b"s\0b", b"sa\0", b"s\0\0"}
 
 
 def test_memory_disk_keeps_unsynced_data_after_a_process_kill() -> None:
     disk = a_disk_with(b"s")
-    disk.extend("file").write(b"ab")
+    disk.open_for_append("file").write(b"ab")
     assert disk.after_kill().read("file") == b"sab"
 
 
 def test_memory_disk_power_cut_may_undo_an_unsynced_truncation() -> None:
     disk = a_disk_with(b"abcd")
-    disk.extend("file").truncate(2)
+    disk.open_for_append("file").truncate(2)
     assert found_after_power_cuts(disk) == {("file", b"abcd"), ("file", b"ab")}
 
 
@@ -74,22 +74,22 @@ def test_memory_disk_persists_directory_changes_in_order() -> None:
 
 def test_memory_disk_data_that_survived_one_crash_survives_the_next() -> None:
     disk = a_disk_with(b"s")
-    disk.extend("file").write(b"ab")
+    disk.open_for_append("file").write(b"ab")
     after = disk.after_kill()
     assert found_after_power_cuts(after) == {("file", b"sab")}
 
 
 def test_memory_disk_crash_copy_is_independent_of_the_original() -> None:
     disk = a_disk_with(b"s")
-    disk.extend("file").write(b"ab")
-    disk.after_kill().extend("file").write(b"more")
+    disk.open_for_append("file").write(b"ab")
+    disk.after_kill().open_for_append("file").write(b"more")
     assert disk.read("file") == b"sab"
 
 
 def test_memory_disk_preallocated_space_reads_as_zeros_until_overwritten() -> None:
     disk = a_disk_with(b"s")
-    file = disk.extend("file")
-    file.reserve(4)
+    file = disk.open_for_append("file")
+    file.preallocate(4)
     file.sync()
     file.write(b"ab")
     assert disk.read("file") == b"sab\0\0"
@@ -99,8 +99,8 @@ def test_memory_disk_preallocated_space_reads_as_zeros_until_overwritten() -> No
 
 def test_full_memory_disk_accepts_writes_only_into_preallocated_space() -> None:
     disk = a_disk_with(b"s")
-    file = disk.extend("file")
-    file.reserve(4)
+    file = disk.open_for_append("file")
+    file.preallocate(4)
     disk.capacity_bytes = disk.used_bytes()
     assert file.write(b"abcdef") == 4
     with pytest.raises(OSError, match="no space"):

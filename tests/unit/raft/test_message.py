@@ -10,17 +10,17 @@ from stackd.base.errors import StackdError
 from stackd.raft.frame import Kind
 from stackd.raft.message import (
     AnyMessage,
-    Append,
-    Appended,
-    AskPreVote,
-    AskVote,
-    Behind,
+    AppendEntries,
+    AppendEntriesResponse,
+    InstallSnapshot,
+    InstallSnapshotResponse,
     LogEntry,
-    Piece,
-    PieceTaken,
-    PreVote,
-    TakeOver,
-    Vote,
+    PreVoteRequest,
+    PreVoteResponse,
+    StaleTerm,
+    TimeoutNow,
+    VoteRequest,
+    VoteResponse,
     decode_message,
     encode_message,
 )
@@ -28,22 +28,22 @@ from stackd.raft.message import (
 ENTRIES = (LogEntry(b"a", 5, 2), LogEntry(b"b", 6, 3, int(Kind.MEMBERS)))
 
 MESSAGES: list[AnyMessage] = [
-    AskPreVote(epoch=0, term=3, next_term=4, last_index=9, last_term=3),
-    PreVote(epoch=0, term=3, next_term=4),
-    AskVote(epoch=0, term=3, last_index=9, last_term=3, forced=True),
-    Vote(epoch=0, term=3),
-    Append(epoch=1, term=3, previous_index=4, previous_term=2, commit=4, round=8, entries=ENTRIES),
-    Appended(epoch=1, term=3, next_index=7, round=8, success=True, reset=False),
-    Piece(epoch=1, term=3, index=9, snapshot_term=2, membership=b"m", number=0, data=b"d", is_last=False, round=8),
-    PieceTaken(epoch=1, term=3, index=9, next_number=1, round=8),
-    Behind(epoch=1, term=3),
-    TakeOver(epoch=1, term=3),
+    PreVoteRequest(epoch=0, term=3, next_term=4, last_index=9, last_term=3),
+    PreVoteResponse(epoch=0, term=3, next_term=4),
+    VoteRequest(epoch=0, term=3, last_index=9, last_term=3, forced=True),
+    VoteResponse(epoch=0, term=3),
+    AppendEntries(epoch=1, term=3, previous_index=4, previous_term=2, commit=4, round=8, entries=ENTRIES),
+    AppendEntriesResponse(epoch=1, term=3, next_index=7, round=8, success=True, reset=False),
+    InstallSnapshot(epoch=1, term=3, index=9, snapshot_term=2, membership=b"m", number=0, data=b"d", is_last=False, round=8),
+    InstallSnapshotResponse(epoch=1, term=3, index=9, next_number=1, round=8),
+    StaleTerm(epoch=1, term=3),
+    TimeoutNow(epoch=1, term=3),
 ]
 
 
 def an_append(*entries: LogEntry, previous_index: int = 4, previous_term: int = 2, term: int = 3) -> bytes:
     return encode_message(
-        Append(
+        AppendEntries(
             epoch=0,
             term=term,
             previous_index=previous_index,
@@ -75,8 +75,8 @@ BAD_BATCHES = {
     "a term below the one before": an_append(LogEntry(b"a", 5, 1)),
     "a term that has not begun": an_append(LogEntry(b"a", 5, 4)),
     "an unknown kind": an_append(LogEntry(b"a", 5, 3, 4)),
-    "a negative number": encode_message(Behind(epoch=0, term=-1)),
-    "a number beyond all counting": encode_message(Behind(epoch=0, term=1 << 62)),
+    "a negative number": encode_message(StaleTerm(epoch=0, term=-1)),
+    "a number beyond all counting": encode_message(StaleTerm(epoch=0, term=1 << 62)),
 }
 
 

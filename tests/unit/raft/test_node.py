@@ -8,7 +8,7 @@ import pytest
 
 from stackd.raft.consensus import Leadership, NotLeader, OutcomeUnknown
 from stackd.raft.entry import Entry, StorageFailed
-from stackd.raft.message import Append, Behind, decode_message, encode_message
+from stackd.raft.message import AppendEntries, StaleTerm, decode_message, encode_message
 from stackd.raft.peers import Received
 from stackd.raft.wal import LogUnusable
 from tests.support.raft.memory_disk import Operation, Step
@@ -30,14 +30,14 @@ def test_three_raft_nodes_elect_one_leader_and_replicate_its_entries() -> None:
 
 def test_leadership_is_announced_after_the_no_op_entry_is_applied() -> None:
     nodes = Nodes("abc")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     assert leader.items == [Entry(1, 1, b"")]
     assert leader.roles == [Leadership(1, is_leader=True)]
 
 
 def test_follower_rejects_proposals_and_reads_and_names_the_leader() -> None:
     nodes = Nodes("abc")
-    leader, follower = nodes.lead(), nodes.followers()[0]
+    leader, follower = nodes.wait_for_leader(), nodes.followers()[0]
     nodes.run(0.2)
     for ticket in (follower.node.propose(b"1", follower.node.term), follower.node.read()):
         assert isinstance(ticket.error, NotLeader)
@@ -46,14 +46,14 @@ def test_follower_rejects_proposals_and_reads_and_names_the_leader() -> None:
 
 def test_leader_rejects_a_proposal_for_an_earlier_term() -> None:
     nodes = Nodes("abc")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     assert isinstance(leader.node.propose(b"1", leader.node.term - 1).error, NotLeader)
 
 
 def test_partitioned_leader_steps_down_and_fails_proposals_with_outcome_unknown() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
-    old = nodes.lead()
+    old = nodes.wait_for_leader()
     nodes.isolate(old.name)
     lost, read = old.node.propose(b"lost", old.node.term), old.node.read()
     nodes.run_until(lambda: lost.is_done and read.is_done, seconds=1.5)
@@ -65,7 +65,7 @@ def test_partitioned_leader_steps_down_and_fails_proposals_with_outcome_unknown(
 def test_partitioned_leaders_uncommitted_entries_are_overwritten_when_it_rejoins() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
-    old = nodes.lead()
+    old = nodes.wait_for_leader()
     nodes.isolate(old.name)
     old.node.propose(b"lost", old.node.term)
     nodes.run_until(lambda: not old.node.leads)
@@ -77,7 +77,7 @@ def test_partitioned_leaders_uncommitted_entries_are_overwritten_when_it_rejoins
 
 def test_reconnecting_follower_does_not_depose_the_leader() -> None:
     nodes = Nodes("abc")
-    leader, away = nodes.lead(), nodes.followers()[0]
+    leader, away = nodes.wait_for_leader(), nodes.followers()[0]
     nodes.isolate(away.name)
     nodes.run(5.0)
     nodes.isolate()
@@ -88,7 +88,7 @@ def test_reconnecting_follower_does_not_depose_the_leader() -> None:
 
 def test_new_leader_is_elected_within_a_second_of_a_leader_crash() -> None:
     nodes = Nodes("abc")
-    old = nodes.lead()
+    old = nodes.wait_for_leader()
     nodes.run(0.5)
     died_at = nodes.now
     nodes.isolate(old.name)
@@ -101,14 +101,14 @@ def test_acknowledged_entries_survive_a_power_cut_on_all_nodes() -> None:
     nodes.write(b"1", b"2")
     for host in nodes.hosts.values():
         host.restart(kill=False)
-    nodes.lead()
+    nodes.wait_for_leader()
     nodes.run(0.3)
     assert [host.data for host in nodes.hosts.values()] == [[b"1", b"2"]] * 3
 
 
 def test_raft_vote_survives_a_restart() -> None:
     nodes = Nodes("abc")
-    nodes.lead()
+    nodes.wait_for_leader()
     for host in nodes.hosts.values():
         host.restart()
         assert host.node.term == 1
@@ -117,7 +117,7 @@ def test_raft_vote_survives_a_restart() -> None:
 
 def test_follower_sends_no_acknowledgement_before_its_wal_is_synced() -> None:
     nodes = Nodes("abc")
-    leader, follower = nodes.lead(), nodes.followers()[0]
+    leader, follower = nodes.wait_for_leader(), nodes.followers()[0]
     nodes.run(0.3)
     follower.sent.clear()
     follower.disk.fail = fail_syncs
@@ -130,26 +130,26 @@ def test_follower_sends_no_acknowledgement_before_its_wal_is_synced() -> None:
 def test_leader_stops_after_a_failed_sync_and_another_node_takes_over() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
-    old = nodes.lead()
+    old = nodes.wait_for_leader()
     old.disk.fail = fail_syncs
     ticket = old.node.propose(b"2", old.node.term)
     nodes.run(0.05)
     assert isinstance(ticket.error, OutcomeUnknown)
     assert isinstance(old.node.propose(b"3", 1).error, LogUnusable)
     assert old.roles[-1] == Leadership(1, is_leader=False)
-    assert nodes.lead() is not old
+    assert nodes.wait_for_leader() is not old
     nodes.write(b"4")
 
 
 def test_leader_with_a_full_disk_rejects_the_proposal_and_steps_down() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
-    old = nodes.lead()
+    old = nodes.wait_for_leader()
     old.disk.capacity_bytes = 0
     ticket = old.node.propose(b"2", old.node.term)
     nodes.run(0.05)
     assert isinstance(ticket.error, StorageFailed)
-    assert nodes.lead() is not old
+    assert nodes.wait_for_leader() is not old
     old.disk.capacity_bytes = None
     nodes.write(b"3")
     nodes.run(0.5)
@@ -172,7 +172,7 @@ def test_follower_with_a_full_disk_catches_up_when_space_is_freed() -> None:
 def test_linearizable_read_waits_for_a_majority_to_confirm_leadership() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     ticket = leader.node.read()
     leader.tick()
     assert not ticket.is_done
@@ -182,7 +182,7 @@ def test_linearizable_read_waits_for_a_majority_to_confirm_leadership() -> None:
 
 def test_reads_in_one_tick_share_a_read_index_round() -> None:
     nodes = Nodes("abc")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     nodes.run(0.3)
     before = leader.node._replication.round
     tickets = [leader.node.read() for _ in range(50)]
@@ -193,48 +193,48 @@ def test_reads_in_one_tick_share_a_read_index_round() -> None:
 
 def test_leader_is_idle_only_while_no_request_is_pending() -> None:
     nodes = Nodes("abc")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     nodes.run(0.3)
-    assert [host.name for host in nodes.hosts.values() if host.node.awaits_nothing] == [leader.name]
+    assert [host.name for host in nodes.hosts.values() if host.node.is_idle_leader] == [leader.name]
     for ask in (leader.node.read, lambda: leader.node.propose(b"1", leader.node.term), leader.node.transfer_leadership):
-        assert leader.node.awaits_nothing
+        assert leader.node.is_idle_leader
         ticket = ask()
         leader.tick()
-        assert not leader.node.awaits_nothing
+        assert not leader.node.is_idle_leader
         nodes.run_until(lambda ticket=ticket: ticket.is_done)
         nodes.run(0.3)
 
 
 def test_leader_is_idle_with_a_disconnected_follower_but_not_a_lagging_one() -> None:
     nodes = Nodes("abc")
-    leader, away = nodes.lead(), nodes.followers()[0]
+    leader, away = nodes.wait_for_leader(), nodes.followers()[0]
     nodes.isolate(away.name)
     nodes.run(0.3)
     nodes.write(b"1")
     nodes.run(0.3)
-    assert leader.node.awaits_nothing
+    assert leader.node.is_idle_leader
     nodes.isolate()
     nodes.run(0.01)
-    assert not leader.node.awaits_nothing
+    assert not leader.node.is_idle_leader
     nodes.run(0.3)
-    assert leader.node.awaits_nothing
+    assert leader.node.is_idle_leader
 
 
 def test_leader_sends_many_entries_in_one_append_message() -> None:
     nodes = Nodes("abc")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     nodes.run(0.3)
     leader.sent.clear()
     for number in range(500):
         leader.node.propose(b"%d" % number, leader.node.term)
     leader.tick()
-    appends = [message for message in map(decode_message, leader.sent) if isinstance(message, Append)]
+    appends = [message for message in map(decode_message, leader.sent) if isinstance(message, AppendEntries)]
     assert [len(message.entries) for message in appends] == [500, 500]
 
 
 def test_leader_limits_unacknowledged_bytes_to_a_slow_follower() -> None:
     nodes = Nodes("abc")
-    leader, slow = nodes.lead(), nodes.followers()[0]
+    leader, slow = nodes.wait_for_leader(), nodes.followers()[0]
     nodes.run(0.3)
     nodes.in_flight.clear()
     del nodes.hosts[slow.name]
@@ -247,20 +247,20 @@ def test_leader_limits_unacknowledged_bytes_to_a_slow_follower() -> None:
 
 def test_message_from_an_older_term_gets_a_stale_term_response() -> None:
     nodes = Nodes("abc")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     nodes.run(0.2)
-    stale = Append(epoch=0, term=0, previous_index=0, previous_term=0, commit=0, round=0)
+    stale = AppendEntries(epoch=0, term=0, previous_index=0, previous_term=0, commit=0, round=0)
     leader.sent.clear()
     leader.events.append(Received(nodes.followers()[0].name, encode_message(stale)))
     leader.tick()
-    assert Behind(epoch=0, term=1) in map(decode_message, leader.sent)
+    assert StaleTerm(epoch=0, term=1) in map(decode_message, leader.sent)
 
 
 def test_raft_node_ignores_messages_from_another_epoch() -> None:
     nodes = Nodes("abc")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     nodes.run(0.2)
-    leader.events.append(Received(nodes.followers()[0].name, encode_message(Behind(epoch=1, term=99))))
+    leader.events.append(Received(nodes.followers()[0].name, encode_message(StaleTerm(epoch=1, term=99))))
     leader.tick()
     assert leader.node.term == 1
 
@@ -268,7 +268,7 @@ def test_raft_node_ignores_messages_from_another_epoch() -> None:
 @pytest.mark.parametrize("garbage", [b"", b"\x00", b"\xc1" * 100, b"\x93\x05\x00\x00"])
 def test_raft_node_drops_malformed_messages(garbage: bytes) -> None:
     nodes = Nodes("abc")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     nodes.run(0.2)
     leader.events.append(Received(nodes.followers()[0].name, garbage))
     nodes.write(b"1")
@@ -280,7 +280,7 @@ def test_raft_node_stops_when_a_leader_conflicts_with_committed_entries() -> Non
     nodes.write(b"1", b"2")
     nodes.run(0.3)
     victim, other = nodes.followers()
-    lie = Append(epoch=0, term=9, previous_index=1, previous_term=1, commit=0, round=0, entries=((b"x", 2, 9),))  # type: ignore[arg-type]
+    lie = AppendEntries(epoch=0, term=9, previous_index=1, previous_term=1, commit=0, round=0, entries=((b"x", 2, 9),))  # type: ignore[arg-type]
     victim.events.append(Received(other.name, encode_message(lie)))
     victim.tick()
     assert victim.node.failure is not None
@@ -289,7 +289,7 @@ def test_raft_node_stops_when_a_leader_conflicts_with_committed_entries() -> Non
 
 def test_closing_a_raft_node_fails_pending_proposals() -> None:
     nodes = Nodes("abc")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     ticket = leader.node.propose(b"1", leader.node.term)
     leader.node.close()
     assert isinstance(ticket.error, OutcomeUnknown)

@@ -7,26 +7,26 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 from stackd.raft.consensus import Consensus
-from stackd.raft.ensemble import Pace
+from stackd.raft.ensemble import EnsembleTiming
 from stackd.simulation.loop import run
 from tests.support.raft.node_ensemble import NodeEnsemble, NodeMember
-from tests.unit.raft.consensus_contract import AloneContract, ConsensusContract, next_term
+from tests.unit.raft.consensus_contract import ConsensusContract, SingleMemberContract, next_term
 
 
 class OnNodes(ConsensusContract):
     """The consensus contract tests, run against node m1."""
 
-    def run(self, story: Callable[[object], Awaitable[None]]) -> None:
-        run(self._tell(story))
+    def run(self, scenario: Callable[[object], Awaitable[None]]) -> None:
+        run(self._run_scenario(scenario))
 
     def new_member(self, storage: object) -> NodeMember:
         assert isinstance(storage, NodeEnsemble)
         return storage.member("m1")
 
 
-class TestNodeAlone(OnNodes, AloneContract):
+class TestNodeAlone(OnNodes, SingleMemberContract):
     def storage(self) -> NodeEnsemble:
-        return NodeEnsemble(["m1"], random.Random(1), Pace())
+        return NodeEnsemble(["m1"], random.Random(1), EnsembleTiming())
 
     def set_full(self, storage: object, full: bool) -> None:
         assert isinstance(storage, NodeEnsemble)
@@ -37,7 +37,7 @@ class TestNodeAmongThree(OnNodes):
     """The contract tests for the leader of three nodes, whose followers start and stop with it."""
 
     def storage(self) -> NodeEnsemble:
-        return NodeEnsemble(["m1", "m2", "m3"], random.Random(1), Pace())
+        return NodeEnsemble(["m1", "m2", "m3"], random.Random(1), EnsembleTiming())
 
     @asynccontextmanager
     async def running(self, storage: object) -> AsyncIterator[tuple[Consensus, bytes | None, int]]:

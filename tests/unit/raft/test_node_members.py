@@ -15,7 +15,7 @@ from tests.support.raft.nodes import Host, Nodes, membership_of
 
 def joined(nodes: Nodes, name: str, **settings: float) -> Host:
     """Add a learner through the leader, and start its node."""
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     ticket = leader.node.add(name, f"{name}:1")
     nodes.run_until(lambda: ticket.is_done)
     assert ticket.error is None
@@ -25,7 +25,7 @@ def joined(nodes: Nodes, name: str, **settings: float) -> Host:
 def test_new_member_is_a_learner_until_it_has_caught_up() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1", b"2")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     new = joined(nodes, "d")
     assert leader.node.membership.learner_ids == {"d"}
     nodes.run_until(lambda: "d" in leader.node.membership.voter_ids)
@@ -38,7 +38,7 @@ def test_new_member_is_a_learner_until_it_has_caught_up() -> None:
 def test_slightly_lagging_learner_is_promoted_under_continuous_writes() -> None:
     """The leader is the only voter, so it commits more entries before each of the learner's responses arrives."""
     nodes = Nodes("a")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     joined(nodes, "b")
     for _ in range(100):
         leader.node.propose(b"more", leader.node.term)
@@ -53,7 +53,7 @@ def test_disconnected_learner_does_not_block_commits_or_start_elections() -> Non
     nodes.write(b"1")
     nodes.run(5.0)
     assert learner.node.term == 0
-    assert nodes.lead().node.membership.learner_ids == {"d"}
+    assert nodes.wait_for_leader().node.membership.learner_ids == {"d"}
 
 
 def test_raft_cluster_grows_from_one_member_to_three_and_back() -> None:
@@ -62,9 +62,9 @@ def test_raft_cluster_grows_from_one_member_to_three_and_back() -> None:
     for name in "bc":
         joined(nodes, name)
         nodes.run(0.3)
-        assert name in nodes.lead().node.membership.voter_ids
+        assert name in nodes.wait_for_leader().node.membership.voter_ids
     nodes.write(b"2")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     for name in [host.name for host in nodes.followers()]:
         ticket = leader.node.remove(name)
         nodes.run(0.3)
@@ -77,7 +77,7 @@ def test_raft_cluster_grows_from_one_member_to_three_and_back() -> None:
 
 def test_second_membership_change_is_rejected_until_the_first_commits() -> None:
     nodes = Nodes("abc")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     first, second = leader.node.add("d", "d:1"), leader.node.add("e", "e:1")
     assert isinstance(second.error, StackdError)
     assert second.error.code == "raft.member.change_pending"
@@ -87,7 +87,7 @@ def test_second_membership_change_is_rejected_until_the_first_commits() -> None:
 
 def test_uncommitted_membership_change_is_reverted_when_its_entry_is_truncated() -> None:
     nodes = Nodes("abc")
-    old = nodes.lead()
+    old = nodes.wait_for_leader()
     nodes.run(0.2)
     nodes.isolate(old.name)
     old.node.add("d", "d:1")
@@ -101,7 +101,7 @@ def test_uncommitted_membership_change_is_reverted_when_its_entry_is_truncated()
 
 def test_removed_member_learns_of_its_removal_and_stops() -> None:
     nodes = Nodes("abc")
-    leader, gone = nodes.lead(), nodes.followers()[0]
+    leader, gone = nodes.wait_for_leader(), nodes.followers()[0]
     ticket = leader.node.remove(gone.name)
     nodes.run_until(lambda: gone.node.failure is not None, seconds=1.0)
     assert ticket.error is None
@@ -113,7 +113,7 @@ def test_removed_member_learns_of_its_removal_and_stops() -> None:
 
 def test_reconnecting_removed_member_does_not_depose_the_leader() -> None:
     nodes = Nodes("abc")
-    leader, gone = nodes.lead(), nodes.followers()[0]
+    leader, gone = nodes.wait_for_leader(), nodes.followers()[0]
     nodes.isolate(gone.name)
     leader.node.remove(gone.name)
     nodes.run(2.0)
@@ -124,14 +124,14 @@ def test_reconnecting_removed_member_does_not_depose_the_leader() -> None:
 
 
 def refusal_of_removal(nodes: Nodes, name: str) -> StackdError:
-    error = nodes.lead().node.remove(name).error
+    error = nodes.wait_for_leader().node.remove(name).error
     assert error is not None
     return error
 
 
 def test_member_removal_that_would_break_quorum_is_rejected() -> None:
     nodes = Nodes("abc")
-    leader, away = nodes.lead(), nodes.followers()[0]
+    leader, away = nodes.wait_for_leader(), nodes.followers()[0]
     other = nodes.followers()[1]
     nodes.isolate(away.name)
     nodes.run(0.6)
@@ -143,7 +143,7 @@ def test_member_removal_that_would_break_quorum_is_rejected() -> None:
 
 def test_removing_the_leader_the_last_voter_or_an_unknown_member_is_rejected() -> None:
     nodes = Nodes("abc")
-    assert refusal_of_removal(nodes, nodes.lead().name).code == "raft.member.leads"
+    assert refusal_of_removal(nodes, nodes.wait_for_leader().name).code == "raft.member.leads"
     assert isinstance(refusal_of_removal(nodes, "z"), NotFound)
     assert refusal_of_removal(Nodes("a"), "a").code == "raft.member.leads"
     with pytest.raises(Refused):
@@ -152,7 +152,7 @@ def test_removing_the_leader_the_last_voter_or_an_unknown_member_is_rejected() -
 
 def test_changing_a_voters_address_keeps_it_a_voter() -> None:
     nodes = Nodes("abc")
-    leader, other = nodes.lead(), nodes.followers()[0]
+    leader, other = nodes.wait_for_leader(), nodes.followers()[0]
     ticket = leader.node.add(other.name, "elsewhere:1")
     nodes.run_until(lambda: ticket.is_done)
     assert leader.node.membership.addresses[other.name] == "elsewhere:1"
@@ -163,13 +163,13 @@ def test_promoting_a_learner_beyond_max_voters_is_rejected() -> None:
     full = membership_of("abcdefghi").with_member("j", "j:1")
     assert len(full.voters) == MAX_VOTERS
     with pytest.raises(Refused):
-        full.with_vote("j")
+        full.with_voter("j")
 
 
 def test_leadership_transfer_elects_the_requested_member() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
-    old, chosen = nodes.lead(), nodes.followers()[1]
+    old, chosen = nodes.wait_for_leader(), nodes.followers()[1]
     ticket = old.node.transfer_leadership(chosen.name)
     assert isinstance(old.node.propose(b"late", old.node.term).error, NotLeader)
     nodes.run_until(lambda: chosen.node.leads, seconds=0.5)
@@ -181,16 +181,16 @@ def test_leadership_transfer_elects_the_requested_member() -> None:
 
 def test_leadership_transfer_commits_pending_entries_first() -> None:
     nodes = Nodes("abc")
-    old = nodes.lead()
+    old = nodes.wait_for_leader()
     tickets = [old.node.propose(b"%d" % number, old.node.term) for number in range(100)]
     old.node.transfer_leadership()
-    nodes.run_until(lambda: nodes.lead() is not old)
+    nodes.run_until(lambda: nodes.wait_for_leader() is not old)
     assert all(ticket.error is None and ticket.is_done for ticket in tickets)
 
 
 def test_leadership_transfer_to_an_unresponsive_member_times_out_and_the_leader_resumes() -> None:
     nodes = Nodes("abc")
-    old, chosen = nodes.lead(), nodes.followers()[0]
+    old, chosen = nodes.wait_for_leader(), nodes.followers()[0]
     nodes.run(0.2)
     ticket = old.node.transfer_leadership(chosen.name)
     nodes.isolate(chosen.name)
@@ -204,7 +204,7 @@ def test_leadership_transfer_to_an_unresponsive_member_times_out_and_the_leader_
 @pytest.mark.parametrize("target", ["z", "the leader"])
 def test_leadership_transfer_to_the_leader_or_an_unknown_member_is_rejected(target: str) -> None:
     nodes = Nodes("abc")
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     error = leader.node.transfer_leadership(leader.name if target == "the leader" else target).error
     assert error is not None
     assert error.code == "raft.transfer.impossible"
@@ -219,7 +219,7 @@ def test_feature_level_rises_once_every_member_supports_it() -> None:
         host.restart()
     nodes.write(b"1")
     nodes.run(1.0)
-    assert nodes.lead().node.membership.feature_level == 1
+    assert nodes.wait_for_leader().node.membership.feature_level == 1
     old.settings = changed(old.settings, feature_level=2)
     old.restart()
     nodes.run_until(lambda: all(host.node.membership.feature_level == 2 for host in nodes.hosts.values()))
@@ -236,9 +236,9 @@ def test_member_below_the_cluster_feature_level_cannot_start_or_join() -> None:
         late.restart()
     assert refused.value.code == "raft.feature_level.newer"
     del nodes.hosts[late.name]
-    ticket = nodes.lead().node.add("d", "d:1")
+    ticket = nodes.wait_for_leader().node.add("d", "d:1")
     nodes.run_until(lambda: ticket.is_done)
-    told = replace(nodes.lead().node.membership, feature_level=1)
+    told = replace(nodes.wait_for_leader().node.membership, feature_level=1)
     too_old = nodes.host("d", told, feature_level=1)
     nodes.run(1.0)
     assert too_old.items == []

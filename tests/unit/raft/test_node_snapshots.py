@@ -8,11 +8,18 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
-from stackd.raft.consensus import Installed
+from stackd.raft.consensus import InstalledSnapshot
 from stackd.raft.entry import Entry
-from stackd.raft.message import Append, Appended, Piece, PieceTaken, decode_message, encode_message
+from stackd.raft.message import (
+    AppendEntries,
+    AppendEntriesResponse,
+    InstallSnapshot,
+    InstallSnapshotResponse,
+    decode_message,
+    encode_message,
+)
 from stackd.raft.peers import Received
-from stackd.raft.replication import WINDOW_PIECES
+from stackd.raft.replication import WINDOW_CHUNKS
 from stackd.raft.snapshot import CHUNK_BYTES
 from tests.support.raft.memory_disk import Crash, MemoryDisk, Operation, Step
 from tests.support.raft.nodes import Host, Nodes
@@ -20,97 +27,97 @@ from tests.support.raft.nodes import Host, Nodes
 LARGE = bytes(range(256)) * 12 * 1024  # 12 chunks
 
 
-def behind(content: bytes = LARGE) -> tuple[Nodes, Host, Host, int]:
+def cluster_with_lagging_follower(content: bytes = LARGE) -> tuple[Nodes, Host, Host, int]:
     """Return a cluster whose leader has compacted entries that one follower, still partitioned, lacks."""
     nodes = Nodes("abc", kept_entries=0)
     nodes.write(b"1")
-    leader, away = nodes.lead(), nodes.followers()[0]
+    leader, lagging = nodes.wait_for_leader(), nodes.followers()[0]
     nodes.run(0.2)
-    nodes.isolate(away.name)
+    nodes.isolate(lagging.name)
     nodes.write(b"2", b"3")
     index = nodes.compact(leader, content)
     nodes.write(b"4")
-    return nodes, leader, away, index
+    return nodes, leader, lagging, index
 
 
 def test_lagging_follower_installs_the_leaders_snapshot_and_catches_up() -> None:
-    nodes, leader, away, index = behind()
+    nodes, leader, lagging, index = cluster_with_lagging_follower()
     nodes.isolate()
-    nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index)
-    assert away.items[-2:] == [Installed(index, LARGE), Entry(index + 1, 1, b"4")]
-    assert away.data == [b"1", b"4"]
+    nodes.run_until(lambda: lagging.node.applied_index == leader.node.applied_index)
+    assert lagging.items[-2:] == [InstalledSnapshot(index, LARGE), Entry(index + 1, 1, b"4")]
+    assert lagging.data == [b"1", b"4"]
 
 
 def test_installed_snapshot_survives_a_power_cut() -> None:
-    nodes, leader, away, index = behind()
+    nodes, leader, lagging, index = cluster_with_lagging_follower()
     nodes.isolate()
-    nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index)
-    away.restart(kill=False)
-    assert away.content == LARGE
-    assert away.node.snapshot_index == index
-    assert away.node.membership == leader.node.membership
+    nodes.run_until(lambda: lagging.node.applied_index == leader.node.applied_index)
+    lagging.restart(kill=False)
+    assert lagging.content == LARGE
+    assert lagging.node.snapshot_index == index
+    assert lagging.node.membership == leader.node.membership
 
 
 def test_leader_limits_unacknowledged_snapshot_chunks() -> None:
-    nodes, leader, _, _ = behind()
+    nodes, leader, _, _ = cluster_with_lagging_follower()
     nodes.isolate()
     leader.sent.clear()
-    nodes.run_until(lambda: any(isinstance(message, Piece) for message in map(decode_message, leader.sent)))
-    pieces = [message for message in map(decode_message, leader.sent) if isinstance(message, Piece)]
-    assert [piece.number for piece in pieces] == list(range(WINDOW_PIECES))
-    assert all(len(piece.data) <= CHUNK_BYTES for piece in pieces)
+    nodes.run_until(lambda: any(isinstance(message, InstallSnapshot) for message in map(decode_message, leader.sent)))
+    chunks = [message for message in map(decode_message, leader.sent) if isinstance(message, InstallSnapshot)]
+    assert [chunk.number for chunk in chunks] == list(range(WINDOW_CHUNKS))
+    assert all(len(chunk.data) <= CHUNK_BYTES for chunk in chunks)
 
 
 def test_sending_a_large_snapshot_does_not_trigger_an_election() -> None:
-    nodes, leader, away, _ = behind(LARGE * 2)
+    nodes, leader, lagging, _ = cluster_with_lagging_follower(LARGE * 2)
     nodes.isolate()
-    nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index, seconds=30.0)
+    nodes.run_until(lambda: lagging.node.applied_index == leader.node.applied_index, seconds=30.0)
     assert leader.node.leads
     assert {host.node.term for host in nodes.hosts.values()} == {1}
 
 
 def test_interrupted_snapshot_transfer_restarts() -> None:
-    nodes, leader, away, index = behind()
+    nodes, leader, lagging, index = cluster_with_lagging_follower()
     nodes.isolate()
-    nodes.run_until(lambda: away.node._installation._next_number >= 3)
-    nodes.isolate(away.name)
+    nodes.run_until(lambda: lagging.node._snapshot_receiver._next_number >= 3)
+    nodes.isolate(lagging.name)
     nodes.run(0.1)
     nodes.isolate()
-    nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index)
-    assert Installed(index, LARGE) in away.items
+    nodes.run_until(lambda: lagging.node.applied_index == leader.node.applied_index)
+    assert InstalledSnapshot(index, LARGE) in lagging.items
 
 
 def test_newer_snapshot_replaces_one_that_is_being_sent() -> None:
-    nodes, leader, away, _ = behind()
+    nodes, leader, lagging, _ = cluster_with_lagging_follower()
     nodes.isolate()
-    nodes.run_until(lambda: away.node._installation._next_number >= 3)
+    nodes.run_until(lambda: lagging.node._snapshot_receiver._next_number >= 3)
     newer = nodes.compact(leader, b"newer")
-    nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index)
-    assert Installed(newer, b"newer") in away.items
+    nodes.run_until(lambda: lagging.node.applied_index == leader.node.applied_index)
+    assert InstalledSnapshot(newer, b"newer") in lagging.items
 
 
 def test_follower_with_a_full_disk_installs_the_snapshot_once_space_is_freed() -> None:
-    nodes, leader, away, index = behind()
-    away.disk.capacity_bytes = 3 * CHUNK_BYTES
+    nodes, leader, lagging, index = cluster_with_lagging_follower()
+    lagging.disk.capacity_bytes = 3 * CHUNK_BYTES
     nodes.isolate()
     nodes.run(1.0)
-    assert away.node.failure is None
-    assert not any(isinstance(item, Installed) for item in away.items)
-    away.disk.capacity_bytes = None
-    nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index)
-    assert Installed(index, LARGE) in away.items
+    assert lagging.node.failure is None
+    assert not any(isinstance(item, InstalledSnapshot) for item in lagging.items)
+    lagging.disk.capacity_bytes = None
+    nodes.run_until(lambda: lagging.node.applied_index == leader.node.applied_index)
+    assert InstalledSnapshot(index, LARGE) in lagging.items
 
 
-def answers(follower: Host, *pieces: Piece) -> list[object]:
+def responses_to(follower: Host, *chunks: InstallSnapshot) -> list[object]:
     """Deliver snapshot chunks from the leader, and return the follower's responses."""
     follower.sent.clear()
-    follower.events += [Received(follower.node.leader, encode_message(piece)) for piece in pieces]
+    follower.events += [Received(follower.node.leader, encode_message(chunk)) for chunk in chunks]
     follower.tick()
     return [decode_message(message) for message in follower.sent]
 
 
-def a_piece(host: Host, *, index: int = 50, number: int = 0, term: int = 1, is_last: bool = False) -> Piece:
-    return Piece(
+def a_chunk(host: Host, *, index: int = 50, number: int = 0, term: int = 1, is_last: bool = False) -> InstallSnapshot:
+    return InstallSnapshot(
         epoch=0,
         term=term,
         index=index,
@@ -123,7 +130,7 @@ def a_piece(host: Host, *, index: int = 50, number: int = 0, term: int = 1, is_l
     )
 
 
-def settled() -> tuple[Nodes, Host]:
+def replicated_cluster() -> tuple[Nodes, Host]:
     nodes = Nodes("abc")
     nodes.write(b"1", b"2")
     nodes.run(0.3)
@@ -131,68 +138,70 @@ def settled() -> tuple[Nodes, Host]:
 
 
 def test_follower_does_not_install_a_snapshot_below_its_commit_index() -> None:
-    _, follower = settled()
-    stale = answers(follower, a_piece(follower, index=2, is_last=True))
-    assert stale == [Appended(epoch=0, term=1, next_index=4, round=7, success=True, reset=False)]
+    _, follower = replicated_cluster()
+    stale = responses_to(follower, a_chunk(follower, index=2, is_last=True))
+    assert stale == [AppendEntriesResponse(epoch=0, term=1, next_index=4, round=7, success=True, reset=False)]
     assert follower.node.snapshot_index == 0
 
 
 def test_follower_ignores_an_out_of_order_chunk_and_requests_the_expected_one() -> None:
-    _, follower = settled()
-    said = answers(follower, a_piece(follower), a_piece(follower, number=2), a_piece(follower, number=1))
-    assert [answer.next_number for answer in said if isinstance(answer, PieceTaken)] == [1, 1, 2]
+    _, follower = replicated_cluster()
+    responses = responses_to(follower, a_chunk(follower), a_chunk(follower, number=2), a_chunk(follower, number=1))
+    assert [answer.next_number for answer in responses if isinstance(answer, InstallSnapshotResponse)] == [1, 1, 2]
 
 
 def test_follower_requests_chunk_zero_of_an_unknown_snapshot() -> None:
-    _, follower = settled()
-    assert answers(follower, a_piece(follower, number=5))[0] == PieceTaken(epoch=0, term=1, index=50, next_number=0, round=7)
+    _, follower = replicated_cluster()
+    assert responses_to(follower, a_chunk(follower, number=5))[0] == InstallSnapshotResponse(
+        epoch=0, term=1, index=50, next_number=0, round=7
+    )
 
 
 def test_follower_rejects_a_snapshot_chunk_from_an_older_term() -> None:
-    _, follower = settled()
-    (answer,) = answers(follower, a_piece(follower, term=0))
-    assert not isinstance(answer, Appended | PieceTaken)
+    _, follower = replicated_cluster()
+    (answer,) = responses_to(follower, a_chunk(follower, term=0))
+    assert not isinstance(answer, AppendEntriesResponse | InstallSnapshotResponse)
 
 
 def test_installed_snapshot_replaces_a_conflicting_log_tail() -> None:
-    nodes, leader, away, _ = behind()
-    tail = Append(epoch=0, term=1, previous_index=2, previous_term=1, commit=0, round=0, entries=((b"x", 3, 1),))  # type: ignore[arg-type]
-    away.events.append(Received(leader.name, encode_message(tail)))
+    nodes, leader, lagging, _ = cluster_with_lagging_follower()
+    tail = AppendEntries(epoch=0, term=1, previous_index=2, previous_term=1, commit=0, round=0, entries=((b"x", 3, 1),))  # type: ignore[arg-type]
+    lagging.events.append(Received(leader.name, encode_message(tail)))
     nodes.isolate()
-    nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index)
-    assert away.node.last == leader.node.last
+    nodes.run_until(lambda: lagging.node.applied_index == leader.node.applied_index)
+    assert lagging.node.last == leader.node.last
 
 
 def test_snapshot_installation_is_atomic_across_a_crash() -> None:
-    nodes, leader, away, index = behind(b"the state")
-    began = len(away.disk.journal)
+    nodes, leader, lagging, index = cluster_with_lagging_follower(b"the state")
+    began = len(lagging.disk.journal)
     nodes.isolate()
-    nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index)
-    whole, outcomes = away.disk, set()
+    nodes.run_until(lambda: lagging.node.applied_index == leader.node.applied_index)
+    whole, outcomes = lagging.disk, set()
     for count in range(began, len(whole.journal)):
-        away.disk = MemoryDisk.after_crash(whole.journal[:count], Crash(keep_unsynced=count % 2 == 0))
-        away.start()
-        outcomes.add((away.node.snapshot_index, away.content))
-        away.node.close()
+        lagging.disk = MemoryDisk.after_crash(whole.journal[:count], Crash(keep_unsynced=count % 2 == 0))
+        lagging.start()
+        outcomes.add((lagging.node.snapshot_index, lagging.content))
+        lagging.node.close()
     assert outcomes == {(0, None), (index, b"the state")}
 
 
 def test_slightly_lagging_follower_catches_up_from_retained_entries_after_compaction() -> None:
     nodes = Nodes("abc", kept_entries=10)
-    away = nodes.followers()[0]
+    lagging = nodes.followers()[0]
     nodes.write(*(b"%d" % number for number in range(50)))
     nodes.run(0.2)
-    nodes.isolate(away.name)
+    nodes.isolate(lagging.name)
     nodes.write(b"x", b"y")
-    nodes.compact(nodes.lead())
+    nodes.compact(nodes.wait_for_leader())
     nodes.isolate()
-    nodes.run_until(lambda: away.node.applied_index == nodes.lead().node.applied_index)
-    assert not any(isinstance(item, Installed) for item in away.items)
+    nodes.run_until(lambda: lagging.node.applied_index == nodes.wait_for_leader().node.applied_index)
+    assert not any(isinstance(item, InstalledSnapshot) for item in lagging.items)
 
 
 def test_membership_is_restored_from_the_snapshot() -> None:
     nodes = Nodes("abc", kept_entries=0)
-    leader = nodes.lead()
+    leader = nodes.wait_for_leader()
     ticket = leader.node.add("d", "d:1")
     nodes.run_until(lambda: ticket.is_done)
     new = nodes.host("d", leader.node.membership)
@@ -204,42 +213,42 @@ def test_membership_is_restored_from_the_snapshot() -> None:
 
 
 def test_leader_with_a_corrupt_snapshot_keeps_running_and_does_not_send_it() -> None:
-    nodes, leader, away, _ = behind()
+    nodes, leader, lagging, _ = cluster_with_lagging_follower()
     name = next(name for name in leader.disk.names() if name.startswith("snapshot-"))
     whole = leader.disk.read(name)
     leader.disk.overwrite(name, whole[:2000] + b"\0" + whole[2001:])
     nodes.isolate()
     nodes.run(1.0)
     assert leader.node.failure is None
-    assert not any(isinstance(item, Installed) for item in away.items)
+    assert not any(isinstance(item, InstalledSnapshot) for item in lagging.items)
 
 
 def test_disk_error_during_snapshot_install_stops_the_node_and_restart_completes_it() -> None:
-    nodes, _, away, _ = behind(b"the state")
+    nodes, _, lagging, _ = cluster_with_lagging_follower(b"the state")
 
     def fail(operation: Operation) -> None:
         if operation.step is Step.RENAME and operation.new_name.startswith("snapshot-"):
             raise OSError(errno.EIO, "input/output error")
 
-    away.disk.fail = fail
+    lagging.disk.fail = fail
     nodes.isolate()
-    nodes.run_until(lambda: away.node.failure is not None)
-    assert away.node.failure is not None
-    assert away.node.failure.code == "raft.log.unusable"
-    away.disk.fail = lambda operation: None
-    away.restart()
-    assert away.content == b"the state"
+    nodes.run_until(lambda: lagging.node.failure is not None)
+    assert lagging.node.failure is not None
+    assert lagging.node.failure.code == "raft.log.unusable"
+    lagging.disk.fail = lambda operation: None
+    lagging.restart()
+    assert lagging.content == b"the state"
 
 
 def test_local_snapshot_is_discarded_if_a_newer_one_was_installed_meanwhile() -> None:
-    nodes, leader, away, index = behind()
-    job = away.node.begin_snapshot(away.node.applied_index)
+    nodes, leader, lagging, index = cluster_with_lagging_follower()
+    job = lagging.node.begin_snapshot(lagging.node.applied_index)
     assert job is not None
     nodes.isolate()
-    nodes.run_until(lambda: away.node.applied_index == leader.node.applied_index)
+    nodes.run_until(lambda: lagging.node.applied_index == leader.node.applied_index)
     job.write([b"old"])
-    away.node.finish_snapshot(job)
-    assert [name for name in away.disk.names() if name.startswith("snapshot-")] == [f"snapshot-{index:016d}"]
+    lagging.node.finish_snapshot(job)
+    assert [name for name in lagging.disk.names() if name.startswith("snapshot-")] == [f"snapshot-{index:016d}"]
 
 
 def test_snapshot_write_fails_on_a_full_disk_and_the_log_stays_usable() -> None:

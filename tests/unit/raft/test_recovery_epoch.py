@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.raft.frame import Identity
+from stackd.raft.frame import RaftIdentity
 from stackd.raft.membership import Membership
 from stackd.raft.restore import recover_disk
 from stackd.raft.storage import open_storage
@@ -16,7 +16,7 @@ def recovered(nodes: Nodes, name: str) -> Host:
     host = nodes[name]
     host.node.close()
     host.disk = host.disk.after_kill()
-    recover_disk(host.disk, SEALER, Identity("cluster1", name), membership_of("abc"))
+    recover_disk(host.disk, SEALER, RaftIdentity("cluster1", name), membership_of("abc"))
     host.restart()
     return host
 
@@ -80,15 +80,15 @@ def test_quorum_recovery_works_after_a_crash_during_snapshot_installation() -> N
     away = nodes.followers()[0]
     nodes.isolate(away.name)
     nodes.write(b"1", b"2")
-    index = nodes.compact(nodes.lead())
+    index = nodes.compact(nodes.wait_for_leader())
     before = len(away.disk.journal)
     nodes.isolate()
     nodes.run_until(lambda: away.node.snapshot_index == index)
     found = set()
     for end in range(before, len(away.disk.journal) + 1):
         disk = MemoryDisk.after_crash(away.disk.journal[:end], Crash())
-        recover_disk(disk, SEALER, Identity("cluster1", away.name), membership_of("abc"))
-        opened = open_storage(disk, SEALER, Identity("cluster1", away.name), membership_of("abc"))
+        recover_disk(disk, SEALER, RaftIdentity("cluster1", away.name), membership_of("abc"))
+        opened = open_storage(disk, SEALER, RaftIdentity("cluster1", away.name), membership_of("abc"))
         assert opened.journal.membership.voter_ids == {away.name}
         found.add(opened.content)
     assert found == {None, b"state"}

@@ -8,16 +8,16 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.raft.entry import StorageFailed
-from stackd.raft.frame import HEADER_BYTES, LOG_MAGIC, Codec, Header, Identity, Kind, Record
+from stackd.raft.frame import HEADER_BYTES, LOG_MAGIC, FileHeader, FileRecord, Kind, RaftIdentity, RecordCodec
 from stackd.raft.recovery import read_log
-from stackd.raft.state import Position
+from stackd.raft.state import EntryPosition
 from stackd.raft.wal import LogUnusable
 from stackd.security.keys import Purpose, RootKey
 from tests.support.builders.raft import KEY, SEALER, US, a_disk_with_a_log, an_entry, entries_of, last_segment, open_log, read
 from tests.support.raft.memory_disk import Crash, MemoryDisk, Operation, Step
 
 
-def a_disk_with_batches(*batches: list[Record], segment_bytes: int = 1 << 20) -> MemoryDisk:
+def a_disk_with_batches(*batches: list[FileRecord], segment_bytes: int = 1 << 20) -> MemoryDisk:
     disk = a_disk_with_a_log()
     log = open_log(disk, segment_bytes)
     for batch in batches:
@@ -25,7 +25,7 @@ def a_disk_with_batches(*batches: list[Record], segment_bytes: int = 1 << 20) ->
     return disk
 
 
-def refusal(disk: MemoryDisk, identity: Identity = US, key: RootKey = KEY) -> StackdError:
+def read_error(disk: MemoryDisk, identity: RaftIdentity = US, key: RootKey = KEY) -> StackdError:
     """Return the error from reading the log, after checking that the disk is unchanged."""
     before = list(disk.journal)
     with pytest.raises(StackdError) as refused:
@@ -38,12 +38,12 @@ def test_wal_reads_back_appended_entries() -> None:
     disk = a_disk_with_batches([an_entry(1, b"a"), an_entry(2, b"")], [an_entry(3, b"c", term=4)])
     recovered = read(disk)
     assert recovered.entries == entries_of([an_entry(1, b"a"), an_entry(2, b""), an_entry(3, b"c", term=4)])
-    assert recovered.state.last == Position(3, 4)
+    assert recovered.state.last == EntryPosition(3, 4)
 
 
 def test_wal_reads_back_the_vote_and_commit_index() -> None:
-    vote = Record(Kind.VOTE, term=7, body=b"member2")
-    disk = a_disk_with_batches([an_entry(1)], [vote, Record(Kind.COMMIT, 1)])
+    vote = FileRecord(Kind.VOTE, term=7, body=b"member2")
+    disk = a_disk_with_batches([an_entry(1)], [vote, FileRecord(Kind.COMMIT, 1)])
     state = read(disk).state
     assert (state.term, state.vote, state.commit) == (7, "member2", 1)
 
@@ -51,13 +51,13 @@ def test_wal_reads_back_the_vote_and_commit_index() -> None:
 def test_wal_truncated_entries_can_be_replaced() -> None:
     disk = a_disk_with_batches(
         [an_entry(1), an_entry(2, b"void"), an_entry(3, b"void")],
-        [Record(Kind.TRUNCATE, 2)],
+        [FileRecord(Kind.TRUNCATE, 2)],
         [an_entry(2, b"new", term=2)],
     )
     recovered = read(disk)
     assert [entry.data for entry in recovered.entries] == [b"data", b"new"]
     assert recovered.state.term_of(1) == 1
-    assert recovered.state.last == Position(2, 2)
+    assert recovered.state.last == EntryPosition(2, 2)
 
 
 @pytest.mark.parametrize(
@@ -66,14 +66,14 @@ def test_wal_truncated_entries_can_be_replaced() -> None:
         an_entry(3),
         an_entry(1),
         an_entry(2, term=0),
-        Record(Kind.TRUNCATE, 3),
-        Record(Kind.COMMIT, 2),
-        Record(Kind.SNAPSHOT, 1, term=9),
-        Record(Kind.CHUNK),
+        FileRecord(Kind.TRUNCATE, 3),
+        FileRecord(Kind.COMMIT, 2),
+        FileRecord(Kind.SNAPSHOT, 1, term=9),
+        FileRecord(Kind.CHUNK),
     ],
     ids=lambda record: record.kind.name.lower(),
 )
-def test_wal_does_not_write_an_inconsistent_record(record: Record) -> None:
+def test_wal_does_not_write_an_inconsistent_record(record: FileRecord) -> None:
     disk = a_disk_with_batches([an_entry(1)])
     log = open_log(disk)
     before = len(disk.journal)
@@ -83,9 +83,9 @@ def test_wal_does_not_write_an_inconsistent_record(record: Record) -> None:
 
 
 def test_wal_refuses_to_truncate_a_committed_entry() -> None:
-    log = open_log(a_disk_with_batches([an_entry(1), an_entry(2)], [Record(Kind.COMMIT, 2)]))
+    log = open_log(a_disk_with_batches([an_entry(1), an_entry(2)], [FileRecord(Kind.COMMIT, 2)]))
     with pytest.raises(ValueError, match=r"cannot truncate.*commit index is 2"):
-        log.append([Record(Kind.TRUNCATE, 2)])
+        log.append([FileRecord(Kind.TRUNCATE, 2)])
 
 
 def test_wal_starts_a_new_segment_when_the_current_one_is_full() -> None:
@@ -101,7 +101,7 @@ def test_wal_deletes_only_the_segments_covered_by_a_snapshot() -> None:
     recovered = read(disk)
     assert len(disk.names()) < before
     assert [entry.index for entry in recovered.entries] == list(range(13, 21))
-    assert recovered.state.snapshot == Position(12, 1)
+    assert recovered.state.snapshot == EntryPosition(12, 1)
 
 
 def test_wal_ignores_and_removes_old_segments_that_reappear_after_a_crash() -> None:
@@ -110,7 +110,7 @@ def test_wal_ignores_and_removes_old_segments_that_reappear_after_a_crash() -> N
     open_log(disk).drop_through(20)
     disk.create(min(old))
     disk.overwrite(min(old), old[min(old)])
-    assert read(disk).leftovers == [min(old)]
+    assert read(disk).obsolete_segments == [min(old)]
     log = open_log(disk)
     log.append([an_entry(21)])
     assert min(old) not in disk.names()
@@ -120,10 +120,10 @@ def test_wal_can_read_a_truncate_record_that_refers_to_a_deleted_segment() -> No
     disk = a_disk_with_a_log()
     log = open_log(disk, segment_bytes=300)
     log.append([an_entry(1), an_entry(2, b"x" * 300)])
-    log.append([Record(Kind.TRUNCATE, 2), an_entry(2, term=2)])
+    log.append([FileRecord(Kind.TRUNCATE, 2), an_entry(2, term=2)])
     log.drop_through(2)
     assert len(disk.names()) == 1
-    assert read(disk).state.last == Position(2, 2)
+    assert read(disk).state.last == EntryPosition(2, 2)
 
 
 def test_wal_remembers_entry_terms_after_their_segment_is_deleted() -> None:
@@ -136,12 +136,12 @@ def test_wal_remembers_entry_terms_after_their_segment_is_deleted() -> None:
         log.drop_through(index)
     assert len(disk.names()) == 1
     state = read(disk).state
-    assert state.snapshot == Position(3, 3)
+    assert state.snapshot == EntryPosition(3, 3)
     assert [state.term_of(index) for index in (3, 4)] == [3, 3]
 
 
 def test_wal_snapshot_record_beyond_the_last_entry_replaces_the_log() -> None:
-    disk = a_disk_with_batches([an_entry(1), an_entry(2)], [Record(Kind.SNAPSHOT, 50, term=3)], [an_entry(51, term=3)])
+    disk = a_disk_with_batches([an_entry(1), an_entry(2)], [FileRecord(Kind.SNAPSHOT, 50, term=3)], [an_entry(51, term=3)])
     recovered = read(disk)
     assert entries_of([an_entry(51, term=3)]) == recovered.entries
     assert recovered.state.term_of(50) == 3
@@ -186,7 +186,7 @@ def test_wal_detects_corruption_of_a_synced_record_despite_preallocated_space() 
     assert data.endswith(bytes(1000))
     second = data.rindex(b"\xf5SRD", 0, data.rindex(b"\xf5SRD"))
     disk.overwrite(name, data[:second] + bytes(50) + data[second + 50 :])
-    assert refusal(disk).code == "raft.log.damaged"
+    assert read_error(disk).code == "raft.log.damaged"
 
 
 def test_only_the_last_wal_segment_has_preallocated_space() -> None:
@@ -257,19 +257,19 @@ def test_wal_reports_corruption_of_a_synced_record_with_file_and_offset() -> Non
     last = data.rindex(b"\xf5SRD")
     for at in range(HEADER_BYTES, last):
         disk.overwrite(name, data[:at] + bytes([data[at] ^ 0x10]) + data[at + 1 :])
-        error = refusal(disk)
+        error = read_error(disk)
         assert error.code == "raft.log.damaged"
         assert f"memory/{name} is damaged at byte " in error.message
     for at in range(HEADER_BYTES):
         disk.overwrite(name, data[:at] + bytes([data[at] ^ 0x10]) + data[at + 1 :])
-        assert refusal(disk).code.startswith("raft.file.")
+        assert read_error(disk).code.startswith("raft.file.")
 
 
 def test_wal_rejects_a_truncated_segment_that_is_not_the_last() -> None:
     disk = a_disk_with_batches(*([an_entry(index, b"x" * 100)] for index in range(1, 9)), segment_bytes=600)
     name = min(disk.names())
     disk.overwrite(name, disk.read(name)[:-1])
-    assert refusal(disk).code == "raft.log.damaged"
+    assert read_error(disk).code == "raft.log.damaged"
 
 
 def test_wal_with_a_missing_segment_is_rejected() -> None:
@@ -277,11 +277,11 @@ def test_wal_with_a_missing_segment_is_rejected() -> None:
     for name in disk.names()[:-1]:
         broken = MemoryDisk.after_crash(disk.journal, Crash())
         broken.remove(name)
-        assert refusal(broken).code == "raft.log.missing_segment"
+        assert read_error(broken).code == "raft.log.missing_segment"
 
 
 def test_read_log_rejects_a_directory_without_segments() -> None:
-    assert refusal(MemoryDisk()).code == "raft.log.missing"
+    assert read_error(MemoryDisk()).code == "raft.log.missing"
 
 
 def test_wal_record_moved_to_another_offset_fails_to_decode() -> None:
@@ -289,7 +289,7 @@ def test_wal_record_moved_to_another_offset_fails_to_decode() -> None:
     name = last_segment(disk)
     data = disk.read(name)
     first, second = data.index(b"\xf5SRD", HEADER_BYTES + 1), data.rindex(b"\xf5SRD")
-    codec = Codec(Header(LOG_MAGIC, 1, 0, US, SEALER.key_id), SEALER)
+    codec = RecordCodec(FileHeader(LOG_MAGIC, 1, 0, US, SEALER.key_id), SEALER)
     assert codec.decode(data, second) is not None
     moved = data[:first] + data[second:]
     assert codec.decode(moved, first) is None
@@ -309,21 +309,21 @@ def test_wal_rejects_each_invalid_header_with_a_specific_error_code(start: int, 
     name = last_segment(disk)
     data = disk.read(name)
     disk.overwrite(name, data[:start] + change + data[start + len(change) :])
-    assert refusal(disk).code == code
+    assert read_error(disk).code == code
 
 
 def test_wal_rejects_a_file_with_a_higher_feature_level(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("stackd.raft.frame.FILE_LEVEL", 2)
     disk = a_disk_with_a_log()
     monkeypatch.undo()
-    assert refusal(disk).code == "raft.file.newer_feature_level"
+    assert read_error(disk).code == "raft.file.newer_feature_level"
 
 
 def test_wal_of_another_cluster_member_or_key_is_rejected_with_a_specific_code() -> None:
     disk = a_disk_with_batches([an_entry(1)])
-    assert refusal(disk, Identity("cluster2", "member1")).code == "raft.file.other_cluster"
-    assert refusal(disk, Identity("cluster1", "member2")).code == "raft.file.other_member"
-    assert refusal(disk, key=RootKey(b"o" * 32)).code == "raft.file.other_key"
+    assert read_error(disk, RaftIdentity("cluster2", "member1")).code == "raft.file.other_cluster"
+    assert read_error(disk, RaftIdentity("cluster1", "member2")).code == "raft.file.other_member"
+    assert read_error(disk, key=RootKey(b"o" * 32)).code == "raft.file.other_key"
 
 
 def test_wal_is_unchanged_by_a_write_on_a_full_disk_and_recovers_when_space_is_freed() -> None:

@@ -9,7 +9,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import DAY, SECOND, Instant
 from stackd.engine.state.values import Role
-from stackd.security.authority import Authority, Root
+from stackd.security.authority import CertificateAuthority, RootCertificate
 from stackd.security.identity import NodeIdentity, NodeKey, verify_certificate
 from tests.support.pki.company_roots import a_root, key_usage
 
@@ -26,8 +26,8 @@ MANAGER = NodeIdentity(NodeId("m" * 25), Role.MANAGER, "cluster1")
     ],
 )
 def test_external_root_ca_certificates_verify_before_during_and_after_rotation(brought: tuple[bytes, bytes]) -> None:
-    authority, request = Authority.given(*brought, NOW), NodeKey.create().request()
-    before, after = Authority.create(NOW), Authority.create(NOW)
+    authority, request = CertificateAuthority.from_user_root(*brought, NOW), NodeKey.create().request()
+    before, after = CertificateAuthority.create(NOW), CertificateAuthority.create(NOW)
     verify_certificate(authority.issue(request, MANAGER, NOW), authority.root.pem, NOW)
     verify_certificate(before.cross_sign(authority).issue(request, MANAGER, NOW), before.root.pem, NOW)
     verify_certificate(authority.cross_sign(after).issue(request, MANAGER, NOW), authority.root.pem, NOW)
@@ -45,13 +45,13 @@ def test_external_root_ca_certificates_verify_before_during_and_after_rotation(b
 )
 def test_external_root_ca_is_rejected_if_nodes_would_reject_its_certificates(brought: tuple[bytes, bytes], reason: str) -> None:
     with pytest.raises(StackdError, match=reason) as caught:
-        Authority.given(*brought, NOW)
+        CertificateAuthority.from_user_root(*brought, NOW)
     assert caught.value.code == "security.root.unfit"
 
 
 def test_certificate_signed_with_a_node_key_is_untrusted() -> None:
-    authority, key, other = Authority.create(NOW), NodeKey.create(), NodeKey.create()
+    authority, key, other = CertificateAuthority.create(NOW), NodeKey.create(), NodeKey.create()
     own = authority.issue(key.request(), MANAGER, NOW)
-    forger = Authority.load(Root(own), key.pem(), intermediate=own)
+    forger = CertificateAuthority.load(RootCertificate(own), key.pem(), intermediate=own)
     with pytest.raises(StackdError, match="not signed by this cluster"):
         verify_certificate(forger.issue(other.request(), MANAGER, NOW), authority.root.pem, NOW)

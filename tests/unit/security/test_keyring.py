@@ -13,13 +13,13 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.security import keyfile
-from stackd.security.keyring import NodeKeys, _contents
+from stackd.security.keyring import NodeKeys, _wrap_keys
 from stackd.security.keys import AesGcmSealer, Purpose, RootKey
 
 ROOT = RootKey(b"r" * 32)
 
 
-def first_version(root: bytes = ROOT.material) -> bytes:
+def version_1_key_file(root: bytes = ROOT.material) -> bytes:
     """Return the bytes of a version 1 key file."""
     checksum = hashlib.sha256(b"stackd/v1/key file" + root).hexdigest()[:8]
     return b"stackd-key:1:" + base64.b64encode(root) + f":{checksum}\n".encode()
@@ -30,7 +30,7 @@ def put(path: Path, content: bytes) -> None:
     path.chmod(0o600)
 
 
-def refusal(path: Path, unlock_key: str = "") -> StackdError:
+def open_error(path: Path, unlock_key: str = "") -> StackdError:
     """Return the error from opening the key file, after checking that the file is unchanged."""
     before = path.read_bytes() if path.exists() else None
     with pytest.raises(StackdError) as refused:
@@ -76,50 +76,52 @@ def test_creating_a_key_file_in_a_missing_directory_fails(tmp_path: Path) -> Non
 
 
 def test_missing_key_file_has_a_specific_error_code(path: Path) -> None:
-    assert refusal(path).code == "security.key.missing"
+    assert open_error(path).code == "security.key.missing"
 
 
 def test_key_file_readable_by_other_users_is_rejected(path: Path) -> None:
     NodeKeys.create(path)
     path.chmod(0o640)
-    assert refusal(path).code == "security.key.wrong_mode"
+    assert open_error(path).code == "security.key.wrong_mode"
 
 
 def test_symlink_in_place_of_the_key_file_is_rejected(path: Path) -> None:
     NodeKeys.create(path.with_name("real"))
     path.symlink_to(path.with_name("real"))
-    assert refusal(path).code == "security.key.unreadable"
+    assert open_error(path).code == "security.key.unreadable"
 
 
-@pytest.mark.parametrize("whole", [first_version, lambda: keyfile.form(a_file_of_three_log_keys())], ids=["first", "present"])
+@pytest.mark.parametrize(
+    "whole", [version_1_key_file, lambda: keyfile.serialize(a_file_of_three_log_keys())], ids=["first", "present"]
+)
 def test_key_file_with_any_corrupt_or_missing_byte_is_rejected(path: Path, whole: Callable[[], bytes]) -> None:
     content = whole().removesuffix(b"\n")
     for at in range(len(content)):
         if at != len("stackd-key:"):  # skip the version field
             put(path, content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :])
-            assert refusal(path).code == "security.key.damaged"
+            assert open_error(path).code == "security.key.damaged"
         put(path, content[:at])
-        assert refusal(path).code == "security.key.damaged"
+        assert open_error(path).code == "security.key.damaged"
 
 
-def a_file_of_three_log_keys() -> keyfile.Contents:
-    wrapped = keyfile.Wrapped(key_id="k" * 16, sealed=b"s" * 60)
-    return keyfile.Contents(kek_id="k" * 16, kek=b"k" * 32, cluster=wrapped, logs=(wrapped,) * 3)
+def a_file_of_three_log_keys() -> keyfile.KeyFileContents:
+    wrapped = keyfile.WrappedKey(key_id="k" * 16, sealed=b"s" * 60)
+    return keyfile.KeyFileContents(kek_id="k" * 16, kek=b"k" * 32, cluster=wrapped, logs=(wrapped,) * 3)
 
 
 def test_well_formed_key_file_with_undecryptable_keys_is_rejected(path: Path) -> None:
-    put(path, keyfile.form(a_file_of_three_log_keys()))
-    assert refusal(path).code == "security.key.damaged"
+    put(path, keyfile.serialize(a_file_of_three_log_keys()))
+    assert open_error(path).code == "security.key.damaged"
 
 
 def test_key_file_from_a_newer_version_is_rejected(path: Path) -> None:
     NodeKeys.create(path)
     put(path, path.read_bytes().replace(b"stackd-key:2:", b"stackd-key:20:"))
-    assert refusal(path).code == "security.key.newer_version"
+    assert open_error(path).code == "security.key.newer_version"
 
 
 def test_version_1_key_file_is_upgraded_with_the_same_keys(path: Path) -> None:
-    put(path, first_version())
+    put(path, version_1_key_file())
     sealed = ROOT.sealer(Purpose.LOG).seal(b"log", b"place")
     for _ in range(2):
         keys = NodeKeys.open(path)
@@ -133,7 +135,7 @@ def test_key_file_with_several_log_keys_encrypts_with_the_newest_and_decrypts_wi
     old, new = b"o" * 32, b"n" * 32
     before, fresh = AesGcmSealer(old), AesGcmSealer(new).key_id
     sealed = before.seal(b"old", b"")
-    keyfile.create(path, _contents(RootKey.generate(), ROOT, [old, new], store_kek=True))
+    keyfile.create(path, _wrap_keys(RootKey.generate(), ROOT, [old, new], store_kek=True))
     keys = NodeKeys.open(path)
     keys.rotate_key_encryption_key()
     for ring in (keys.log, NodeKeys.open(path).log):
@@ -148,8 +150,8 @@ def test_rotating_the_key_encryption_key_keeps_the_wrapped_keys(path: Path) -> N
     before = keyfile.read(path)
     keys.rotate_key_encryption_key()
     after, found = keyfile.read(path), NodeKeys.open(path)
-    assert isinstance(before, keyfile.Contents)
-    assert isinstance(after, keyfile.Contents)
+    assert isinstance(before, keyfile.KeyFileContents)
+    assert isinstance(after, keyfile.KeyFileContents)
     assert before.kek_id != after.kek_id
     assert (found.cluster.key_id, found.log.current.key_id) == (keys.cluster.key_id, keys.log.current.key_id)
 
@@ -172,7 +174,7 @@ def test_failed_key_rotation_changes_nothing(path: Path) -> None:
 def test_locked_key_file_opens_only_with_the_unlock_key(path: Path) -> None:
     keys = NodeKeys.create(path)
     unlock_key = keys.lock()
-    assert refusal(path).code == "security.key.locked"
+    assert open_error(path).code == "security.key.locked"
     found = NodeKeys.open(path, f"  {unlock_key.upper()}\n")
     assert found.autolock
     assert found.cluster.key_id == keys.cluster.key_id
@@ -183,9 +185,9 @@ def test_wrong_and_mistyped_unlock_keys_have_different_error_codes(path: Path) -
     keys = NodeKeys.create(path)
     old = keys.lock()
     new = keys.lock()
-    assert refusal(path, old).code == "security.key.wrong_unlock_key"
+    assert open_error(path, old).code == "security.key.wrong_unlock_key"
     for mistyped in (new[:-1], new + "a", new.replace(new[20], "b" if new[20] != "b" else "c", 1), "hello", "0189", "ä"):
-        refused = refusal(path, mistyped)
+        refused = open_error(path, mistyped)
         assert refused.code == "security.key.bad_unlock_key"
         assert mistyped not in str(refused)
 
@@ -193,7 +195,7 @@ def test_wrong_and_mistyped_unlock_keys_have_different_error_codes(path: Path) -
 def test_key_file_stays_locked_until_autolock_is_turned_off(path: Path) -> None:
     unlock_key = NodeKeys.create(path).lock()
     keys = NodeKeys.open(path, unlock_key)
-    assert refusal(path).code == "security.key.locked"
+    assert open_error(path).code == "security.key.locked"
     keys.rotate_key_encryption_key()
     assert NodeKeys.open(path).log.current.key_id == keys.log.current.key_id
 

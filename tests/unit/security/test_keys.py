@@ -46,10 +46,10 @@ def test_sealer_never_reuses_a_nonce() -> None:
 
 
 def test_secret_digest_depends_only_on_the_content_and_the_key() -> None:
-    name = KEY.name_secret(b"hunter2")
-    assert name == RootKey(b"k" * 32).name_secret(b"hunter2")
-    assert name != KEY.name_secret(b"hunter3")
-    assert name != OTHER.name_secret(b"hunter2")
+    name = KEY.secret_digest(b"hunter2")
+    assert name == RootKey(b"k" * 32).secret_digest(b"hunter2")
+    assert name != KEY.secret_digest(b"hunter3")
+    assert name != OTHER.secret_digest(b"hunter2")
     assert len(name) == 32
 
 

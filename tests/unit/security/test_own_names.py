@@ -36,6 +36,6 @@ def test_internal_ca_certificate_for_a_public_domain_fails_verification() -> Non
 
 
 def test_only_hosts_under_reserved_tlds_use_the_internal_ca() -> None:
-    assert [names.is_own(host) for host in ("a.test", "wiki.internal", "localhost", "a.example.com", "latest")] == [
+    assert [names.is_private_name(host) for host in ("a.test", "wiki.internal", "localhost", "a.example.com", "latest")] == [
         True
     ] * 3 + [False] * 2

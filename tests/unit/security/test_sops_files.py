@@ -11,7 +11,7 @@ import pytest
 from stackd.base.errors import StackdError
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile, encrypt
-from stackd.security.sops.metadata import Rules
+from stackd.security.sops.metadata import EncryptionRules
 
 NOW = "2026-05-01T12:00:00Z"
 LATER = "2026-05-02T12:00:00Z"
@@ -48,37 +48,37 @@ BINARY = bytes(range(256)) * 3
 FILES = {"db.yaml": YAML, "db.json": JSON, "db.env": DOTENV, "db.ini": INI, "db.key": BINARY}
 
 
-def made(name: str, content: bytes | None = None, **rules: object) -> bytes:
+def encrypted(name: str, content: bytes | None = None, **rules: object) -> bytes:
     content = FILES[name] if content is None else content
-    wanted = Rules(**rules) if rules else None
+    wanted = EncryptionRules(**rules) if rules else None
     return encrypt(content, name, [age.recipient_of(ME), age.recipient_of(OTHER)], NOW, wanted)
 
 
-def opened(data: bytes, name: str, identity: str = ME) -> bytes:
+def decrypted(data: bytes, name: str, identity: str = ME) -> bytes:
     file = EncryptedFile(data, name)
     key = file.data_key([identity])
     assert key is not None
     return file.open(key).content
 
 
-def refused(data: bytes, name: str) -> StackdError:
+def decryption_error(data: bytes, name: str) -> StackdError:
     with pytest.raises(StackdError) as caught:
-        opened(data, name)
+        decrypted(data, name)
     return caught.value
 
 
 @pytest.mark.parametrize("name", FILES)
 def test_sops_file_can_be_decrypted_only_by_its_recipients(name: str) -> None:
-    data = made(name)
+    data = encrypted(name)
     assert b"hunter2" not in data
     assert EncryptedFile(data, name).data_key([age.new_identity()]) is None
     for identity in (ME, OTHER):
-        assert opened(data, name, identity) == FILES[name]
+        assert decrypted(data, name, identity) == FILES[name]
 
 
 @pytest.mark.parametrize("name", FILES)
 def test_sops_file_keeps_keys_and_unencrypted_values_readable(name: str) -> None:
-    data = made(name)
+    data = encrypted(name)
     assert name != "db.yaml" or b'plain_unencrypted: [1, "two", {three: 3}]\n' in data
     if name != "db.key":
         assert re.search(rb"password|PASSWORD", data)
@@ -86,19 +86,19 @@ def test_sops_file_keeps_keys_and_unencrypted_values_readable(name: str) -> None
 
 @pytest.mark.parametrize("name", FILES)
 def test_editing_a_sops_file_keeps_the_ciphertext_of_unchanged_values(name: str) -> None:
-    data = made(name)
+    data = encrypted(name)
     file = EncryptedFile(data, name)
     key = file.data_key([ME])
     assert key is not None
     before = file.open(key).content
-    after = file.changed(key, before.replace(b"hunter2", b"hunter3"), LATER)
-    assert opened(after, name) == before.replace(b"hunter2", b"hunter3")
+    after = file.with_content(key, before.replace(b"hunter2", b"hunter3"), LATER)
+    assert decrypted(after, name) == before.replace(b"hunter2", b"hunter3")
     different = [(old, new) for old, new in zip(data.splitlines(), after.splitlines(), strict=True) if old != new]
     assert len(different) == (2 if name == "db.key" else 3), "the value, the time and the checksum"
 
 
 def test_decrypted_sops_values_are_available_by_dotted_key_path() -> None:
-    file = EncryptedFile(made("db.yaml"), "db.yaml")
+    file = EncryptedFile(encrypted("db.yaml"), "db.yaml")
     values = file.open(file.data_key([ME]) or b"").values
     assert values["db.password"] == b"hunter2"
     assert (values["db.port"], values["db.on"], values["db.ratio"]) == (b"5432", b"true", b"0.5")
@@ -119,73 +119,73 @@ def test_decrypted_sops_values_are_available_by_dotted_key_path() -> None:
 def test_sops_suffix_and_regex_rules_select_the_encrypted_values(
     rules: dict[str, str], legible: set[str], sealed_only: bool
 ) -> None:
-    data = made("db.yaml", mac_only_encrypted=sealed_only, **rules)
+    data = encrypted("db.yaml", mac_only_encrypted=sealed_only, **rules)
     assert all(line.encode() in data for line in legible)
     assert b"hunter2" not in data
-    assert opened(data, "db.yaml") == YAML
+    assert decrypted(data, "db.yaml") == YAML
     changed = data.replace(b"user: shop", b"user: evil")
     if sealed_only:
-        assert b"user: evil" in opened(changed, "db.yaml")
+        assert b"user: evil" in decrypted(changed, "db.yaml")
     else:
-        assert refused(changed, "db.yaml").code == "secret.file.changed"
+        assert decryption_error(changed, "db.yaml").code == "secret.file.changed"
 
 
 def test_sops_plaintext_value_that_must_be_encrypted_is_rejected_with_mac_only_encrypted() -> None:
-    data = made("db.yaml", mac_only_encrypted=True, encrypted_regex="^(password|more)$")
+    data = encrypted("db.yaml", mac_only_encrypted=True, encrypted_regex="^(password|more)$")
     added = data.replace(b"db:\n", b"db:\n    more: evil\n")
-    error = refused(added, "db.yaml")
+    error = decryption_error(added, "db.yaml")
     assert error.code == "secret.file.changed"
     assert (error.position and error.position.line) == 3
     assert "evil" not in error.message
 
 
-LINES = [number for number, line in enumerate(made("db.yaml").splitlines()) if b"ENC[" in line and b"mac:" not in line]
+LINES = [number for number, line in enumerate(encrypted("db.yaml").splitlines()) if b"ENC[" in line and b"mac:" not in line]
 
 
 @pytest.mark.parametrize("number", LINES)
 def test_sops_file_with_a_value_removed_is_rejected(number: int) -> None:
-    lines = made("db.yaml").splitlines(keepends=True)
+    lines = encrypted("db.yaml").splitlines(keepends=True)
     is_comment = b"#ENC" in lines[number] and b": ENC" not in lines[number]
     data = b"".join((*lines[:number], *lines[number + 1 :]))
     if is_comment:
-        assert b"hunter2" in opened(data, "db.yaml")
+        assert b"hunter2" in decrypted(data, "db.yaml")
     else:
-        assert refused(data, "db.yaml").code == "secret.file.changed"
+        assert decryption_error(data, "db.yaml").code == "secret.file.changed"
 
 
 def test_sops_value_moved_to_another_key_is_rejected_with_its_line() -> None:
-    lines = made("db.yaml").splitlines(keepends=True)
+    lines = encrypted("db.yaml").splitlines(keepends=True)
     user, password = (next(line for line in lines if line.strip().startswith(name)) for name in (b"user", b"password"))
     stolen = password.split(b"ENC[")[0] + b"ENC[" + user.split(b"ENC[")[1]
     data = b"".join(lines).replace(password, stolen)
-    error = refused(data, "db.yaml")
+    error = decryption_error(data, "db.yaml")
     assert (error.code, error.position and error.position.line) == ("secret.file.changed", 4)
     assert '"db.password"' in error.message
 
 
 def test_sops_file_with_swapped_list_items_is_rejected() -> None:
-    data = made("db.yaml")
+    data = encrypted("db.yaml")
     first, second = re.findall(rb"- (ENC\[[^\n]*)\n", data)[:2]
     data = data.replace(first, b"?").replace(second, first).replace(b"?", second)
-    assert refused(data, "db.yaml").code == "secret.file.changed"
+    assert decryption_error(data, "db.yaml").code == "secret.file.changed"
 
 
 @pytest.mark.parametrize("name", FILES)
 def test_sops_file_truncated_at_any_offset_is_rejected(name: str) -> None:
-    data = made(name)
+    data = encrypted(name)
     start = data.index(b"ENC[") + 30
     last = data.rindex(b",tag:")  # the MAC's tag; the rest of the file does not affect the values
     for end in range(start, last, 97):
-        assert refused(data[:end], name).code in ("secret.file.damaged", "secret.file.changed", "spec.yaml.syntax")
+        assert decryption_error(data[:end], name).code in ("secret.file.damaged", "secret.file.changed", "spec.yaml.syntax")
 
 
 def test_sops_value_replayed_from_an_older_version_of_the_file_is_rejected() -> None:
-    data = made("db.yaml")
+    data = encrypted("db.yaml")
     file = EncryptedFile(data, "db.yaml")
     key = file.data_key([ME]) or b""
-    after = file.changed(key, file.open(key).content.replace(b"hunter2", b"hunter3"), LATER)
+    after = file.with_content(key, file.open(key).content.replace(b"hunter2", b"hunter3"), LATER)
     old, new = (next(line for line in one.splitlines() if b"password" in line) for one in (data, after))
-    assert refused(after.replace(new, old), "db.yaml").code == "secret.file.changed"
+    assert decryption_error(after.replace(new, old), "db.yaml").code == "secret.file.changed"
 
 
 @pytest.mark.parametrize(
@@ -210,15 +210,15 @@ def test_unsupported_or_invalid_sops_metadata_is_rejected_with_the_reason(
 
 
 def test_sops_regex_rule_with_catastrophic_backtracking_is_not_evaluated() -> None:
-    data = made("db.yaml", mac_only_encrypted=True, encrypted_regex="^password$")
+    data = encrypted("db.yaml", mac_only_encrypted=True, encrypted_regex="^password$")
     evil = data.replace(b"^password$", b"^(p+)+$").replace(b"user:", b"p" * 40 + b"x:")
-    assert refused(evil, "db.yaml").code == "secret.file.unsupported"
+    assert decryption_error(evil, "db.yaml").code == "secret.file.unsupported"
 
 
 def test_encrypting_an_already_encrypted_sops_file_fails() -> None:
     for name in FILES:
         with pytest.raises(StackdError, match="already"):
-            made(name, made(name))
+            encrypted(name, encrypted(name))
 
 
 @pytest.mark.parametrize(
@@ -227,7 +227,7 @@ def test_encrypting_an_already_encrypted_sops_file_fails() -> None:
 )
 def test_yaml_that_sops_cannot_represent_is_rejected_with_its_line(text: bytes, line: int) -> None:
     with pytest.raises(StackdError) as caught:
-        made("db.yaml", text)
+        encrypted("db.yaml", text)
     assert caught.value.code == "secret.file.damaged"
     assert caught.value.position is not None
     assert caught.value.position.line == line

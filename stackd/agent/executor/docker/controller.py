@@ -35,7 +35,7 @@ from stackd.agent.executor.templates import expanded
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
-from stackd.base.texts import both_ends
+from stackd.base.texts import truncate_middle
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import ContainerSpec
@@ -424,7 +424,7 @@ class DockerController:
     async def _end_unhealthy(self, watched: Watched) -> Exit:
         """Stop an unhealthy container. The exit error includes the last health check output, which would otherwise be lost."""
         container = await self._own.look(watched)
-        probe = both_ends(container.last_probe, PROBE_CHARACTERS) if container is not None else ""
+        probe = truncate_middle(container.last_probe, PROBE_CHARACTERS) if container is not None else ""
         self._cause = f"unhealthy container: {probe}" if probe else "unhealthy container"
         await self.stop()
         return await self._exit(watched)

@@ -27,7 +27,7 @@ import tarfile
 
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.rootfs import users
-from stackd.content.copies import Unfit, base_of, pack, unpack
+from stackd.content.copies import InvalidArchive, archive_base_name, pack, unpack
 from stackd.images import userns
 
 STAT = "X-Docker-Container-Path-Stat"
@@ -56,7 +56,7 @@ def main(pid: int, root: str, method: str, path: str, options: tuple[str, ...]) 
             _answer(200)
             return
         found = os.lstat(place)
-    except (Unfit, LookupError, tarfile.TarError, EOFError) as error:
+    except (InvalidArchive, LookupError, tarfile.TarError, EOFError) as error:
         _answer(400, why=str(error))
         return
     except OSError as error:
@@ -64,7 +64,7 @@ def main(pid: int, root: str, method: str, path: str, options: tuple[str, ...]) 
         return
     _answer(200, {STAT: _told(place, found), "Content-Type": "application/x-tar"})
     if method == "GET":
-        pack(place, base_of(place), sys.stdout.buffer)
+        pack(place, archive_base_name(place), sys.stdout.buffer)
 
 
 def _put(place: str, options: tuple[str, ...], *, has_users: bool) -> None:
@@ -111,7 +111,7 @@ def _told(path: str, found: os.stat_result) -> str:
         mode |= 1 << place if found.st_mode & bit else 0
     moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(found.st_mtime))
     target = os.path.realpath(path) if stat.S_ISLNK(found.st_mode) else ""
-    told = {"name": base_of(path), "size": found.st_size, "mode": mode, "mtime": moment, "linkTarget": target}
+    told = {"name": archive_base_name(path), "size": found.st_size, "mode": mode, "mtime": moment, "linkTarget": target}
     return base64.b64encode(json.dumps(told).encode()).decode()
 
 

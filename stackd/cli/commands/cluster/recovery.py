@@ -13,7 +13,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.transport.paths import default_data_dir
 from stackd.api.views import rfc3339
 from stackd.base.errors import Refused, StackdError
-from stackd.base.sizes import binary_size
+from stackd.base.sizes import format_binary_size
 from stackd.cli.commands.cluster.unlock import ask_unlock_key
 from stackd.cli.commands.host.daemon import DATA_DIR, DOCKER_HOST, EXECUTOR
 from stackd.cli.core.invocation import Invocation, pass_invocation
@@ -52,7 +52,7 @@ def backup(invocation: Invocation, file: Path, data_dir: Path | None) -> None:
 
         with invocation.daemon() as daemon:
             store_backup(file, (piece.data for piece in daemon.stream(BACKUP, Empty())))
-    click.echo(f"{file} ({binary_size(file.stat().st_size)})")
+    click.echo(f"{file} ({format_binary_size(file.stat().st_size)})")
 
 
 @click.command(

@@ -33,7 +33,7 @@ from stackd.api.local_images import (
     RemoveImageRequest,
 )
 from stackd.api.rpc.method import Empty
-from stackd.base.sizes import binary_size
+from stackd.base.sizes import format_binary_size
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, own_host_option
@@ -195,7 +195,9 @@ def prune(invocation: Invocation, loaded: bool) -> None:
         return
     for name in pruned.images:
         click.echo(name)
-    click.echo(f"{count(len(pruned.images), 'image')} removed, {binary_size(pruned.freed_bytes) or '0B'} freed", err=True)
+    click.echo(
+        f"{count(len(pruned.images), 'image')} removed, {format_binary_size(pruned.freed_bytes) or '0B'} freed", err=True
+    )
     if kept := [one.name for one in left if one.loaded and not (one.used_by or one.ended)]:
         click.echo(f"Kept images loaded from archives: {', '.join(kept)}. Use --all to remove them.", err=True)
 
@@ -212,7 +214,7 @@ def _print_brought(invocation: Invocation, progress: Iterator[ImageProgress]) ->
 
 
 def _pushed_table(images: Sequence[PushedImageView], now: Instant) -> str:
-    rows = [(one.name, binary_size(one.size_bytes), ago(one.pushed_at, now)) for one in images]
+    rows = [(one.name, format_binary_size(one.size_bytes), ago(one.pushed_at, now)) for one in images]
     return table(("NAME", "SIZE", "PUSHED"), rows)
 
 
@@ -225,7 +227,7 @@ def _users(image: ImageView) -> str:
 
 def _table(images: Sequence[ImageView], now: Instant) -> str:
     rows = [
-        (one.name, one.id[:SHORT_ID], one.platform, binary_size(one.size_bytes), ago(one.used_at, now), _users(one))
+        (one.name, one.id[:SHORT_ID], one.platform, format_binary_size(one.size_bytes), ago(one.used_at, now), _users(one))
         for one in images
     ]
     return table(("NAME", "ID", "PLATFORM", "SIZE", "LAST USED", "USED BY"), rows)

@@ -15,7 +15,7 @@ import click
 from stackd.api.content import PIECE_BYTES, SEND_CONTENT, SendContentRequest
 from stackd.api.local_images import SAVE_IMAGE, SaveImageRequest
 from stackd.base.errors import NotFound, StackdError
-from stackd.base.sizes import binary_size
+from stackd.base.sizes import format_binary_size
 from stackd.cli.core.invocation import Daemon, Invocation
 
 _TELL_SHARE = 10
@@ -98,5 +98,5 @@ def send(invocation: Invocation, daemon: Daemon, file: BinaryIO) -> str:
         arrived = daemon.call(SEND_CONTENT, piece).arrived_bytes
         if invocation.live and (share := _TELL_SHARE * arrived // size) > told:
             told = share
-            click.echo(f"sent {binary_size(arrived)} of {binary_size(size)}", err=True)
+            click.echo(f"sent {format_binary_size(arrived)} of {format_binary_size(size)}", err=True)
     return digest

@@ -41,9 +41,9 @@ def keygen(invocation: Invocation, show: bool, new: bool, path: str | None) -> N
         elif path is None:
             found = daemon.call(ADD_FILE_KEY, AddFileKeyRequest(only_first=not new))
         else:
-            from stackd.security.age import identities_in
+            from stackd.security.age import parse_identities
 
-            for identity in identities_in(content_of(path).decode(errors="replace")):
+            for identity in parse_identities(content_of(path).decode(errors="replace")):
                 found = daemon.call(ADD_FILE_KEY, AddFileKeyRequest(identity=identity))
     if invocation.as_json:
         click.echo(list_document("FileKeyList", found.items))
@@ -110,7 +110,7 @@ def edit(invocation: Invocation, path: Path) -> None:
         before = file.open(key).content
 
         def sealed(text: bytes) -> bytes:
-            return file.changed(key, text, now(invocation))
+            return file.with_content(key, text, now(invocation))
     else:
         asked, before = asked_for(invocation, path), b""
 

@@ -26,8 +26,8 @@ from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.invocation import Invocation
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile, encrypt
-from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, Rules
-from stackd.security.sops.policy import FILE, Wanted, wanted
+from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, EncryptionRules
+from stackd.security.sops.policy import FILE, CreationRule, find_creation_rule
 from stackd.spec.encrypted import is_encrypted
 from stackd.util.files import write_atomic
 
@@ -39,7 +39,7 @@ def now(invocation: Invocation) -> str:
     return datetime.fromtimestamp(invocation.now() // 10**9, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def asked_for(invocation: Invocation, path: Path) -> Wanted:
+def asked_for(invocation: Invocation, path: Path) -> CreationRule:
     """Return the recipients and rules for `path` from the repository's `.sops.yaml`. By default, encrypt all values for the
     cluster.
     """
@@ -47,11 +47,13 @@ def asked_for(invocation: Invocation, path: Path) -> Wanted:
     for folder in full.parents:
         config = folder / FILE
         if config.is_file():
-            found = wanted(config.read_bytes(), os.path.relpath(config), posixpath.join(*full.relative_to(folder).parts))
+            found = find_creation_rule(
+                config.read_bytes(), os.path.relpath(config), posixpath.join(*full.relative_to(folder).parts)
+            )
             if found is not None:
                 return found
             break
-    return Wanted((cluster_key(invocation),), Rules(unencrypted_suffix=UNENCRYPTED_SUFFIX), is_policy=False)
+    return CreationRule((cluster_key(invocation),), EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX), is_policy=False)
 
 
 def encrypted(invocation: Invocation, content: bytes, path: Path, others: Sequence[str]) -> tuple[bytes, tuple[str, ...]]:
@@ -65,11 +67,11 @@ def encrypted(invocation: Invocation, content: bytes, path: Path, others: Sequen
         recipients = tuple(dict.fromkeys((*asked.recipients, *others)))
         return encrypt(content, str(path), recipients, now(invocation), asked.rules), recipients
     file = EncryptedFile(content, str(path))
-    present = () if asked.is_policy else file.about.recipients
+    present = () if asked.is_policy else file.metadata.recipients
     recipients = tuple(dict.fromkeys((*present, *asked.recipients, *others)))
-    if set(recipients) == set(file.about.recipients):
+    if set(recipients) == set(file.metadata.recipients):
         return content, recipients
-    return file.for_others(data_key(invocation, file), recipients, now(invocation)), recipients
+    return file.reencrypt_for(data_key(invocation, file), recipients, now(invocation)), recipients
 
 
 def cluster_key(invocation: Invocation) -> str:
@@ -89,7 +91,7 @@ def data_key(invocation: Invocation, file: EncryptedFile) -> bytes:
     if own is not None:
         return own
     with invocation.daemon() as daemon:
-        return daemon.call(OPEN_FILE_KEY, OpenFileKeyRequest(messages=file.about.messages)).key
+        return daemon.call(OPEN_FILE_KEY, OpenFileKeyRequest(messages=file.metadata.encrypted_keys)).key
 
 
 def _own_identities(environment: Mapping[str, str]) -> Iterator[str]:
@@ -97,11 +99,11 @@ def _own_identities(environment: Mapping[str, str]) -> Iterator[str]:
     directory.
     """
     if key := environment.get("SOPS_AGE_KEY"):
-        yield from age.identities_in(key)
+        yield from age.parse_identities(key)
     home = environment.get("XDG_CONFIG_HOME") or os.path.join(environment.get("HOME", ""), ".config")
     for path in (environment.get("SOPS_AGE_KEY_FILE"), os.path.join(home, "sops", "age", "keys.txt")):
         if path and os.path.isfile(path):
-            yield from age.identities_in(Path(path).read_text(errors="replace"))
+            yield from age.parse_identities(Path(path).read_text(errors="replace"))
 
 
 def edited(content: bytes, name: str, environment: Mapping[str, str]) -> bytes:

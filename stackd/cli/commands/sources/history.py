@@ -10,7 +10,7 @@ import click
 from stackd.api.control.revisions import EvidenceView, RevisionChangeView, RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.base.errors import NotFound
-from stackd.base.sizes import clock_time
+from stackd.base.sizes import format_short_duration
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
@@ -89,7 +89,7 @@ def _together(others: int) -> str:
 
 
 def _duration(revision: RevisionView) -> str:
-    return "" if revision.duration_seconds is None else clock_time(revision.duration_seconds)
+    return "" if revision.duration_seconds is None else format_short_duration(revision.duration_seconds)
 
 
 def revision_page(revision: RevisionView, now: Instant, earlier: Sequence[RevisionView] = ()) -> str:

@@ -8,7 +8,7 @@ import click
 
 from stackd.api.control.revisions import DIFF, GO_BACK, DiffRequest, GoBackRequest, GoneBack
 from stackd.api.control.service import SERVICES, ListRequest
-from stackd.base.sizes import clock_time
+from stackd.base.sizes import format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.history import change_line
 from stackd.cli.core.invocation import Invocation, pass_invocation
@@ -77,7 +77,7 @@ def rollback(invocation: Invocation, revision: str, source: str, approve_prune: 
     if invocation.as_json:
         click.echo(document("RollbackResult", {"changed": done.changed, "left": done.left, "revision": done.revision}))
     elif not detach:
-        click.echo(f"Converged: {count(len(done.services), 'service')} in {clock_time(time.monotonic() - started)}.")
+        click.echo(f"Converged: {count(len(done.services), 'service')} in {format_short_duration(time.monotonic() - started)}.")
 
 
 def _stored(done: GoneBack) -> str:

@@ -23,7 +23,7 @@ from stackd.api.control.service import (
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView
 from stackd.base.errors import Refused, StackdError
-from stackd.base.sizes import clock_time
+from stackd.base.sizes import format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offered, replaced
 from stackd.cli.commands.takeover.from_swarm import SwarmMove
@@ -217,4 +217,4 @@ def _print_result(invocation: Invocation, response: ApplyResponse, *, waited: fl
     if waited is None:
         click.echo(f"Revision {response.revision[:12]}: deploying {services}." if response.changed else "Unchanged.")
     else:
-        click.echo(f"Converged: {services} in {clock_time(waited)}.")
+        click.echo(f"Converged: {services} in {format_short_duration(waited)}.")

@@ -19,7 +19,7 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.cli.commands.tasks.requests import Answer, asked
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option
-from stackd.content.copies import Unfit, base_of, pack, unpack
+from stackd.content.copies import InvalidArchive, archive_base_name, pack, unpack
 
 _STAT = "X-Docker-Container-Path-Stat"
 _IS_FOLDER = 1 << 31
@@ -57,7 +57,7 @@ def copy(invocation: Invocation, follow_link: bool, source: str, target: str) ->
             said = (
                 _out(daemon, name, inside, target, follow_link) if name else _into(daemon, source, other, outside, follow_link)
             )
-        except Unfit as error:
+        except InvalidArchive as error:
             raise Refused("copy.unfit", str(error)) from error
         except (tarfile.TarError, EOFError) as error:
             raise StackdError("copy.broken", f"the archive is truncated or corrupt: {error}") from error
@@ -88,7 +88,7 @@ def _told(answer: Answer) -> dict[str, Any]:
 
 
 def _out(daemon: Daemon, name: str, path: str, target: str, follow_link: bool) -> str:
-    called = base_of(path)
+    called = archive_base_name(path)
     if follow_link and (link := _look(daemon, name, path).get("linkTarget")):
         path = str(link)
     with asked(daemon, name, TaskRequest("GET", "archive", {"path": path})) as answer:
@@ -99,7 +99,9 @@ def _out(daemon: Daemon, name: str, path: str, target: str, follow_link: bool) -
             sys.stdout.buffer.flush()
             return f"copied from {answer.task}"
         folder, new = _landing(target, called, is_folder=bool(found["mode"] & _IS_FOLDER))
-        count = unpack(BufferedReader(_Pieces(answer.body()), _CHUNK), folder, renamed=(base_of(path), new) if new else None)
+        count = unpack(
+            BufferedReader(_Pieces(answer.body()), _CHUNK), folder, renamed=(archive_base_name(path), new) if new else None
+        )
         return f"copied {_entries(count)} from {answer.task}"
 
 
@@ -117,7 +119,7 @@ def _landing(target: str, called: str, *, is_folder: bool) -> tuple[str, str]:
 
 def _into(daemon: Daemon, source: str, name: str, path: str, follow_link: bool) -> str:
     place = os.path.realpath(source) if follow_link and not source.endswith("/.") else source
-    called = base_of(os.path.abspath(source) if source.endswith("..") else source)
+    called = archive_base_name(os.path.abspath(source) if source.endswith("..") else source)
     if source != _STREAM:
         os.lstat(place)
         path, called = _landing_inside(daemon, name, path, called, is_folder=os.path.isdir(place))

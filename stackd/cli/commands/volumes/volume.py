@@ -28,7 +28,7 @@ from stackd.api.control.service import (
 from stackd.api.rpc.method import Empty
 from stackd.api.views import BackupView
 from stackd.base.errors import NotFound
-from stackd.base.sizes import binary_size, clock_time
+from stackd.base.sizes import format_binary_size, format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -147,11 +147,9 @@ def backup(invocation: Invocation, name: str, to: str, node: str, before: str, s
 
 
 def _in_words(made: BackupView) -> str:
-    new = f"{binary_size(made.added_bytes)} new" if made.added_bytes else "nothing new"
-    held = f"paused for {clock_time(made.held_seconds)}" if made.held_seconds else "not paused"
-    return (
-        f"{made.volume}: snapshot {made.snapshot} in {made.target} ({binary_size(made.size_bytes) or 'empty'}, {new}, {held})"
-    )
+    new = f"{format_binary_size(made.added_bytes)} new" if made.added_bytes else "nothing new"
+    held = f"paused for {format_short_duration(made.held_seconds)}" if made.held_seconds else "not paused"
+    return f"{made.volume}: snapshot {made.snapshot} in {made.target} ({format_binary_size(made.size_bytes) or 'empty'}, {new}, {held})"
 
 
 def _wait(invocation: Invocation, daemon: Daemon, name: str, timeout: Duration) -> None:

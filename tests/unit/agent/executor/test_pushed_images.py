@@ -13,7 +13,7 @@ import pytest
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.base.errors import TaskFault, Unavailable
 from stackd.base.time import Instant
-from stackd.content.carrier import Carrier, Piece
+from stackd.content.carrier import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
 from stackd.engine.state.values import PushedImage
 from tests.support.builders.docker import a_context
@@ -24,16 +24,16 @@ CONTENT = hashlib.sha256(ARCHIVE).hexdigest()
 WEB = PushedImage(name="shop/web:1", content=CONTENT, size_bytes=10, pushed_at=Instant(1), ids=("0" * 64,))
 
 
-def carrier(tmp_path: Path, *, is_there: bool = True) -> Carrier:
-    async def fetch(digest: str, offset: int) -> AsyncGenerator[Piece]:
+def carrier(tmp_path: Path, *, is_there: bool = True) -> ContentFetcher:
+    async def fetch(digest: str, offset: int) -> AsyncGenerator[ContentChunk]:
         if not is_there:
             raise Unavailable("content.nowhere", "no manager can be asked")
-        yield Piece(ARCHIVE[offset:], len(ARCHIVE))
+        yield ContentChunk(ARCHIVE[offset:], len(ARCHIVE))
 
-    return Carrier(ContentStore(tmp_path / "content"), fetch)
+    return ContentFetcher(ContentStore(tmp_path / "content"), fetch)
 
 
-def prepared(engine: FakeEngine, tmp_path: Path, carrier: Carrier, *, is_manager: bool = False, tasks: int = 1) -> None:
+def prepared(engine: FakeEngine, tmp_path: Path, carrier: ContentFetcher, *, is_manager: bool = False, tasks: int = 1) -> None:
     """Prepare tasks that use the pushed image, on a new executor."""
 
     async def main() -> None:

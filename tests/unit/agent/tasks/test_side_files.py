@@ -12,7 +12,7 @@ import pytest
 from stackd.agent.tasks.mounted_files import FetchedFiles
 from stackd.base.errors import Retry, StackdError, Unavailable
 from stackd.content.archive import pack
-from stackd.content.carrier import Carrier, Piece
+from stackd.content.carrier import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
 from stackd.spec.files import PackedFile
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
@@ -24,14 +24,14 @@ class Node:
     def __init__(self, root: Path, *, is_manager: bool = False) -> None:
         self.manager = ContentStore(root / "manager")
         self.store = ContentStore(root / "content")
-        self.files = FetchedFiles(root / "files", Carrier(self.store, self._fetch), lambda: is_manager)
+        self.files = FetchedFiles(root / "files", ContentFetcher(self.store, self._fetch), lambda: is_manager)
         self.is_away = False
 
-    async def _fetch(self, digest: str, offset: int) -> AsyncGenerator[Piece]:
+    async def _fetch(self, digest: str, offset: int) -> AsyncGenerator[ContentChunk]:
         if self.is_away:
             raise Unavailable("content.nowhere", "no manager answers")
         data = self.manager.path(digest).read_bytes()
-        yield Piece(data[offset:], len(data))
+        yield ContentChunk(data[offset:], len(data))
 
     def spec(self, text: str) -> TaskSpec:
         """Return the spec of a task that mounts a directory whose index.html contains `text`."""

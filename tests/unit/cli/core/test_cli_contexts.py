@@ -14,7 +14,7 @@ from stackd.base.errors import NotFound, StackdError
 from stackd.base.time import HOUR, Duration, Instant
 from stackd.cli.core.contexts import Context, context_path, encode_context, encode_token, load_context, read_context
 from stackd.engine.state.values import UserRole
-from stackd.security.authority import Authority
+from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeKey, UserIdentity
 from tests.support.fakes.cli_runner import NOW, Stackd
 from tests.support.fakes.control_service import a_rotation
@@ -25,7 +25,7 @@ SOCKET = "unix:///run/stackd.sock"
 @pytest.fixture(scope="module")
 def ann() -> Context:
     """Return a context whose certificate is valid for one hour from the tests' fixed time."""
-    signer, key = Authority.create(NOW), NodeKey.create()
+    signer, key = CertificateAuthority.create(NOW), NodeKey.create()
     identity = UserIdentity("ann", UserRole.VIEWER, "cluster1")
     certificate = signer.issue(key.request(), identity, NOW, Duration(HOUR))
     return Context(

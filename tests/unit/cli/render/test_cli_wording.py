@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.base.sizes import binary_size, clock_time
+from stackd.base.sizes import format_binary_size, format_short_duration
 from stackd.cli.render.formats import both_ends, shortened, table
 from stackd.cli.render.humanize import about, ago, count, ports
 from tests.support.fakes.cli_runner import NOW
@@ -41,14 +41,14 @@ def test_ago_treats_a_future_time_as_now() -> None:
 
 @pytest.mark.parametrize(("seconds", "words"), [(0.42, "0.4s"), (12.3, "12s"), (59.7, "1m0s"), (100, "1m40s"), (7500, "2h5m")])
 def test_clock_time_formats_compact_durations(seconds: float, words: str) -> None:
-    assert clock_time(seconds) == words
+    assert format_short_duration(seconds) == words
 
 
 @pytest.mark.parametrize(
     ("size", "words"), [(0, ""), (512, "512B"), (64 * 1024**2, "64MiB"), (8350000000, "7.777GiB"), (2 * 1024**4, "2TiB")]
 )
 def test_binary_size_formats_byte_counts(size: int, words: str) -> None:
-    assert binary_size(size) == words
+    assert format_binary_size(size) == words
 
 
 def test_count_pluralizes_its_noun() -> None:

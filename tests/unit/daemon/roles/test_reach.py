@@ -10,14 +10,14 @@ from stackd.daemon.roles.manager_client import Reach
 from stackd.daemon.state.data_dir import Home
 from stackd.daemon.state.identity import new_identity
 from stackd.engine.state.values import Role
-from stackd.security.authority import Authority
+from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey
 
 NOW = Instant(1_800_000_000 * SECOND)
 
 
 def test_configured_manager_addresses_stay_in_use_alongside_published_ones(tmp_path: Path) -> None:
-    home, authority, key = Home(tmp_path), Authority.create(NOW), NodeKey.create()
+    home, authority, key = Home(tmp_path), CertificateAuthority.create(NOW), NodeKey.create()
     identity = new_identity(random.Random(1), "process")
     named = NodeIdentity(identity.node_id, Role.WORKER, identity.cluster_id)
     home.enter(identity, authority.issue(key.request(), named, NOW), key, authority.root.pem, NOW)

@@ -21,7 +21,7 @@ from stackd.daemon.state.data_dir import Home
 from stackd.daemon.state.identity import Identity
 from stackd.engine.state.values import Role
 from stackd.manager.auth.issuer import new_authority
-from stackd.security.authority import Authority
+from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey
 from stackd.security.keys import Purpose, RootKey
 from stackd.simulation.loop import run
@@ -40,7 +40,7 @@ class Node:
     """A node with a certificate, which also acts as its own fake manager client."""
 
     def __init__(self, path: Path) -> None:
-        self.authority = Authority.create(BEGIN)
+        self.authority = CertificateAuthority.create(BEGIN)
         self.roots = self.authority.root.pem
         self.role = Role.WORKER
         self.home = Home(path)
@@ -171,7 +171,7 @@ def test_certificate_that_expired_without_a_leader_is_renewed_once_the_node_can_
 
 def test_new_ca_roots_from_a_manager_are_trusted_immediately(node: Node) -> None:
     async def story() -> None:
-        both = node.roots + Authority.create(BEGIN).root.pem
+        both = node.roots + CertificateAuthority.create(BEGIN).root.pem
         node.renewal.heed(Standing(roots=both))
         assert node.credentials.material().roots == both
 

@@ -11,7 +11,7 @@ from stackd.base.ids import NodeId
 from stackd.base.time import HOUR, SECOND, Duration, Instant
 from stackd.daemon.state.credentials import Credentials
 from stackd.engine.state.values import Role
-from stackd.security.authority import Authority
+from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey
 
 NOW = Instant(1_800_000_000 * SECOND)
@@ -20,12 +20,12 @@ MANAGER = NodeIdentity(NodeId("n1"), Role.MANAGER, "cluster1")
 
 
 @pytest.fixture(scope="module")
-def authority() -> Authority:
-    return Authority.create(NOW)
+def authority() -> CertificateAuthority:
+    return CertificateAuthority.create(NOW)
 
 
 @pytest.fixture
-def credentials(tmp_path: Path, authority: Authority) -> Credentials:
+def credentials(tmp_path: Path, authority: CertificateAuthority) -> Credentials:
     key = NodeKey.create()
     return Credentials.create(tmp_path, authority.issue(key.request(), WORKER, NOW), key, authority.root.pem, NOW)
 
@@ -51,7 +51,7 @@ def test_node_key_is_readable_only_by_its_owner(tmp_path: Path, credentials: Cre
 
 
 def test_renewed_certificate_applies_immediately_and_after_a_restart(
-    tmp_path: Path, credentials: Credentials, authority: Authority
+    tmp_path: Path, credentials: Credentials, authority: CertificateAuthority
 ) -> None:
     key = NodeKey.create()
     credentials.renew(authority.issue(key.request(), MANAGER, NOW), key, NOW)
@@ -60,14 +60,14 @@ def test_renewed_certificate_applies_immediately_and_after_a_restart(
 
 
 def test_invalid_renewed_certificate_is_rejected_without_changes(
-    tmp_path: Path, credentials: Credentials, authority: Authority
+    tmp_path: Path, credentials: Credentials, authority: CertificateAuthority
 ) -> None:
     before = credentials.material()
     key, other = NodeKey.create(), NodeKey.create()
     stranger = NodeIdentity(NodeId("n2"), Role.WORKER, "cluster1")
     foreign = NodeIdentity(NodeId("n1"), Role.WORKER, "cluster2")
     good = authority.issue(key.request(), WORKER, NOW)
-    untrusted = Authority.create(NOW).issue(key.request(), WORKER, NOW)
+    untrusted = CertificateAuthority.create(NOW).issue(key.request(), WORKER, NOW)
     expired = authority.issue(key.request(), WORKER, Instant(NOW - 2 * HOUR), Duration(HOUR))
     assert refused(lambda: credentials.renew(good, other, NOW)) == "security.certificate.other_key"
     assert refused(lambda: credentials.renew(untrusted, key, NOW)) == "security.certificate.untrusted"
@@ -78,8 +78,8 @@ def test_invalid_renewed_certificate_is_rejected_without_changes(
     assert credentials.material() == before == Credentials.load(tmp_path).material()
 
 
-def test_updated_ca_roots_survive_a_restart(tmp_path: Path, credentials: Credentials, authority: Authority) -> None:
-    new = authority.cross_sign(Authority.create(NOW))
+def test_updated_ca_roots_survive_a_restart(tmp_path: Path, credentials: Credentials, authority: CertificateAuthority) -> None:
+    new = authority.cross_sign(CertificateAuthority.create(NOW))
     assert credentials.trust(authority.root.pem + new.root.pem)
     assert not credentials.trust(authority.root.pem + new.root.pem)
     key = NodeKey.create()

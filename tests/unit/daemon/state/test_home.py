@@ -15,7 +15,7 @@ from stackd.daemon.state.data_dir import Home, NodeMode
 from stackd.daemon.state.identity import Identity, new_identity
 from stackd.engine.state.values import Role
 from stackd.raft.membership import Membership, decode_membership
-from stackd.security.authority import Authority
+from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeIdentity, NodeKey
 from stackd.security.keys import RootKey
 
@@ -28,7 +28,7 @@ def an_identity() -> Identity:
 
 
 def enter(home: Home, role: Role) -> None:
-    authority, key, identity = Authority.create(NOW), NodeKey.create(), an_identity()
+    authority, key, identity = CertificateAuthority.create(NOW), NodeKey.create(), an_identity()
     named = NodeIdentity(identity.node_id, role, identity.cluster_id)
     home.enter(identity, authority.issue(key.request(), named, NOW), key, authority.root.pem, NOW)
 

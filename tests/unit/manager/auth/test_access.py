@@ -21,7 +21,7 @@ from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
 from stackd.engine.state.view import TABLE_OF
 from stackd.manager.auth.authorization import STREAMS_PER_PERSON, Access
-from stackd.security.identity import Identity, NodeIdentity, Presented, UserIdentity
+from stackd.security.identity import CertificateInfo, Identity, NodeIdentity, UserIdentity
 
 METHOD = {method.full_name: method for method in (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS)}
 
@@ -59,7 +59,7 @@ class State:
 
 
 def a_peer(identity: Identity) -> Peer:
-    return Peer(Presented(identity, serial=1, not_before=Instant(0), not_after=Instant(9), issuer_key="k"), "10.0.0.1")
+    return Peer(CertificateInfo(identity, serial=1, not_before=Instant(0), not_after=Instant(9), issuer_key="k"), "10.0.0.1")
 
 
 def node(name: str, role: Role, cluster: str = "c1") -> Peer:

@@ -21,8 +21,8 @@ from stackd.engine.step import step
 from stackd.manager.auth.issuer import Issuer, new_authority, role_now, roots_of
 from stackd.manager.cluster.join import Joiners
 from stackd.manager.core.peers import Managers
-from stackd.security.authority import Authority as Signer
-from stackd.security.authority import Root
+from stackd.security.authority import CertificateAuthority as Signer
+from stackd.security.authority import RootCertificate
 from stackd.security.identity import NodeIdentity, NodeKey, UserIdentity, read_certificate, verify_certificate
 from stackd.security.keys import KEY_BYTES, Purpose, RootKey
 from stackd.security.tokens import JoinToken
@@ -117,7 +117,7 @@ def test_join_token_grants_its_role_and_pins_the_root(desk: Desk) -> None:
         token = desk.issuer.token(role)
         assert JoinToken.parse(str(token)) == token
         assert desk.issuer.role_of(token.secret) is role
-        assert Root.trusted_by_digest(desk.issuer.roots, token.digest)
+        assert RootCertificate.trusted_by_digest(desk.issuer.roots, token.digest)
     assert desk.issuer.role_of("0" * 25) is None
 
 
@@ -138,7 +138,7 @@ def test_certificate_issued_during_root_rotation_is_valid_under_both_roots(desk:
     for roots in (desk.row.root_pem, rotation.root_pem, after.roots):
         assert verify_certificate(certificate, roots, NOW).issuer_key == rotation.issuer
     assert after.roots == desk.row.root_pem + rotation.root_pem
-    assert after.token(Role.WORKER).digest == Root(desk.row.root_pem).digest
+    assert after.token(Role.WORKER).digest == RootCertificate(desk.row.root_pem).digest
 
 
 def test_user_supplied_root_signs_certificates(desk: Desk) -> None:
@@ -243,7 +243,9 @@ def test_next_certificate_of_a_promoted_node_has_the_manager_role(desk: Desk) ->
 def expired(desk: Desk, key: NodeKey, node_id: str) -> RenewalRequest:
     """Return the renewal request of a node whose certificate expired long ago."""
     identity = NodeIdentity(NodeId(node_id), Role.WORKER, "c1")
-    signer = Signer.load(Root(desk.row.root_pem), SEALER.open(desk.row.sealed_key, b"root key:" + desk.row.issuer.encode()))
+    signer = Signer.load(
+        RootCertificate(desk.row.root_pem), SEALER.open(desk.row.sealed_key, b"root key:" + desk.row.issuer.encode())
+    )
     certificate = signer.issue(key.request(), identity, Instant(NOW - 200 * DAY), Duration(90 * DAY))
     return RenewalRequest(certificate=certificate, request=key.request())
 

@@ -190,7 +190,7 @@ def test_external_secrets_digest_is_filled_into_the_service_spec() -> None:
         await manager.apply(msgspec.structs.replace(stack, services=(user,), externals=(external,)))
         row = manager.view.specs.get(manager.service().spec)
         assert row is not None
-        assert row.spec.container.secrets[0].digest == manager.key.name_secret(PASSWORD)
+        assert row.spec.container.secrets[0].digest == manager.key.secret_digest(PASSWORD)
         assert (await manager.calls.call(SECRETS, Empty(), ANN)).items[0].services == ("shop_web",)
 
     play(story)

@@ -122,7 +122,7 @@ def test_cluster_returns_a_sops_files_data_key_only_if_it_has_the_age_key() -> N
     async def story(manager: LiveManager) -> None:
         data = encrypt(CONTENT, "db.yaml", [await key_of(manager)], NOW)
         file = EncryptedFile(data, "db.yaml")
-        answer = await manager.calls.call(OPEN_FILE_KEY, OpenFileKeyRequest(messages=file.about.messages), ANN)
+        answer = await manager.calls.call(OPEN_FILE_KEY, OpenFileKeyRequest(messages=file.metadata.encrypted_keys), ANN)
         assert file.open(answer.key).content == CONTENT
         assert str(answer.key) not in repr(answer)
         strange = age.encrypt(b"x" * 32, age.recipient_of(age.new_identity()))

@@ -13,7 +13,7 @@ import pytest
 
 from stackd.api.content import ContentsHeld, FetchContentRequest, HoldContentsRequest, SendContentRequest
 from stackd.base.errors import StackdError, Unavailable
-from stackd.content.carrier import Carrier, Piece
+from stackd.content.carrier import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
 from stackd.engine.state.model import SpecRow
 from stackd.engine.state.store import Changes
@@ -37,12 +37,12 @@ class Managers:
         self.all = {name: self._manager(name) for name in self.stores}
 
     def _manager(self, me: str) -> Contents:
-        async def fetch(digest: str, offset: int) -> AsyncGenerator[Piece]:
+        async def fetch(digest: str, offset: int) -> AsyncGenerator[ContentChunk]:
             for name, store in self.stores.items():
                 if name not in {me, *self.away} and store.has(digest):
                     data = store.path(digest).read_bytes()[offset:]
                     for begin in range(0, len(data), 30):
-                        yield Piece(data[begin : begin + 30], offset + len(data))
+                        yield ContentChunk(data[begin : begin + 30], offset + len(data))
                     return
             raise Unavailable("content.nowhere", "nobody has it")
 
@@ -57,7 +57,7 @@ class Managers:
         writer = SimpleNamespace(view=SimpleNamespace(specs=self.specs, cluster=None), listen=self.listeners.append)
         around: Any = SimpleNamespace(me=me, address_of=lambda node: node)
         consensus: Any = SimpleNamespace(members=members)
-        return Contents(Carrier(self.stores[me], fetch), writer, consensus, around, hold)  # type: ignore[arg-type]
+        return Contents(ContentFetcher(self.stores[me], fetch), writer, consensus, around, hold)  # type: ignore[arg-type]
 
     def holders(self) -> list[str]:
         return [name for name, store in self.stores.items() if store.has(NAME)]
