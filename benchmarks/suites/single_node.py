@@ -27,7 +27,7 @@ from stackd.api.transport.client import Client
 from stackd.api.views import ServiceView
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd, wait_until
 
 WAIT_SECONDS = 180.0
@@ -87,7 +87,7 @@ class OurNode:
         self.process.wait(30)
 
     def apply(self, text: str) -> None:
-        loaded = load_stack(text.encode(), Surroundings("bench.yaml", None, DictFiles({}), {}))
+        loaded = load_stack(text.encode(), LoadContext("bench.yaml", None, DictFiles({}), {}))
         self.client.call(APPLY, ApplyRequest(stacks=(loaded.spec,), files=("bench.yaml",)))
 
     def until(self, condition: Callable[[ServiceView], bool]) -> None:

@@ -17,7 +17,7 @@ from pathlib import Path
 from benchmarks.support.figures import figure
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 
 SERVICES = 2000
 STACKS = 200
@@ -68,7 +68,7 @@ def a_usual_file() -> str:
 
 
 def load(text: str) -> None:
-    load_stack(text.encode(), Surroundings("stack.yaml", "bench", DictFiles({}), {}))
+    load_stack(text.encode(), LoadContext("stack.yaml", "bench", DictFiles({}), {}))
 
 
 def whole_command() -> float:

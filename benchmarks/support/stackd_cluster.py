@@ -18,7 +18,7 @@ from stackd.engine.state.values import Availability, Role
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
 from stackd.spec.stack import StackSpec
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 from tests.support.hosts.cluster import Cluster
 
 SERVICE = "bench_web"
@@ -195,4 +195,4 @@ def _all_removed(client: Client) -> bool:
 
 
 def _loaded(text: str) -> StackSpec:
-    return load_stack(text.encode(), Surroundings("bench.yaml", None, DictFiles({}), {})).spec
+    return load_stack(text.encode(), LoadContext("bench.yaml", None, DictFiles({}), {})).spec

@@ -16,12 +16,12 @@ import click
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.cli.core.options import StackSelection
 from stackd.gitops.directory import DirectoryFiles, DirectoryTree
-from stackd.gitops.discovery import find_stack_files, is_override, unread_overrides, without_overrides
+from stackd.gitops.discovery import drop_used_override_warnings, filter_load_problems, find_stack_files, is_override
 from stackd.spec.load import LoadedDocument, LoadedStack, load_document, load_stack
 from stackd.spec.problems import in_file_order
 from stackd.spec.report import format_problems
 from stackd.spec.stack import StackSpec
-from stackd.spec.surroundings import FileText, Surroundings
+from stackd.spec.surroundings import FileText, LoadContext
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +110,7 @@ def check_stacks(selection: StackSelection, environment: Mapping[str, str]) -> F
             problems += _unused_name(selection, loaded.spec.name, loaded.sources.position("name"))
     problems += _named_twice(stacks)
     read = {posixpath.join(posixpath.dirname(stack.path), path) for stack in stacks for path in stack.loaded.side_files}
-    return Findings(len(candidates), tuple(stacks), _each_once(unread_overrides(problems, lambda: read)))
+    return Findings(len(candidates), tuple(stacks), _each_once(drop_used_override_warnings(problems, lambda: read)))
 
 
 def settings_problems(selection: StackSelection, findings: Findings) -> tuple[Problem, ...]:
@@ -119,16 +119,16 @@ def settings_problems(selection: StackSelection, findings: Findings) -> tuple[Pr
     if not roots:
         return ()
     from stackd.gitops.settings import (
-        settings_in,  # lazy import: takes 0.1 s
-        unknown_names,
+        load_settings,  # lazy import: takes 0.1 s
+        warn_unknown_names,
     )
 
     problems: list[Problem] = []
     for root in roots:
-        settings, wrong = settings_in(DirectoryFiles(root))
+        settings, wrong = load_settings(DirectoryFiles(root))
         if not findings.errors:
             files = {stack.spec.name: os.path.relpath(stack.path, root) for stack in findings.stacks}
-            wrong = (*wrong, *unknown_names(settings, files))
+            wrong = (*wrong, *warn_unknown_names(settings, files))
         problems += [_shown_from(root, problem) for problem in wrong]
     return tuple(problems)
 
@@ -165,10 +165,10 @@ def _candidates(selection: StackSelection) -> tuple[list[_Candidate], list[Probl
     return candidates, problems
 
 
-def _surroundings(candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str]) -> Surroundings:
+def _surroundings(candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str]) -> LoadContext:
     """Return the context for loading a stack. Paths are relative to `--project-directory`, or else to the file's directory."""
     folder = selection.project_directory
-    return Surroundings(
+    return LoadContext(
         candidate.shown,
         selection.name or candidate.name,
         candidate.files if folder is None else DirectoryFiles(Path(folder), confined=False),
@@ -276,7 +276,7 @@ def _load(
 def _of_override(candidate: _Candidate, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
     """Adjust the problems of a file that looks like an override. If the user named it explicitly, suggest merging with `-n`."""
     if not candidate.was_named:
-        return without_overrides(candidate.shown, problems)
+        return filter_load_problems(candidate.shown, problems)
     if not is_override(candidate.shown, problems):
         return problems
     hint = "use -n NAME to merge the files, in order, into one stack"

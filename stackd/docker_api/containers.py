@@ -12,8 +12,8 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
-from stackd.spec.docker.body import Body, said
-from stackd.spec.hiding import without_values
+from stackd.spec.docker.body import Body, omit_empty
+from stackd.spec.hiding import redact_values
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Port, TaskSpec
 
 _SWARM = "com.docker.swarm"
@@ -30,7 +30,7 @@ def container_body(view: View, word: str, asked: Asked) -> Body:
     status, row, service = view.status_of(task.id), view.specs.get(task.spec), view.services.get(task.service_id)
     if row is None:
         raise HttpError(404, f"container {word} not found")
-    spec = row.spec if asked.sees_values else without_values(row.spec)
+    spec = row.spec if asked.sees_values else redact_values(row.spec)
     container, own = spec.container, container_of(view, task)
     program = [*(container.entrypoint or ()), *(container.command or ())]
     return {
@@ -54,7 +54,7 @@ def container_body(view: View, word: str, asked: Asked) -> Body:
             "Image": container.image,
             "WorkingDir": container.working_dir,
             "Labels": _labels(view, task, service, container),
-            **said(StopSignal=container.stop_signal),
+            **omit_empty(StopSignal=container.stop_signal),
         },
         "HostConfig": _host_config(spec),
         "Mounts": [_mount(mount) for mount in container.mounts],

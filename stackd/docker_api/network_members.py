@@ -11,7 +11,7 @@ from stackd.engine.state.model import Network, Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Attachment
 from stackd.engine.state.view import View
-from stackd.spec.docker.body import Body, said
+from stackd.spec.docker.body import Body, omit_empty
 
 
 def attached(view: View, network: Network, asked: Asked) -> Body:
@@ -29,7 +29,7 @@ def attached(view: View, network: Network, asked: Asked) -> Body:
     nodes = [node for name in sorted({task.node_id for task, _ in tasks}) if (node := view.nodes.get(name)) is not None]
     peers = [{"Name": hostname_of(view, node), "IP": _address(view, node.id)} for node in nodes]
     services = _services(view, network, tasks) if asked.says("verbose") else None
-    return {"Containers": here or None, **said(Peers=peers, Services=services)}
+    return {"Containers": here or None, **omit_empty(Peers=peers, Services=services)}
 
 
 def _tasks_on(view: View, network: Network) -> Iterator[tuple[Task, Attachment]]:

@@ -15,7 +15,7 @@ from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.security.identity import issuer_name_and_key
-from stackd.spec.docker.body import Body, said
+from stackd.spec.docker.body import Body, omit_empty
 
 HERE = "127.0.0.1"
 """The address reported for a node that has none, as in a single-node cluster."""
@@ -74,19 +74,19 @@ def node_body(view: View, node: Node, leader: NodeId) -> Body:
         "Hostname": described.hostname,
         "Platform": {"Architecture": _ARCHITECTURES.get(described.arch, described.arch), "OS": described.os},
         "Resources": amounts(described.resources),
-        "Engine": said(
+        "Engine": omit_empty(
             EngineVersion=described.engine_version or f"stackd {status.version}".strip(),
             Labels=dict(described.engine_labels) or None,
         ),
         "TLSInfo": trust(view),
     }
     address = status.address or HERE
-    body["Status"] = {"State": str(status.state), **said(Message=status.message), "Addr": address}
+    body["Status"] = {"State": str(status.state), **omit_empty(Message=status.message), "Addr": address}
     if status.manager is not None or node.id == leader:
         reached = node.id == leader or (status.manager is not None and status.manager.reachable)
         listens = status.manager.address if status.manager is not None else ""
         body["ManagerStatus"] = {
-            **said(Leader=node.id == leader),
+            **omit_empty(Leader=node.id == leader),
             "Reachability": "reachable" if reached else "unreachable",
             "Addr": listens or f"{address}:{MANAGER_PORT}",
         }

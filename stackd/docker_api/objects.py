@@ -10,7 +10,7 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Config, Network, Secret
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
-from stackd.spec.docker.body import Body, said
+from stackd.spec.docker.body import Body, omit_empty
 from stackd.spec.stack import ExternalKind
 
 VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
@@ -58,7 +58,7 @@ def _labelled(filters: Filters, labels: dict[str, str]) -> bool:
 def _ipam(view: View, network: Network) -> list[Body]:
     status = view.network_statuses.get(network.id)
     pools = status.pools if status is not None else ()
-    return [said(Subnet=pool.subnet, Gateway=pool.gateway, IPRange=pool.ip_range) for pool in pools]
+    return [omit_empty(Subnet=pool.subnet, Gateway=pool.gateway, IPRange=pool.ip_range) for pool in pools]
 
 
 def _options(view: View, network: Network) -> dict[str, str]:
@@ -100,7 +100,7 @@ def network_object(view: View, network: Network) -> Body:
             "Name": network.name,
             "Labels": with_stack(spec.labels, network.stack),
             "DriverConfiguration": driver,
-            **said(Attachable=spec.attachable, Internal=spec.internal, IPv6Enabled=spec.ipv6),
+            **omit_empty(Attachable=spec.attachable, Internal=spec.internal, IPv6Enabled=spec.ipv6),
             "IPAMOptions": addresses,
             "Scope": SWARM,
         },

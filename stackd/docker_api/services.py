@@ -16,8 +16,8 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
-from stackd.spec.docker.body import Body, said
-from stackd.spec.hiding import without_values
+from stackd.spec.docker.body import Body, omit_empty
+from stackd.spec.hiding import redact_values
 from stackd.spec.stack import PublishMode, ServiceMode, TaskSpec
 
 
@@ -84,7 +84,7 @@ def _spec(view: View, digest: str, asked: Asked) -> TaskSpec | None:
     row = view.specs.get(digest)
     if row is None:
         return None
-    return row.spec if asked.sees_values else without_values(row.spec)
+    return row.spec if asked.sees_values else redact_values(row.spec)
 
 
 def _endpoint(view: View, service: Service, spec: TaskSpec) -> Body:
@@ -95,7 +95,7 @@ def _endpoint(view: View, service: Service, spec: TaskSpec) -> Body:
     virtual = [
         {"NetworkID": one.network, "Addr": one.v4 or one.v6} for one in (endpoint.virtual if endpoint is not None else ())
     ]
-    return {**body, **said(Ports=[port_body(port) for port in given], VirtualIPs=virtual)}
+    return {**body, **omit_empty(Ports=[port_body(port) for port in given], VirtualIPs=virtual)}
 
 
 def _update_status(rollout: Rollout | None, service: Service) -> Body | None:
@@ -107,7 +107,7 @@ def _update_status(rollout: Rollout | None, service: Service) -> Body | None:
     over = rollout.state in (RolloutState.COMPLETED, RolloutState.ROLLBACK_COMPLETED)
     if over and rollout.completed_at < service.updated_at:
         return None
-    status = said(State=str(rollout.state), Message=rollout.message or _words(rollout.state))
+    status = omit_empty(State=str(rollout.state), Message=rollout.message or _words(rollout.state))
     status["StartedAt"] = time_text(rollout.started_at)
     if rollout.completed_at:
         status["CompletedAt"] = time_text(rollout.completed_at)
@@ -135,7 +135,7 @@ def service_status(view: View, service: Service) -> Body:
 
 def _iteration(number: int) -> Body:
     """Return Docker's `JobIteration`. Swarm counts from 0, and Go omits a zero value."""
-    return said(Index=number - 1)
+    return omit_empty(Index=number - 1)
 
 
 class TaskBodies:
@@ -201,7 +201,7 @@ class TaskBodies:
     def body(self, task: Task) -> Body:
         status = self._view.status_of(task.id)
         happened = max(status.at, task.created_at)
-        said_status = said(State=status.state.word, Message=status.message or status.state.word, Err=status.error)
+        said_status = omit_empty(State=status.state.word, Message=status.message or status.state.word, Err=status.error)
         if status.container_id:
             said_status["ContainerStatus"] = {
                 "ContainerID": status.container_id,
@@ -215,11 +215,11 @@ class TaskBodies:
             "Labels": {},
             "Spec": self._spec(task),
             "ServiceID": task.service_id,
-            **said(Slot=slot, NodeID=task.node_id, NetworksAttachments=self._attachments(task)),
+            **omit_empty(Slot=slot, NodeID=task.node_id, NetworksAttachments=self._attachments(task)),
             "Status": {
                 "Timestamp": time_text(Instant(happened)),
                 **said_status,
-                "PortStatus": said(Ports=[port_body(port) for port in ports]),
+                "PortStatus": omit_empty(Ports=[port_body(port) for port in ports]),
             },
             "DesiredState": task.desired.word,
             **({"JobIteration": _iteration(task.iteration)} if task.iteration else {}),

@@ -11,7 +11,7 @@ from typing import Any, assert_never
 from stackd.docker_api.fields import with_stack
 from stackd.docker_api.privileges import privileges_body
 from stackd.engine.state.view import View
-from stackd.spec.docker.body import Body, said
+from stackd.spec.docker.body import Body, omit_empty
 from stackd.spec.stack import (
     CONTAINER,
     SECRETS_FOLDER,
@@ -44,7 +44,7 @@ def service_spec(
         "Name": name,
         "Labels": with_stack(settings.labels, stack),
         "TaskTemplate": {**task, "Runtime": "container"},
-        **said(Networks=task.get("Networks")),  # for clients that use the top-level field, as was usual before API 1.44
+        **omit_empty(Networks=task.get("Networks")),  # for clients that use the top-level field, as was usual before API 1.44
         "Mode": _mode(settings),
         **{key: _update(update) for key, update in updates.items() if defaults or update != UpdateConfig()},
         "EndpointSpec": endpoint_spec(spec, settings),
@@ -52,11 +52,11 @@ def service_spec(
 
 
 def endpoint_spec(spec: TaskSpec, settings: ServiceSettings) -> Body:
-    return said(Mode=str(settings.endpoint_mode), Ports=[port_body(port) for port in spec.ports])
+    return omit_empty(Mode=str(settings.endpoint_mode), Ports=[port_body(port) for port in spec.ports])
 
 
 def port_body(port: Port) -> Body:
-    return said(Protocol=port.protocol, TargetPort=port.target, PublishedPort=port.published, PublishMode=str(port.mode))
+    return omit_empty(Protocol=port.protocol, TargetPort=port.target, PublishedPort=port.published, PublishMode=str(port.mode))
 
 
 def task_spec(view: View, spec: TaskSpec, *, defaults: bool = False) -> Body:
@@ -66,15 +66,15 @@ def task_spec(view: View, spec: TaskSpec, *, defaults: bool = False) -> Body:
         "ContainerSpec": _container(view, spec.container, by_docker=spec.executor == CONTAINER, defaults=defaults),
         "Resources": {"Limits": amounts(spec.limits), "Reservations": amounts(spec.reservations)},
         **({} if usual else {"RestartPolicy": _restart(spec.restart)}),
-        "Placement": said(
+        "Placement": omit_empty(
             Constraints=list(placement.constraints),
             Preferences=[{"Spread": {"SpreadDescriptor": label}} for label in placement.spread],
             MaxReplicas=placement.max_per_node,
             Platforms=_platforms(spec.container.platform),
         ),
-        **said(
+        **omit_empty(
             Networks=[_network(view, one) for one in spec.networks],
-            LogDriver=said(Name=spec.log.name, Options=dict(spec.log.options) or None) if spec.log is not None else None,
+            LogDriver=omit_empty(Name=spec.log.name, Options=dict(spec.log.options) or None) if spec.log is not None else None,
         ),
         "ForceUpdate": spec.force,
     }
@@ -83,11 +83,11 @@ def task_spec(view: View, spec: TaskSpec, *, defaults: bool = False) -> Body:
 def _platforms(text: str) -> list[Body]:
     """Convert a platform such as `linux/arm64` to Docker's `Platforms` list."""
     system, _, rest = text.partition("/")
-    return [said(Architecture=rest.partition("/")[0], OS=system)] if text else []
+    return [omit_empty(Architecture=rest.partition("/")[0], OS=system)] if text else []
 
 
 def amounts(resources: Resources) -> Body:
-    return said(
+    return omit_empty(
         NanoCPUs=resources.nano_cpus,
         MemoryBytes=resources.memory_bytes,
         Pids=resources.pids,
@@ -118,7 +118,7 @@ def _mode(settings: ServiceSettings) -> Body:
 
 def _update(update: UpdateConfig) -> Body:
     return {
-        **said(Delay=update.delay_ns, FailureAction=str(update.failure_action), Monitor=update.monitor_ns),
+        **omit_empty(Delay=update.delay_ns, FailureAction=str(update.failure_action), Monitor=update.monitor_ns),
         "Parallelism": update.parallelism,
         "MaxFailureRatio": update.max_failure_ratio,
         "Order": str(update.order),
@@ -130,21 +130,21 @@ def _restart(policy: RestartPolicy) -> Body:
         "Condition": str(policy.condition),
         "Delay": policy.delay_ns,
         "MaxAttempts": policy.max_attempts,
-        **said(Window=policy.window_ns),
+        **omit_empty(Window=policy.window_ns),
     }
 
 
 def _network(view: View, attachment: NetworkAttachment) -> Body:
     network = view.networks.get(attachment.network)
     target = network.id if network is not None else attachment.network
-    return said(Target=target, Aliases=list(attachment.aliases), DriverOpts=dict(attachment.driver_options) or None)
+    return omit_empty(Target=target, Aliases=list(attachment.aliases), DriverOpts=dict(attachment.driver_options) or None)
 
 
 def _container(view: View, container: ContainerSpec, *, by_docker: bool, defaults: bool) -> Body:
     """Return the `ContainerSpec` JSON. `by_docker` means that a Docker client created the service; such clients always set
     `Init`.
     """
-    body = said(
+    body = omit_empty(
         Image=container.image,
         Labels=dict(container.labels) or None,
         Command=list(container.entrypoint or ()),
@@ -169,7 +169,7 @@ def _container(view: View, container: ContainerSpec, *, by_docker: bool, default
         Ulimits=[{"Name": limit.name, "Hard": limit.hard, "Soft": limit.soft} for limit in container.ulimits],
         OomScoreAdj=container.oom_score_adj,
     )
-    body["DNSConfig"] = said(
+    body["DNSConfig"] = omit_empty(
         Nameservers=list(container.dns_servers), Search=list(container.dns_search), Options=list(container.dns_options)
     )
     body["Isolation"] = container.isolation or "default"
@@ -177,11 +177,11 @@ def _container(view: View, container: ContainerSpec, *, by_docker: bool, default
         body["Init"] = bool(container.init)
     if defaults or container.stop_grace_ns != _USUAL_GRACE:
         body["StopGracePeriod"] = container.stop_grace_ns
-    return {**body, **said(Privileges=privileges_body(container))}
+    return {**body, **omit_empty(Privileges=privileges_body(container))}
 
 
 def _healthcheck(check: Healthcheck) -> Body:
-    return said(
+    return omit_empty(
         Test=list(check.test),
         Interval=check.interval_ns,
         Timeout=check.timeout_ns,
@@ -203,20 +203,20 @@ def _file(row: Any, ref: FileRef, kind: str) -> Body:
 
 
 def _mount(mount: Mount) -> Body:
-    body = said(
+    body = omit_empty(
         Type=str(mount.type), Source=mount.source, Target=mount.target, ReadOnly=mount.read_only, Consistency=mount.consistency
     )
     match mount.type:
         case MountType.BIND:
-            options = said(Propagation=mount.propagation, CreateMountpoint=mount.create_host_path)
+            options = omit_empty(Propagation=mount.propagation, CreateMountpoint=mount.create_host_path)
             return {**body, "BindOptions": options} if options else body
         case MountType.VOLUME:
-            driver = said(Name=mount.driver, Options=dict(mount.driver_options) or None)
+            driver = omit_empty(Name=mount.driver, Options=dict(mount.driver_options) or None)
             labels = dict(mount.labels) or None
-            options = said(NoCopy=mount.no_copy, Labels=labels, DriverConfig=driver or None, Subpath=mount.subpath)
+            options = omit_empty(NoCopy=mount.no_copy, Labels=labels, DriverConfig=driver or None, Subpath=mount.subpath)
             return {**body, "VolumeOptions": options} if options else body
         case MountType.TMPFS:
-            options = said(SizeBytes=mount.size_bytes, Mode=mount.tmpfs_mode)
+            options = omit_empty(SizeBytes=mount.size_bytes, Mode=mount.tmpfs_mode)
             return {**body, "TmpfsOptions": options} if options else body
         case _:
             return body

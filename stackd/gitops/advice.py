@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-_ADVICE = (
+_HINTS = (
     (
         r"host key|host identification",
         (
@@ -39,7 +39,7 @@ _ADVICE = (
 """Pairs of error pattern and hint. The first match is used."""
 
 
-def advice_on_git(source: str, code: str, message: str) -> str:
+def hint_for_git_error(source: str, code: str, message: str) -> str:
     """Return a hint for a source's git error, or "" if the error is not from git or its cause is unknown."""
-    fitting = (text for pattern, text in _ADVICE if re.search(pattern, message, re.IGNORECASE))
-    return next(fitting, "").format(source) if code == "source.git.failed" else ""
+    matches = (text for pattern, text in _HINTS if re.search(pattern, message, re.IGNORECASE))
+    return next(matches, "").format(source) if code == "source.git.failed" else ""

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from stackd.base.errors import Retry, StackdError
 from stackd.base.texts import truncate_middle
-from stackd.gitops.credentials import Credentials, Opened
+from stackd.gitops.credentials import CredentialFiles, Credentials
 from stackd.gitops.remote import Remote
 
 MAX_OUTPUT_BYTES = 64 * 1024 * 1024
@@ -36,7 +36,7 @@ _CERTIFICATES = {
 
 _SSH = "ssh -F none -o BatchMode=yes -o StrictHostKeyChecking=yes -o ConnectTimeout=20"
 
-_OUTGREW = os.strerror(errno.EFBIG)
+_FILE_TOO_LARGE = os.strerror(errno.EFBIG)
 """The error text that git prints in the C locale when it hits the file size limit."""
 
 
@@ -47,21 +47,21 @@ class GitCommand:
         self._home = home
         self._remote = remote
         self._credentials = credentials
-        self._opened: Opened | None = None
+        self._credential_files: CredentialFiles | None = None
         self._timeout_seconds = timeout_seconds
         self._environment = _environment(home, os.environ)
 
     def configure(self) -> None:
         """Write `.gitconfig` in the home directory, and keep the credential files that it refers to open until `close`."""
         self.close()
-        opened = self._opened = Opened(self._credentials, self._remote)
-        self._environment |= {"GIT_SSH_COMMAND": _SSH + opened.ssh} | opened.variables
-        (self._home / ".gitconfig").write_text(_configuration(self._remote) + opened.settings)
+        credential_files = self._credential_files = CredentialFiles(self._credentials, self._remote)
+        self._environment |= {"GIT_SSH_COMMAND": _SSH + credential_files.ssh} | credential_files.variables
+        (self._home / ".gitconfig").write_text(_configuration(self._remote) + credential_files.settings)
 
     def close(self) -> None:
-        if self._opened is not None:
-            self._opened.close()
-            self._opened = None
+        if self._credential_files is not None:
+            self._credential_files.close()
+            self._credential_files = None
 
     async def run(self, *arguments: str, options: tuple[str, ...] = (), file_limit_bytes: int | None = None) -> bytes:
         """Run a git command and return its output. `options` are placed before the subcommand.
@@ -75,7 +75,7 @@ class GitCommand:
                 resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (file_limit_bytes, file_limit_bytes))
         try:
             async with asyncio.timeout(self._timeout_seconds):
-                output, complaints = await asyncio.gather(_all_of(process.stdout), _all_of(process.stderr))
+                output, stderr = await asyncio.gather(_read_stream(process.stdout), _read_stream(process.stderr))
                 status = await process.wait()
         except TimeoutError as exc:
             message = f"git {arguments[0]} timed out after {self._timeout_seconds:g} s"
@@ -83,7 +83,7 @@ class GitCommand:
         finally:
             await _reap(process)
         if status != 0:
-            raise _failure(arguments[0], status, complaints.decode(errors="replace"), file_limit_bytes)
+            raise _failure(arguments[0], status, stderr.decode(errors="replace"), file_limit_bytes)
         return output
 
     def pipe(self, *arguments: str) -> subprocess.Popen[bytes]:
@@ -123,10 +123,10 @@ class GitCommand:
             raise
 
 
-async def _all_of(stream: asyncio.StreamReader | None) -> bytes:
+async def _read_stream(stream: asyncio.StreamReader | None) -> bytes:
     data = bytearray()
-    while stream is not None and (piece := await stream.read(1 << 16)):
-        data += piece
+    while stream is not None and (chunk := await stream.read(1 << 16)):
+        data += chunk
         if len(data) > MAX_OUTPUT_BYTES:
             raise StackdError(
                 "source.too_large", f"git output exceeds {MAX_OUTPUT_BYTES} bytes", hint="use a smaller repository"
@@ -142,25 +142,25 @@ async def _reap(process: asyncio.subprocess.Process) -> None:
     await process.wait()
 
 
-def _failure(verb: str, status: int, complaints: str, file_limit_bytes: int | None) -> StackdError:
+def _failure(verb: str, status: int, stderr: str, file_limit_bytes: int | None) -> StackdError:
     """Build an error from git's stderr: the first line (often from ssh) and the first fatal line.
 
     The text may come from the remote, so it is sanitized and truncated.
     """
-    if file_limit_bytes is not None and _OUTGREW in complaints:
+    if file_limit_bytes is not None and _FILE_TOO_LARGE in stderr:
         return StackdError(
             "source.too_large",
             f"the commit is larger than {file_limit_bytes >> 20} MiB, half of the free disk space",
             hint="free up space in the data directory, or move the stacks to a smaller repository",
             retry=Retry.LATER,
         )
-    lines = [line.strip() for line in complaints.splitlines()]
+    lines = [line.strip() for line in stderr.splitlines()]
     lines = [line for line in lines if line and not line.startswith("warning:")]
     fatal = [line for line in lines if line.startswith("fatal:")]
-    said = "; ".join(dict.fromkeys(line.removeprefix("fatal: ").rstrip(".") for line in (*lines[:1], *fatal[:1])))
+    detail = "; ".join(dict.fromkeys(line.removeprefix("fatal: ").rstrip(".") for line in (*lines[:1], *fatal[:1])))
     return StackdError(
         "source.git.failed",
-        f"git {verb}: {truncate_middle(printable(said), 300) or f'exit status {status}'}",
+        f"git {verb}: {truncate_middle(printable(detail), 300) or f'exit status {status}'}",
         retry=Retry.LATER,
     )
 
@@ -170,11 +170,11 @@ def printable(text: str) -> str:
     return "".join(character if character.isprintable() else "?" for character in text)
 
 
-def _environment(home: Path, surroundings: Mapping[str, str]) -> dict[str, str]:
+def _environment(home: Path, environ: Mapping[str, str]) -> dict[str, str]:
     """Return the minimal environment for git. ssh uses the keys and known hosts of the daemon's user."""
-    passed = {name: surroundings[name] for name in (*_INHERITED, *_PROXIES) if name in surroundings}
-    for name, elsewhere in _CERTIFICATES.items():
-        if value := surroundings.get(name) or surroundings.get(elsewhere):
+    passed = {name: environ[name] for name in (*_INHERITED, *_PROXIES) if name in environ}
+    for name, fallback in _CERTIFICATES.items():
+        if value := environ.get(name) or environ.get(fallback):
             passed[name] = value
     return passed | {
         "HOME": str(home),

@@ -21,7 +21,7 @@ _PEM_KEY = re.compile(r"-----BEGIN (?P<kind>[A-Z ]*)PRIVATE KEY-----(?P<body>.*?
 _UNENCRYPTED = b"openssh-key-v1\0\0\0\0\x04none"
 """Prefix of the body of an OpenSSH private key that has no passphrase (PROTOCOL.key)."""
 
-SHORTEST_HOOK = 16
+MIN_HOOK_SECRET_LENGTH = 16
 """Minimum length of a webhook secret. An attacker who guesses it can trigger unlimited polls of the repository."""
 
 MAX_BYTES = 64 * 1024
@@ -30,7 +30,7 @@ MAX_BYTES = 64 * 1024
 
 HOOK = "hook secret"
 
-ANY_USER = "git"
+DEFAULT_TOKEN_USER = "git"
 """Default user name for a token. Git hosts check only the token but still require a user name."""
 
 
@@ -64,33 +64,33 @@ NO_CREDENTIALS = Credentials()
 
 def check_credentials(credentials: Credentials, remote: Remote) -> None:
     """Raise StackdError `source.credentials.bad` if the credentials are invalid or unusable for this remote."""
-    wanted = {"ssh": ("ssh key",), "https": ("token", "CA certificate")}.get(remote.protocol, ())
+    supported = {"ssh": ("ssh key",), "https": ("token", "CA certificate")}.get(remote.protocol, ())
     for part in credentials.parts:
-        if part not in (*wanted, HOOK):
-            raise _bad(f"the {part} cannot be used with a {remote.protocol} repository URL", _HINTS[part])
+        if part not in (*supported, HOOK):
+            raise _credentials_error(f"the {part} cannot be used with a {remote.protocol} repository URL", _HINTS[part])
     if any(len(part) > MAX_BYTES for part in (credentials.ssh_key, credentials.known_hosts, credentials.authority)):
-        raise _bad(
+        raise _credentials_error(
             f"a credentials file is larger than {MAX_BYTES >> 10} KiB", "use a file that contains only the key or certificate"
         )
     if (credentials.known_hosts and not credentials.ssh_key) or (credentials.user and not credentials.token):
-        raise _bad("known hosts require an ssh key, and a user name requires a token", "specify both")
+        raise _credentials_error("known hosts require an ssh key, and a user name requires a token", "specify both")
     if credentials.ssh_key:
         _check_key(credentials.ssh_key)
         if not credentials.known_hosts.strip():
             hint = "run `ssh-keyscan HOST > FILE`, verify the server's fingerprint, then pass --known-hosts FILE"
-            raise _bad("an ssh key requires the server's host key", hint)
+            raise _credentials_error("an ssh key requires the server's host key", hint)
     if credentials.token and (not credentials.token.isprintable() or not credentials.user.isprintable()):
-        raise _bad("the token must be a single line", "put only the token in the file")
-    if credentials.hook and (len(credentials.hook) < SHORTEST_HOOK or not credentials.hook.isprintable()):
-        raise _bad(
-            f"a hook secret must be a single line of at least {SHORTEST_HOOK} characters",
+        raise _credentials_error("the token must be a single line", "put only the token in the file")
+    if credentials.hook and (len(credentials.hook) < MIN_HOOK_SECRET_LENGTH or not credentials.hook.isprintable()):
+        raise _credentials_error(
+            f"a hook secret must be a single line of at least {MIN_HOOK_SECRET_LENGTH} characters",
             "generate one with `openssl rand -hex 32`",
         )
     if credentials.authority:
         try:
             ssl.create_default_context(cadata=credentials.authority)
         except (ssl.SSLError, ValueError) as exc:
-            raise _bad(
+            raise _credentials_error(
                 "cannot parse the CA certificate", "use a PEM file that starts with -----BEGIN CERTIFICATE-----"
             ) from exc
 
@@ -105,24 +105,24 @@ _HINTS = {
 def _check_key(text: str) -> None:
     found = _PEM_KEY.search(text)
     if found is None:
-        raise _bad("the ssh key is not a private key", "use the key file without the .pub extension")
-    is_locked = "ENCRYPTED" in found["kind"] or "Proc-Type: 4,ENCRYPTED" in found["body"]
+        raise _credentials_error("the ssh key is not a private key", "use the key file without the .pub extension")
+    is_encrypted = "ENCRYPTED" in found["kind"] or "Proc-Type: 4,ENCRYPTED" in found["body"]
     if found["kind"] == "OPENSSH ":
         try:
-            is_locked = not base64.b64decode(found["body"]).startswith(_UNENCRYPTED)
+            is_encrypted = not base64.b64decode(found["body"]).startswith(_UNENCRYPTED)
         except binascii.Error as exc:
-            raise _bad("the ssh key is corrupt", "copy the whole file") from exc
-    if is_locked:
-        raise _bad(
+            raise _credentials_error("the ssh key is corrupt", "copy the whole file") from exc
+    if is_encrypted:
+        raise _credentials_error(
             "the ssh key is protected by a passphrase", "create a deploy key without a passphrase: ssh-keygen -t ed25519 -N ''"
         )
 
 
-def _bad(message: str, hint: str) -> StackdError:
+def _credentials_error(message: str, hint: str) -> StackdError:
     return StackdError("source.credentials.bad", message, hint=hint)
 
 
-class Opened:
+class CredentialFiles:
     """In-memory credential files and git settings for one remote, valid until `close` is called."""
 
     def __init__(self, credentials: Credentials, remote: Remote) -> None:
@@ -141,10 +141,12 @@ class Opened:
             )
         if credentials.token:
             parts = urlsplit(remote.url)
-            user = credentials.user or parts.username or ANY_USER
-            answer = self._file(f"username={user}\npassword={credentials.token}\n")
-            place = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"  # never send the token to a redirect target
-            self.settings += f'[credential "{place}"]\n\thelper = "!f() {{ test \\"$1\\" != get || cat {answer}; }}; f"\n'
+            user = credentials.user or parts.username or DEFAULT_TOKEN_USER
+            helper_output = self._file(f"username={user}\npassword={credentials.token}\n")
+            origin = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"  # never send the token to a redirect target
+            self.settings += (
+                f'[credential "{origin}"]\n\thelper = "!f() {{ test \\"$1\\" != get || cat {helper_output}; }}; f"\n'
+            )
         if credentials.authority:
             self.variables["GIT_SSL_CAINFO"] = self._file(credentials.authority)
 

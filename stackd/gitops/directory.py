@@ -16,7 +16,7 @@ from pathlib import Path
 
 from stackd.base.errors import StackdError
 from stackd.gitops.discovery import may_be_stack_file
-from stackd.gitops.placeholders import refuse_placeholder
+from stackd.gitops.placeholders import reject_placeholder
 from stackd.gitops.snapshot import Packer
 from stackd.spec.files import MAX_FILE_BYTES
 from stackd.spec.load import MAX_BYTES
@@ -49,13 +49,13 @@ class DirectoryFiles:
 
     def text(self, name: str) -> bytes:
         # A symlink to a stack file may point outside the directory.
-        return refuse_placeholder(name, _read(os.path.join(self._folder, name), name, MAX_BYTES + 1))
+        return reject_placeholder(name, _read(os.path.join(self._folder, name), name, MAX_BYTES + 1))
 
     def read(self, path: str) -> bytes:
         data = _read(self._locate(path), path, MAX_FILE_BYTES + 1)
         if len(data) > MAX_FILE_BYTES:
             raise StackdError("spec.file.too_large", f'"{path}" is larger than {MAX_FILE_BYTES} bytes')
-        return refuse_placeholder(path, data)
+        return reject_placeholder(path, data)
 
     def fingerprint(self, path: str) -> str | None:
         try:
@@ -107,10 +107,10 @@ class DirectoryTree:
         # Follow symlinks last, so that a subdirectory is found under its real path.
         links: list[str] = []
         budget = MAX_ENTRIES
-        waiting = [""]
-        while waiting or links:
-            linked = not waiting
-            folder = links.pop(0) if linked else waiting.pop()
+        pending = [""]
+        while pending or links:
+            linked = not pending
+            folder = links.pop(0) if linked else pending.pop()
             if not self._enter(folder, visited):
                 continue
             if linked:
@@ -121,7 +121,7 @@ class DirectoryTree:
                 if entry.name.startswith("."):
                     continue
                 if entry.is_dir(follow_symlinks=False):
-                    waiting.append(path)
+                    pending.append(path)
                 elif may_be_stack_file(entry.name) and _is_file(entry):
                     found.append(path)
                 elif entry.is_symlink() and _is_folder(entry):
@@ -175,21 +175,21 @@ def _is_folder(entry: os.DirEntry[str]) -> bool:
         return False
 
 
-def _read(real: str, shown: str, limit: int) -> bytes:
+def _read(real: str, display_path: str, limit: int) -> bytes:
     """Read up to `limit` bytes of a regular file. O_NONBLOCK keeps a named pipe from blocking the reader forever."""
     try:
         descriptor = os.open(real, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-                raise StackdError("spec.file.missing", f'"{shown}" is not a file')
+                raise StackdError("spec.file.missing", f'"{display_path}" is not a file')
             with open(descriptor, "rb", closefd=False) as file:
                 return file.read(limit)
         finally:
             os.close(descriptor)
     except (FileNotFoundError, NotADirectoryError) as exc:
-        raise _missing(shown) from exc
+        raise _missing(display_path) from exc
     except OSError as exc:
-        raise StackdError("spec.file.unreadable", f'cannot read "{shown}": {_reason(exc)}') from exc
+        raise StackdError("spec.file.unreadable", f'cannot read "{display_path}": {_reason(exc)}') from exc
 
 
 def _missing(path: str) -> StackdError:

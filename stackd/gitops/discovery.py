@@ -76,7 +76,7 @@ def is_override(path: str, problems: Iterable[Problem]) -> bool:
     return is_nameless and posixpath.splitext(posixpath.basename(path))[0] in _OVERRIDES
 
 
-def without_overrides(path: str, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
+def filter_load_problems(path: str, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
     """Filter the problems of a stack file in the source's root.
 
     An override file yields only a warning that it is ignored. An encrypted secrets file yields nothing.
@@ -87,7 +87,7 @@ def without_overrides(path: str, problems: tuple[Problem, ...]) -> tuple[Problem
     return (_override(path),) if is_override(path, problems) else problems
 
 
-def unread_overrides(problems: Iterable[Problem], read: Callable[[], Collection[str]]) -> tuple[Problem, ...]:
+def drop_used_override_warnings(problems: Iterable[Problem], read: Callable[[], Collection[str]]) -> tuple[Problem, ...]:
     """Drop the "ignored" warning for override files that a stack file references. `read` returns the paths that were read."""
     found = tuple(problems)
     if not any(each.code == _IGNORED for each in found):

@@ -20,9 +20,9 @@ from stackd.base.errors import Problem, Retry, StackdError
 from stackd.gitops.command import GitCommand, printable
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 from stackd.gitops.remote import Remote
-from stackd.gitops.signatures import keep_signers, unsigned
+from stackd.gitops.signatures import install_signers, unsigned_problem
 
-OLDEST_GIT = (2, 30)
+MIN_GIT_VERSION = (2, 30)
 
 TIMEOUT_SECONDS = 300.0
 """Timeout for one fetch. The fetch is aborted earlier if the server sends less than 1 KiB/s for 30 seconds."""
@@ -33,7 +33,7 @@ FETCHES_PER_GC = 100
 TIP = "refs/stackd/tip"
 """The ref in the mirror that points to the fetched commit."""
 
-MOST_COMMITS = 50
+MAX_HISTORY_DEPTH = 50
 """Maximum history depth that is searched for commits skipped between two polls."""
 
 MAX_BLOB_BYTES = 32 * 1024 * 1024
@@ -44,7 +44,7 @@ LINK = "120000"
 SUBMODULE = "160000"
 """git's modes for tree entries."""
 
-ASKED_AT_ONCE = 500
+CAT_FILE_BATCH_SIZE = 500
 """Number of object IDs per request to `git cat-file`. They must fit in a pipe buffer (64 KiB), because git may block until its
 output is read.
 """
@@ -53,8 +53,8 @@ _OBJECT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 _VERSION = re.compile(r"git version (\d+)\.(\d+)")
 _LEFTOVERS = ("*.lock", "tmp_*")
 
-_FETCHED = ("--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules")
-_LOGGED = ("--no-show-signature", "--format=%H%x00%an <%ae>%x00%s")
+_FETCH_OPTIONS = ("--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules")
+_LOG_OPTIONS = ("--no-show-signature", "--format=%H%x00%an <%ae>%x00%s")
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ class TreeEntry:
     size: int
 
 
-class Git:
+class GitMirror:
     """A git remote and its mirror in the dedicated directory `home`. Owns the mirror, and runs one command at a time."""
 
     def __init__(
@@ -112,13 +112,13 @@ class Git:
             except StackdError as exc:
                 if exc.code != "source.git.failed":
                     raise
-        await self.renew()
+        await self.recreate()
 
     def close(self) -> None:
         """Close the credential files until `prepare` is called again."""
         self._git.close()
 
-    async def renew(self, object_hash: str = "sha1") -> None:
+    async def recreate(self, object_hash: str = "sha1") -> None:
         """Replace the mirror with an empty one."""
         if self._mirror.exists():
             shutil.rmtree(self._mirror)
@@ -138,12 +138,12 @@ class Git:
         """
         object_hash = "sha256" if len(expected) == 64 else "sha1"
         if object_hash != self._hash:
-            await self.renew(object_hash)
-        self._clear()
+            await self.recreate(object_hash)
+        self._remove_leftovers()
         try:
             await self._run(
                 "fetch",
-                *_FETCHED,
+                *_FETCH_OPTIONS,
                 "--depth=1",
                 "origin",
                 f"+{wanted}:{TIP}",
@@ -151,45 +151,47 @@ class Git:
                 file_limit_bytes=self._max_pack_bytes(),
             )
         except BaseException:
-            self._clear()
+            self._remove_leftovers()
             raise
         self._fetches += 1
         if self._fetches % FETCHES_PER_GC == 0:
             await self._run("gc", "--quiet", "--prune=now", partial=True)
-        (commit,) = _commits(await self._run("log", "-1", *_LOGGED, TIP))
+        (commit,) = _parse_log(await self._run("log", "-1", *_LOG_OPTIONS, TIP))
         return commit
 
-    async def overtaken(self, wanted: str, known: str, present: str) -> list[Commit]:
+    async def commits_between(self, wanted: str, known: str, present: str) -> list[Commit]:
         """Return the commits between `known` and `present` on the last fetched ref `wanted`, newest first.
 
         The result is empty if `known` is not an ancestor of `present` within MAX_HISTORY_DEPTH commits.
         """
-        about = (await self._run("cat-file", "commit", present)).partition(b"\n\n")[0]
-        parents = [line[len("parent ") :].decode() for line in about.splitlines() if line.startswith(b"parent ")]
+        header = (await self._run("cat-file", "commit", present)).partition(b"\n\n")[0]
+        parents = [line[len("parent ") :].decode() for line in header.splitlines() if line.startswith(b"parent ")]
         if parents[:1] in ([], [known]):
             return []
         # Use a separate repository: git assumes that a repository with a commit also has its files.
-        place = self._home / "line.git"
-        options = ("--git-dir", str(place))
+        git_dir = self._home / "line.git"
+        options = ("--git-dir", str(git_dir))
         try:
             object_hash = f"--object-format={self._hash}"
-            await self._git.run("init", "--quiet", "--bare", "--template=", object_hash, str(place))
-            there = (*options, *self._origin("tree:0"))
-            await self._git.run("fetch", *_FETCHED, f"--depth={MOST_COMMITS}", "origin", f"+{wanted}:{TIP}", options=there)
-            line = _commits(await self._git.run("log", "--first-parent", *_LOGGED, TIP, options=options))
+            await self._git.run("init", "--quiet", "--bare", "--template=", object_hash, str(git_dir))
+            remote_options = (*options, *self._remote_options("tree:0"))
+            await self._git.run(
+                "fetch", *_FETCH_OPTIONS, f"--depth={MAX_HISTORY_DEPTH}", "origin", f"+{wanted}:{TIP}", options=remote_options
+            )
+            line = _parse_log(await self._git.run("log", "--first-parent", *_LOG_OPTIONS, TIP, options=options))
         finally:
-            await asyncio.to_thread(shutil.rmtree, place, ignore_errors=True)
-        places = {commit.id: index for index, commit in enumerate(line)}
-        return line[places[present] + 1 : places[known]] if places.keys() >= {present, known} else []
+            await asyncio.to_thread(shutil.rmtree, git_dir, ignore_errors=True)
+        indexes = {commit.id: index for index, commit in enumerate(line)}
+        return line[indexes[present] + 1 : indexes[known]] if indexes.keys() >= {present, known} else []
 
-    async def unsigned(self, commit: str, signers: str) -> Problem | None:
+    async def check_signature(self, commit: str, signers: str) -> Problem | None:
         """Return a problem if the commit is not signed by one of `signers`. Raises StackdError if the check cannot run."""
-        options = await asyncio.to_thread(keep_signers, self._home, signers)
+        options = await asyncio.to_thread(install_signers, self._home, signers)
         try:
-            await self._git.run("verify-commit", commit, options=(*self._there(), *options))
+            await self._git.run("verify-commit", commit, options=(*self._git_dir_options(), *options))
         except StackdError as exc:
             if exc.code == "source.git.failed":
-                return unsigned(commit, exc)
+                return unsigned_problem(commit, exc)
             raise
         return None
 
@@ -198,16 +200,16 @@ class Git:
         output = await self._run("ls-tree", "-r", "-z", "-l", "--full-tree", commit)
         entries: dict[str, TreeEntry] = {}
         for record in output.decode(errors="surrogateescape").split("\0"):
-            about, tab, path = record.partition("\t")
+            header, tab, path = record.partition("\t")
             if tab:
-                mode, _, object_id, size = about.split()
+                mode, _, object_id, size = header.split()
                 entries[path] = TreeEntry(mode, object_id, int(size) if size.isdigit() else sys.maxsize)
         return entries
 
     @contextlib.contextmanager
     def blobs(self) -> Iterator[BlobReader]:
         """Yield a reader for the mirror's blobs. Reads block, so use a thread. They are local and never fetch."""
-        process = self._git.pipe(*self._there(), "cat-file", "--batch")
+        process = self._git.pipe(*self._git_dir_options(), "cat-file", "--batch")
         try:
             yield BlobReader(process)
         finally:
@@ -219,31 +221,31 @@ class Git:
 
         With `partial`, the remote is configured as a promisor for missing objects. Other commands must never fetch them.
         """
-        options = (*self._there(), *(self._origin(f"blob:limit={MAX_BLOB_BYTES + 1}") if partial else ()))
+        options = (*self._git_dir_options(), *(self._remote_options(f"blob:limit={MAX_BLOB_BYTES + 1}") if partial else ()))
         return await self._git.run(*arguments, options=options, file_limit_bytes=file_limit_bytes)
 
-    def _origin(self, without: str) -> Iterator[str]:
+    def _remote_options(self, object_filter: str) -> Iterator[str]:
         """Yield the `-c` options that define the remote as a promisor with the given partial clone filter."""
-        for key, value in (("url", self._remote.url), ("promisor", "true"), ("partialCloneFilter", without)):
+        for key, value in (("url", self._remote.url), ("promisor", "true"), ("partialCloneFilter", object_filter)):
             yield from ("-c", f"remote.origin.{key}={value}")
 
-    def _there(self) -> tuple[str, ...]:
+    def _git_dir_options(self) -> tuple[str, ...]:
         return "--git-dir", str(self._mirror)
 
     def _max_pack_bytes(self) -> int:
         """Return the maximum pack size: half of the free space, because the Raft log is on the same disk."""
         return shutil.disk_usage(self._home).free // 2
 
-    def _clear(self) -> None:
+    def _remove_leftovers(self) -> None:
         """Remove lock files and partial packs left by a killed git. This is safe because no other process uses the mirror."""
         for pattern in _LEFTOVERS:
             for path in self._mirror.rglob(pattern):
                 path.unlink(missing_ok=True)
 
 
-def _commits(logged: bytes) -> list[Commit]:
+def _parse_log(output: bytes) -> list[Commit]:
     """Parse `git log` output in the _LOG_OPTIONS format."""
-    lines = (line.split("\0", 2) for line in logged.decode(errors="replace").strip().split("\n"))
+    lines = (line.split("\0", 2) for line in output.decode(errors="replace").strip().split("\n"))
     return [Commit(id=commit, author=printable(author), subject=printable(subject)) for commit, author, subject in lines]
 
 
@@ -252,7 +254,7 @@ class BlobReader:
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._process = process
-        self._owed = 0
+        self._pending = 0
         """Number of responses that have not been read yet."""
 
     def read(self, object_id: str) -> bytes:
@@ -261,27 +263,27 @@ class BlobReader:
 
     def read_all(self, object_ids: Sequence[str]) -> Iterator[bytes]:
         """Yield the contents of several blobs in order, while git reads ahead. Raises StackdError `source.git.failed`."""
-        for begin in range(0, len(object_ids), ASKED_AT_ONCE):
-            asked = object_ids[begin : begin + ASKED_AT_ONCE]
-            self._ask(asked)
-            yield from map(self._answer, asked)
+        for begin in range(0, len(object_ids), CAT_FILE_BATCH_SIZE):
+            batch = object_ids[begin : begin + CAT_FILE_BATCH_SIZE]
+            self._request(batch)
+            yield from map(self._read_response, batch)
 
-    def _ask(self, object_ids: Sequence[str]) -> None:
-        while self._owed:
-            self._answer("")  # discard the response to an abandoned request
+    def _request(self, object_ids: Sequence[str]) -> None:
+        while self._pending:
+            self._read_response("")  # discard the response to an abandoned request
         stdin = self._process.stdin
         assert stdin is not None
         try:
             stdin.write("".join(f"{object_id}\n" for object_id in object_ids).encode())
             stdin.flush()
-            self._owed = len(object_ids)
+            self._pending = len(object_ids)
         except BrokenPipeError as exc:
             raise StackdError("source.git.failed", "git cat-file exited unexpectedly", retry=Retry.LATER) from exc
 
-    def _answer(self, object_id: str) -> bytes:
+    def _read_response(self, object_id: str) -> bytes:
         stdout = self._process.stdout
         assert stdout is not None
-        self._owed -= 1
+        self._pending -= 1
         header = stdout.readline().split()
         if len(header) != 3:
             raise StackdError("source.git.failed", f"object {object_id} is missing from the git mirror", retry=Retry.LATER)
@@ -289,11 +291,11 @@ class BlobReader:
         return stdout.read(size + 1)[:size]
 
 
-def check_version(said: str) -> None:
+def check_version(output: str) -> None:
     """Raise StackdError `source.git.old` if the output of `git --version` shows an unsupported version."""
-    found = _VERSION.match(said)
-    if found and (int(found[1]), int(found[2])) < OLDEST_GIT:
-        oldest = ".".join(map(str, OLDEST_GIT))
+    found = _VERSION.match(output)
+    if found and (int(found[1]), int(found[2])) < MIN_GIT_VERSION:
+        oldest = ".".join(map(str, MIN_GIT_VERSION))
         raise StackdError(
-            "source.git.old", f"git on this host is too old: {printable(said.strip())}", hint=f"install git {oldest} or newer"
+            "source.git.old", f"git on this host is too old: {printable(output.strip())}", hint=f"install git {oldest} or newer"
         )

@@ -13,12 +13,12 @@ from typing import Protocol
 from stackd.base.errors import StackdError
 from stackd.gitops.discovery import SUFFIXES
 from stackd.gitops.git import FILES, LINK, SUBMODULE, TreeEntry
-from stackd.gitops.mounted import Packing
-from stackd.gitops.placeholders import refuse_placeholder
+from stackd.gitops.mounted import MountPacker
+from stackd.gitops.placeholders import reject_placeholder
 from stackd.spec.files import MAX_FILE_BYTES, Packed
 from stackd.spec.load import MAX_BYTES
 
-MAXLINKS = 16
+MAX_SYMLINKS = 16
 """Maximum number of symlinks followed to resolve one path. More is treated as a loop."""
 
 
@@ -33,7 +33,9 @@ class Blobs(Protocol):
 class GitTree:
     """The files of one commit under the directory `root`."""
 
-    def __init__(self, entries: Mapping[str, TreeEntry], blobs: Blobs, root: str = "", packing: Packing | None = None) -> None:
+    def __init__(
+        self, entries: Mapping[str, TreeEntry], blobs: Blobs, root: str = "", packing: MountPacker | None = None
+    ) -> None:
         """Create the tree. `packing` packs bind-mounted files for nodes; without it, files from git cannot be mounted."""
         self.entries = entries
         self._blobs = blobs
@@ -47,7 +49,7 @@ class GitTree:
 
         Symlinks are followed last and no directory is scanned twice, so a file under the root is found under its real path.
         """
-        top = self._place(self._root)
+        top = self._try_locate(self._root)
         if top is None or not self.below(top):
             why = f'directory "{self._root}" not found in the commit' if self._root else "the commit is empty"
             if top is not None and (module := _submodule_of(self.entries, top)) is not None:
@@ -56,25 +58,25 @@ class GitTree:
         self.unseen = {}
         found: list[str] = []
         visited: set[str] = set()
-        waiting = deque([("", top)])
-        while waiting:
-            shown, folder = waiting.popleft()
+        pending = deque([("", top)])
+        while pending:
+            prefix, folder = pending.popleft()
             if _is_within(folder, visited):
                 continue
-            for place in self.below(folder):
-                entry = self.entries[place]
-                is_stack = place.endswith(SUFFIXES)
+            for resolved in self.below(folder):
+                entry = self.entries[resolved]
+                is_stack = resolved.endswith(SUFFIXES)
                 if not is_stack and entry.mode in FILES:
                     continue  # the common case in a large repository
-                path = posixpath.join(shown, place[len(folder) :].lstrip("/"))
-                if _is_hidden(path) or (visited and _is_within(place, visited)):
+                path = posixpath.join(prefix, resolved[len(folder) :].lstrip("/"))
+                if _is_hidden(path) or (visited and _is_within(resolved, visited)):
                     continue
                 if is_stack:
                     found.append(path)
                 elif entry.mode == SUBMODULE:
                     self.unseen[path] = "is a submodule, and submodules are not supported"
-                elif (target := self._place(place)) is not None and self.below(target):
-                    waiting.append((path, target))
+                elif (target := self._try_locate(resolved)) is not None and self.below(target):
+                    pending.append((path, target))
                 elif target not in self.entries:
                     self.unseen[path] = "is a symlink whose target is not in the commit"
             visited.add(folder)
@@ -92,7 +94,7 @@ class GitTree:
         first, end = (bisect_left(self._sorted, folder + after) for after in ("/", chr(ord("/") + 1)))
         return self._sorted[first:end]
 
-    def _place(self, path: str) -> str | None:
+    def _try_locate(self, path: str) -> str | None:
         """Resolve a path within the commit, or return None if it points outside."""
         try:
             return self.locate("", path)
@@ -110,7 +112,7 @@ class GitTree:
 class FolderPacker:
     """Packs the bind mounts of the stack files in one directory of a commit."""
 
-    def __init__(self, tree: GitTree, folder: str, packing: Packing) -> None:
+    def __init__(self, tree: GitTree, folder: str, packing: MountPacker) -> None:
         self._tree = tree
         self._folder = folder
         self._packing = packing
@@ -118,8 +120,8 @@ class FolderPacker:
     def pack(self, path: str) -> Packed:
         return self._packing.pack(self._tree, self._folder, path)
 
-    def gives(self, path: str, packed: Packed) -> bool:
-        return self._packing.gives(self._tree, self._folder, path, packed)
+    def is_current(self, path: str, packed: Packed) -> bool:
+        return self._packing.is_current(self._tree, self._folder, path, packed)
 
 
 class GitTreeFiles:
@@ -133,7 +135,7 @@ class GitTreeFiles:
         self._entries = entries
         self._blobs = blobs
         self._base = base
-        self._beside = f"{base}/" if base else ""
+        self._prefix = f"{base}/" if base else ""
 
     def text(self, name: str) -> bytes:
         return self._content(name, MAX_BYTES)
@@ -142,7 +144,7 @@ class GitTreeFiles:
         return self._content(path, MAX_FILE_BYTES)
 
     def fingerprint(self, path: str) -> str:
-        plain = self._entries.get(self._beside + path)
+        plain = self._entries.get(self._prefix + path)
         if plain is not None and plain.mode in FILES:
             return plain.object_id  # the common case: the path cannot contain a symlink
         try:
@@ -155,40 +157,40 @@ class GitTreeFiles:
 
         Raises StackdError `spec.file.escapes`.
         """
-        place: list[str] = []
-        waiting = [*self._base.split("/"), *path.split("/")]
+        resolved: list[str] = []
+        pending = [*self._base.split("/"), *path.split("/")]
         links = 0
-        while waiting:
-            part = waiting.pop(0)
+        while pending:
+            part = pending.pop(0)
             if part == "..":
-                if not place:
+                if not resolved:
                     raise _escapes(path)
-                place.pop()
+                resolved.pop()
             elif part not in ("", "."):
-                place.append(part)
-                entry = self._entries.get("/".join(place))
+                resolved.append(part)
+                entry = self._entries.get("/".join(resolved))
                 if entry is not None and entry.mode == LINK:
                     links += 1
-                    target = self._target(entry) if links <= MAXLINKS else ""
+                    target = self._target(entry) if links <= MAX_SYMLINKS else ""
                     if not target or target.startswith("/"):
                         raise _escapes(path)
-                    place.pop()
-                    waiting[:0] = target.split("/")
-        return "/".join(place)
+                    resolved.pop()
+                    pending[:0] = target.split("/")
+        return "/".join(resolved)
 
     def _content(self, path: str, limit: int) -> bytes:
         entry = self._entry(path)
         if entry.size > limit:
             raise StackdError("spec.file.too_large", f'"{path}" is larger than {limit} bytes')
-        return refuse_placeholder(path, self._blobs.read(entry.object_id))
+        return reject_placeholder(path, self._blobs.read(entry.object_id))
 
     def _entry(self, path: str) -> TreeEntry:
         if path.startswith("/"):
             raise _escapes(path)
-        place = self.locate(path)
-        found = self._entries.get(place)
+        resolved = self.locate(path)
+        found = self._entries.get(resolved)
         if found is None or found.mode not in FILES:
-            if (module := _submodule_of(self._entries, place)) is not None:
+            if (module := _submodule_of(self._entries, resolved)) is not None:
                 hint = "commit the file directly, or add the submodule's repository as a source"
                 message = f'"{path}" is in the submodule "{module}", and submodules are not supported'
                 raise StackdError("spec.file.missing", message, hint=hint)
@@ -203,17 +205,19 @@ class GitTreeFiles:
         return self._blobs.read(link.object_id).decode(errors="surrogateescape") if link.size <= 4096 else ""
 
 
-def _submodule_of(entries: Mapping[str, TreeEntry], place: str) -> str | None:
+def _submodule_of(entries: Mapping[str, TreeEntry], resolved: str) -> str | None:
     """Return the path of the submodule that contains a path, if any."""
-    return next((part for part in _upwards(place) if (one := entries.get(part)) is not None and one.mode == SUBMODULE), None)
+    return next(
+        (part for part in _path_and_parents(resolved) if (one := entries.get(part)) is not None and one.mode == SUBMODULE), None
+    )
 
 
 def _is_within(path: str, folders: Collection[str]) -> bool:
     """Return True if `path` is one of `folders` or is inside one."""
-    return "" in folders or any(part in folders for part in _upwards(path))
+    return "" in folders or any(part in folders for part in _path_and_parents(path))
 
 
-def _upwards(path: str) -> Iterator[str]:
+def _path_and_parents(path: str) -> Iterator[str]:
     while path:
         yield path
         path = path.rpartition("/")[0]

@@ -15,7 +15,7 @@ GITEA = ("x-forgejo-signature", "x-gitea-signature")
 GITLAB = "x-gitlab-token"
 
 
-class Signature:
+class WebhookSignature:
     """Verifies the signature of one webhook request, whose body is fed in chunks. Header names must be lower case."""
 
     def __init__(self, secret: str, headers: Mapping[str, str]) -> None:
@@ -23,10 +23,10 @@ class Signature:
         self._headers = headers
         self._body = hmac.new(self._secret, digestmod=hashlib.sha256)
 
-    def update(self, piece: bytes) -> None:
-        self._body.update(piece)
+    def update(self, chunk: bytes) -> None:
+        self._body.update(chunk)
 
-    def is_genuine(self) -> bool:
+    def is_valid(self) -> bool:
         """Return True if the first signature header present is valid. A second header cannot make up for an invalid one."""
         if not self._secret:
             return False

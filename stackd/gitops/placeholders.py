@@ -17,10 +17,10 @@ _KINDS = (
 )
 
 
-def refuse_placeholder(path: str, data: bytes) -> bytes:
+def reject_placeholder(path: str, data: bytes) -> bytes:
     """Return `data`, the start or all of the file `path`. Raises StackdError `spec.file.placeholder` for a placeholder."""
-    for beginning, what, way_out in _KINDS:
-        if data.startswith(beginning):
-            hint = f"to deploy from git, commit the actual file; {way_out}"
+    for magic, what, remedy in _KINDS:
+        if data.startswith(magic):
+            hint = f"to deploy from git, commit the actual file; {remedy}"
             raise StackdError("spec.file.placeholder", f'"{path}" is {what}, not the actual content', hint=hint)
     return data

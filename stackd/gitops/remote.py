@@ -42,22 +42,22 @@ class Remote:
         return path, posixpath.join(path, ".git")
 
 
-def checked_remote(url: str, *, allow_local: bool) -> Remote:
+def validate_remote(url: str, *, allow_local: bool) -> Remote:
     """Validate `url` and return it as a Remote. Raises StackdError `source.url.bad`.
 
     `allow_local` permits paths and file:// URLs, which only a user on this host may specify.
     """
     if not url or url.startswith("-") or not url.isprintable() or url != url.strip():
-        raise _bad(url, "not a valid URL")
+        raise _url_error(url, "not a valid URL")
     if re.match(r"[A-Za-z0-9+.-]+::", url):
-        raise _bad(url, "git remote helpers are not supported because they run programs")
+        raise _url_error(url, "git remote helpers are not supported because they run programs")
     if "://" in url:
         return _from_url(url, allow_local)
     scp = _SCP.fullmatch(url)
     if scp and "/" not in url[: url.index(":")]:
         return Remote(url, "ssh") if not scp["host"].startswith("-") else _refuse(url)
     if not allow_local:
-        raise _bad(url, "local paths are not allowed here")
+        raise _url_error(url, "local paths are not allowed here")
     return Remote(os.path.abspath(url), "file")
 
 
@@ -66,7 +66,7 @@ def _from_url(url: str, allow_local: bool) -> Remote:
         parts = urlsplit(url)
         host = parts.hostname or ""
     except ValueError as exc:
-        raise _bad(url, str(exc)) from exc
+        raise _url_error(url, str(exc)) from exc
     if parts.password is not None:
         # Check this before any message quotes the URL, which also appears in the status and the process list.
         raise StackdError(
@@ -75,25 +75,25 @@ def _from_url(url: str, allow_local: bool) -> Remote:
             hint="remove it from the URL and use `stackd source add NAME --git URL --token-file FILE`",
         )
     if host.startswith("-"):
-        raise _bad(url, "not a valid URL")
+        raise _url_error(url, "not a valid URL")
     match parts.scheme:
         case "https" | "ssh" if host:
             return Remote(url, parts.scheme)
         case "http" | "git" if host in _LOOPBACK:
             return Remote(url, parts.scheme)
         case "http" | "git":
-            raise _bad(url, f"{parts.scheme} is neither encrypted nor authenticated")
+            raise _url_error(url, f"{parts.scheme} is neither encrypted nor authenticated")
         case "file" if allow_local and not host:
             return Remote(url, "file")
         case _:
-            raise _bad(url, f'the scheme "{parts.scheme}" is not allowed here')
+            raise _url_error(url, f'the scheme "{parts.scheme}" is not allowed here')
 
 
 def _refuse(url: str) -> Remote:
-    raise _bad(url, "not a valid URL")
+    raise _url_error(url, "not a valid URL")
 
 
-def checked_ref(ref: str) -> str:
+def validate_ref(ref: str) -> str:
     """Return `ref` if it is a valid branch, tag or commit name ("" is the remote's HEAD).
 
     Follows the rules of git-check-ref-format. Raises StackdError `source.ref.bad`.
@@ -103,7 +103,7 @@ def checked_ref(ref: str) -> str:
     return ref
 
 
-def checked_path(path: str) -> str:
+def validate_path(path: str) -> str:
     """Normalize the directory to read in a repository ("" is the root). Raises StackdError `source.path.bad`."""
     try:
         normal = path_inside(path or ".")
@@ -112,5 +112,5 @@ def checked_path(path: str) -> str:
     return "" if normal == "." else normal
 
 
-def _bad(url: str, reason: str) -> StackdError:
+def _url_error(url: str, reason: str) -> StackdError:
     return StackdError("source.url.bad", f'invalid source URL "{url}": {reason}', hint=f"use {_FORMS}")

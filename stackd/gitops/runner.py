@@ -26,17 +26,17 @@ _log = logging.getLogger(__name__)
 MAX_WARNINGS = 10
 """Maximum number of warnings stored in a source's status."""
 
-SHORTEST_PAUSE_SECONDS = 1.0
+MIN_POLL_DELAY_SECONDS = 1.0
 """Minimum delay before a poll that is triggered by a deploy window opening."""
 
-_NO_FAULT_OF_THE_COMMIT = ("source.suspended", "source.not_found")
+_NON_COMMIT_ERRORS = ("source.suspended", "source.not_found")
 """Rejection codes that are not caused by the commit."""
 
 COMMIT_DIGITS = 12
 """Length of an abbreviated commit ID."""
 
 
-class Origin(Protocol):
+class SnapshotProvider(Protocol):
     """Provides snapshots of a source, such as a git repository or a directory."""
 
     async def snapshot(self) -> SourceSnapshot:
@@ -50,7 +50,7 @@ class Origin(Protocol):
     async def close(self) -> None: ...
 
 
-class Deployed(NamedTuple):
+class DeployResult(NamedTuple):
     """The result of deploying a snapshot, and the changes that are still waiting."""
 
     reply: Reply
@@ -70,7 +70,7 @@ class Deployer(Protocol):
 
     async def deploy(
         self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], now: Instant, *, adopt: bool = False
-    ) -> Deployed:
+    ) -> DeployResult:
         """Atomically deploy the snapshot and remove the stacks in `prune`, except for changes that must wait.
 
         With `adopt`, stacks with another owner are taken over. Raises StackdError if the request cannot be submitted now.
@@ -87,22 +87,22 @@ class Deployer(Protocol):
 class SourceRunner:
     """Keeps one source in sync. `run` and `sync_now` may overlap; their polls are serialized."""
 
-    def __init__(self, name: str, origin: Origin, deployer: Deployer, clock: Clock) -> None:
+    def __init__(self, name: str, provider: SnapshotProvider, deployer: Deployer, clock: Clock) -> None:
         self.name = name
-        self.looked_at = Instant(0)
+        self.polled_at = Instant(0)
         """End time of the last poll, whatever its result. Most polls find no change, and those are not stored."""
         self._clock = clock
-        self._origin = origin
+        self._provider = provider
         self._deployer = deployer
-        self._turn = asyncio.Lock()
-        self._asked: set[asyncio.Task[StackdError | None]] = set()
+        self._poll_lock = asyncio.Lock()
+        self._requested_polls: set[asyncio.Task[StackdError | None]] = set()
         self._seen = ""
         self._warnings: tuple[str, ...] = ()
         self._commit = ""
         self._deployed = ""
         self._waits: tuple[Wait, ...] = ()
-        self._outlets: Outlets | None = None
-        self._overtaken: tuple[PassedCommit, ...] = ()
+        self._notification_targets: Outlets | None = None
+        self._skipped_commits: tuple[PassedCommit, ...] = ()
         self._waiting = ""
         """Label of the snapshot whose whole deployment is waiting."""
         self._revision = RevisionId("")
@@ -112,89 +112,91 @@ class SourceRunner:
         """Sync the source until cancelled. No poll is left running on return, so the next runner has exclusive access."""
         try:
             while True:
-                await self._look()
-                await self._until_news()
+                await self._poll()
+                await self._wait_for_next_poll()
         finally:
-            for look in self._asked:
-                look.cancel()
-            await asyncio.gather(*self._asked, return_exceptions=True)
-            await self._origin.close()
+            for poll in self._requested_polls:
+                poll.cancel()
+            await asyncio.gather(*self._requested_polls, return_exceptions=True)
+            await self._provider.close()
 
-    async def _until_news(self) -> None:
+    async def _wait_for_next_poll(self) -> None:
         """Wait until the source may have changed or a deploy window opens."""
         opens = self._next_opening()
-        is_to_come = opens is not None and opens > self.looked_at  # otherwise retry at the usual interval, whatever failed
-        seconds = max(SHORTEST_PAUSE_SECONDS, (opens - self._clock.now()) / SECOND) if opens and is_to_come else None
+        is_upcoming = opens is not None and opens > self.polled_at  # otherwise retry at the usual interval, whatever failed
+        seconds = max(MIN_POLL_DELAY_SECONDS, (opens - self._clock.now()) / SECOND) if opens and is_upcoming else None
         try:
             async with asyncio.timeout(seconds):
-                await self._origin.changed()
+                await self._provider.changed()
         except TimeoutError:
             pass
 
     def _next_opening(self) -> Instant | None:
         return min((wait.until for wait in self._waits if wait.until), default=None)
 
-    async def sync_now(self, *, approve_prune: bool = False, adopt: bool = False, insist: bool = True) -> None:
+    async def sync_now(self, *, approve_prune: bool = False, adopt: bool = False, force: bool = True) -> None:
         """Poll the source now. With `force`, redeploy even an unchanged snapshot, which reverts manual changes.
 
         Raises the error that is also reported in the status, or Unavailable if the source was reconfigured meanwhile.
         """
-        look = asyncio.ensure_future(self._look(insist=insist, approve_prune=approve_prune, adopt=adopt))
-        self._asked.add(look)
+        poll = asyncio.ensure_future(self._poll(force=force, approve_prune=approve_prune, adopt=adopt))
+        self._requested_polls.add(poll)
         try:
-            await asyncio.wait((look,))
+            await asyncio.wait((poll,))
         finally:
-            look.cancel()
-            self._asked.discard(look)
-        if look.cancelled():
+            poll.cancel()
+            self._requested_polls.discard(poll)
+        if poll.cancelled():
             raise Unavailable("source.changing", f"source {self.name} was reconfigured during the sync", hint="try again")
-        if (error := look.result()) is not None:
+        if (error := poll.result()) is not None:
             raise error
 
-    async def _look(self, *, insist: bool = False, approve_prune: bool = False, adopt: bool = False) -> StackdError | None:
-        async with self._turn:
+    async def _poll(self, *, force: bool = False, approve_prune: bool = False, adopt: bool = False) -> StackdError | None:
+        async with self._poll_lock:
             decision, error, snapshot = SyncDecision(deploy=False), None, None
             try:
-                snapshot = await self._origin.snapshot()
+                snapshot = await self._provider.snapshot()
                 self._seen = snapshot.label
-                self._warnings = tuple(_said(warning) for warning in snapshot.warnings[:MAX_WARNINGS])
+                self._warnings = tuple(_format_warning(warning) for warning in snapshot.warnings[:MAX_WARNINGS])
                 self._commit = snapshot.label[:COMMIT_DIGITS] if snapshot.author else ""
-                decision = await self._propose(snapshot, insist=insist, approve_prune=approve_prune, adopt=adopt)
+                decision = await self._propose(snapshot, force=force, approve_prune=approve_prune, adopt=adopt)
             except StackdError as exc:
                 error = exc
             except Exception as exc:  # a bug in one source must not stop other sources or the daemon
                 _log.exception("source %s: failed to read the source", self.name)
                 error = StackdError("source.failed", f"failed to read the source: {exc!r}")
-            passed = await self._passed(snapshot, error) if snapshot is not None else ()
-            self.looked_at = self._clock.now()
+            passed = await self._undeployed_commits(snapshot, error) if snapshot is not None else ()
+            self.polled_at = self._clock.now()
             await self._report(decision, error, passed)
             return error
 
-    async def _passed(self, snapshot: SourceSnapshot, error: StackdError | None) -> tuple[PassedCommit, ...]:
+    async def _undeployed_commits(self, snapshot: SourceSnapshot, error: StackdError | None) -> tuple[PassedCommit, ...]:
         """Return the commits that will not be deployed: those superseded by this one, and this one if it was rejected."""
-        if snapshot.overtaken is None:
+        if snapshot.skipped_commits is None:
             return ()
         known = self._deployer.last_seen(self.name)
         if known != snapshot.label:
             try:
-                self._overtaken = await snapshot.overtaken(known) if known else ()
+                self._skipped_commits = await snapshot.skipped_commits(known) if known else ()
             except StackdError as exc:  # the list is only informational
                 _log.info("source %s: cannot list the commits since the last poll: %s", self.name, exc)
-        is_refused = isinstance(error, SpecErrors | Refused) and error.code not in _NO_FAULT_OF_THE_COMMIT
+        is_refused = isinstance(error, SpecErrors | Refused) and error.code not in _NON_COMMIT_ERRORS
         if not is_refused and snapshot.label != self._waiting:
-            return self._overtaken
-        why = _sentence(error, "") if error is not None and is_refused else ""
+            return self._skipped_commits
+        why = _format_error(error, "") if error is not None and is_refused else ""
         return (
-            *self._overtaken,
+            *self._skipped_commits,
             PassedCommit(commit=snapshot.label, author=snapshot.author, subject=snapshot.subject, error=why),
         )
 
-    async def _propose(self, snapshot: SourceSnapshot, *, insist: bool, approve_prune: bool, adopt: bool) -> SyncDecision:
+    async def _propose(self, snapshot: SourceSnapshot, *, force: bool, approve_prune: bool, adopt: bool) -> SyncDecision:
         if snapshot.problems:
             if self._waits:  # the waiting changes will no longer be deployed
                 self._waits, self._deployed = (), ""
             raise SpecErrors(snapshot.problems)
-        self._outlets = snapshot.settings.outlets({stack.spec.name: stack.file for stack in snapshot.stacks})
+        self._notification_targets = snapshot.settings.notification_targets(
+            {stack.spec.name: stack.file for stack in snapshot.stacks}
+        )
         owned = self._deployer.owned_stacks(self.name)
         if not approve_prune and (hidden := hidden_stacks(owned, snapshot)):
             raise SpecErrors(hidden)
@@ -202,9 +204,12 @@ class SourceRunner:
         now, opens = self._clock.now(), self._next_opening()
         if opens is not None and opens <= now:
             self._waits, self._deployed = (), ""
-        left = {wait.stack for wait in self._waits}
-        news = snapshot.label != self._deployed or not {*decision.prune, *(snapshot.stack_names() - owned.keys())} <= left
-        if decision.deploy and (insist or news):
+        waiting_stacks = {wait.stack for wait in self._waits}
+        has_changes = (
+            snapshot.label != self._deployed
+            or not {*decision.prune, *(snapshot.stack_names() - owned.keys())} <= waiting_stacks
+        )
+        if decision.deploy and (force or has_changes):
             reply, self._waits = await self._deployer.deploy(self.name, snapshot, decision.prune, now, adopt=adopt)
             is_waiting = isinstance(reply, Rejected) and reply.code in PATIENCE
             self._waiting = snapshot.label if is_waiting and self._waits else ""
@@ -220,7 +225,7 @@ class SourceRunner:
     def _accept(self, reply: Reply, snapshot: SourceSnapshot) -> None:
         match reply:
             case Rejected(violations=violations) if violations:
-                raise Forbidden(_found(violation, snapshot) for violation in violations)
+                raise Forbidden(_violation_problem(violation, snapshot) for violation in violations)
             case Rejected(code=code, message=message, hint=hint):
                 raise Refused(code, message, hint=hint or None)
             case Applied(revision=revision):
@@ -234,12 +239,12 @@ class SourceRunner:
             name=self.name,
             seen=self._seen,
             revision=self._revision,
-            error=_sentence(error, self._commit) if error else "",
+            error=_format_error(error, self._commit) if error else "",
             error_code=error.code if error else "",
             held_prune=decision.held,
             warnings=self._warnings,
             waits=self._waits,
-            outlets=self._outlets,
+            outlets=self._notification_targets,
             passed=passed,
         )
         if report == self._reported:
@@ -268,7 +273,7 @@ class SourceRunner:
             _log.warning("source %s: not pruning %s: %s", self.name, ", ".join(decision.held), decision.reason)
 
 
-class Sources:
+class SourceRunners:
     """The runners of all sources that this manager syncs. Sources can be added and removed while it runs."""
 
     def __init__(self, runners: Iterable[SourceRunner] = ()) -> None:
@@ -283,23 +288,23 @@ class Sources:
             for runner in self._runners.values():
                 self._start(runner)
             await self._stopping.wait()
-            await self._end(*self._tasks)
+            await self._cancel(*self._tasks)
 
-    def follow(self, runner: SourceRunner) -> None:
+    def add(self, runner: SourceRunner) -> None:
         """Add and start a runner. Its source name must be unique."""
         self._runners[runner.name] = runner
         self._start(runner)
 
-    async def drop(self, name: str) -> None:
+    async def remove(self, name: str) -> None:
         """Stop syncing a source, and wait until its current poll has ended."""
         self._runners.pop(name, None)
-        await self._end(name)
+        await self._cancel(name)
 
-    def last_looks(self) -> dict[str, Instant]:
+    def last_polls(self) -> dict[str, Instant]:
         """Return the time of the last poll, by source name."""
-        return {name: runner.looked_at for name, runner in self._runners.items() if runner.looked_at}
+        return {name: runner.polled_at for name, runner in self._runners.items() if runner.polled_at}
 
-    async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool = False, insist: bool = True) -> None:
+    async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool = False, force: bool = True) -> None:
         """Poll and deploy `source` now, or all sources if it is "".
 
         Raises NotFound or the source's error. With several sources, the first error is raised after all have been polled.
@@ -309,7 +314,7 @@ class Sources:
         errors: list[StackdError] = []
         for runner in [self._runners[source]] if source else list(self._runners.values()):
             try:
-                await runner.sync_now(approve_prune=approve_prune, adopt=adopt, insist=insist)
+                await runner.sync_now(approve_prune=approve_prune, adopt=adopt, force=force)
             except StackdError as error:
                 errors.append(error)
         if errors:
@@ -318,32 +323,32 @@ class Sources:
     async def stop(self) -> None:
         """Stop all runners, and wait until their polls have ended."""
         self._stopping.set()
-        await self._end(*self._tasks)
+        await self._cancel(*self._tasks)
 
     def _start(self, runner: SourceRunner) -> None:
         if self._group is not None and not self._stopping.is_set():
             self._tasks[runner.name] = self._group.create_task(runner.run(), name=f"source {runner.name}")
 
-    async def _end(self, *names: str) -> None:
+    async def _cancel(self, *names: str) -> None:
         tasks = [task for name in names if (task := self._tasks.pop(name, None)) is not None]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-def _found(violation: Violation, snapshot: SourceSnapshot) -> Problem:
+def _violation_problem(violation: Violation, snapshot: SourceSnapshot) -> Problem:
     """Convert a host policy violation to a problem with its position in the stack file."""
-    places = {stack.spec.name: stack.sources for stack in snapshot.stacks}
-    return Problem(violation.code, violation.message, places[violation.stack].position(violation.key), violation.hint)
+    source_maps = {stack.spec.name: stack.sources for stack in snapshot.stacks}
+    return Problem(violation.code, violation.message, source_maps[violation.stack].position(violation.key), violation.hint)
 
 
-def _said(problem: Problem) -> str:
-    place = problem.position if problem.position is not None and problem.position.file not in problem.message else None
-    where = f"{place}: " if place else ""
+def _format_warning(problem: Problem) -> str:
+    position = problem.position if problem.position is not None and problem.position.file not in problem.message else None
+    where = f"{position}: " if position else ""
     return f"{where}{problem.message}{f' ({problem.hint})' if problem.hint else ''}"
 
 
-def _sentence(error: StackdError, commit: str) -> str:
+def _format_error(error: StackdError, commit: str) -> str:
     where = f"{error.position}: " if error.position else ""
     hint = f" ({error.hint})" if error.hint else ""
     text = f"{where}{error.message}{hint}"

@@ -17,7 +17,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.engine.state.values import Outlets, Recipients
-from stackd.gitops.windows import Window, days_of
+from stackd.gitops.windows import DeployWindow, parse_days
 from stackd.spec import nodes
 from stackd.spec.files import Files
 from stackd.spec.load import parse
@@ -32,11 +32,11 @@ MANUAL = "manual"
 
 
 @dataclass(frozen=True, slots=True)
-class Rules:
+class DeployRules:
     """The deploy rules set at one level (source, directory or stack). None inherits from the enclosing level."""
 
     needs_approval: bool | None = None
-    windows: tuple[Window, ...] | None = None
+    windows: tuple[DeployWindow, ...] | None = None
     notify: tuple[str, ...] | None = None
     prunes: bool | None = None
 
@@ -46,13 +46,13 @@ class StackRules:
     """The effective deploy rules for one stack. `notify` holds secret names."""
 
     needs_approval: bool = False
-    windows: tuple[Window, ...] = ()
+    windows: tuple[DeployWindow, ...] = ()
     notify: tuple[str, ...] = ()
     prunes: bool = True
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class SourceSettings:
     """The parsed content of `.stackd.yaml`.
 
     A `prune_limit` of None uses the default limit. `forge` and `token` configure commit statuses, as in `Outlets`. `positions`
@@ -60,50 +60,48 @@ class Settings:
     rolled back to the last commit that converged.
     """
 
-    top: Rules = Rules()
-    folders: Mapping[str, Rules] = field(default_factory=dict)
-    stacks: Mapping[str, Rules] = field(default_factory=dict)
+    top: DeployRules = DeployRules()
+    folders: Mapping[str, DeployRules] = field(default_factory=dict)
+    stacks: Mapping[str, DeployRules] = field(default_factory=dict)
     prune_limit: int | None = None
     forge: str | None = None
     token: str = ""
-    named: Mapping[str, Position] = field(default_factory=dict)
+    positions: Mapping[str, Position] = field(default_factory=dict)
     reverts: bool = False
 
-    def outlets(self, stacks: Mapping[str, str]) -> Outlets:
+    def notification_targets(self, stacks: Mapping[str, str]) -> Outlets:
         """Return the notification targets for the source and its stacks. `stacks` maps stack names to files."""
         if not any(rules.notify for rules in (self.top, *self.folders.values(), *self.stacks.values())):
             return Outlets(forge=self.forge, token=self.token)
-        standard = self.top.notify or ()
-        own = ((name, self.of(name, file).notify) for name, file in sorted(stacks.items()))
+        default = self.top.notify or ()
+        own = ((name, self.rules_for(name, file).notify) for name, file in sorted(stacks.items()))
         recipients = [
-            Recipients(stack=name, secrets=notify)
-            for name, notify in (("", standard), *own)
-            if name == "" or notify != standard
+            Recipients(stack=name, secrets=notify) for name, notify in (("", default), *own) if name == "" or notify != default
         ]
         return Outlets(
             recipients=tuple(recipients) if any(one.secrets for one in recipients) else (), forge=self.forge, token=self.token
         )
 
-    def of(self, stack: str, file: str) -> StackRules:
+    def rules_for(self, stack: str, file: str) -> StackRules:
         """Return the effective rules for a stack. Each rule comes from the most specific level that sets it."""
-        folder, places = posixpath.dirname(file), [self.stacks.get(stack)]
+        folder, levels = posixpath.dirname(file), [self.stacks.get(stack)]
         while folder:
-            places.append(self.folders.get(folder))
+            levels.append(self.folders.get(folder))
             folder = posixpath.dirname(folder)
-        said = [*filter(None, places), self.top]
-        standard = StackRules()
+        configured = [*filter(None, levels), self.top]
+        default = StackRules()
         return StackRules(
             *(
-                next((value for rules in said if (value := getattr(rules, name)) is not None), getattr(standard, name))
+                next((value for rules in configured if (value := getattr(rules, name)) is not None), getattr(default, name))
                 for name in ("needs_approval", "windows", "notify", "prunes")
             )
         )
 
 
-NO_SETTINGS = Settings()
+NO_SETTINGS = SourceSettings()
 
 
-def read_settings(text: bytes, file: str = SETTINGS_FILE) -> Settings:
+def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
     """Parse the settings file. Raises SpecErrors with all errors in it."""
     if not text.strip():  # may be a failed copy; treating it as no settings would release waiting changes
         hint = "remove the file, or write {} for no settings"
@@ -123,21 +121,23 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> Settings:
     found += _unknown_zones(root)
     if found:
         raise SpecErrors(in_file_order(found))
-    said: dict[str, Any] = plain(root)
-    folders, stacks = said.get("folders", {}), said.get("stacks", {})
-    return Settings(
-        top=_rules(said),
+    configured: dict[str, Any] = plain(root)
+    folders, stacks = configured.get("folders", {}), configured.get("stacks", {})
+    return SourceSettings(
+        top=_rules(configured),
         folders={posixpath.normpath(name): _rules(rules) for name, rules in folders.items()},
         stacks={name: _rules(rules) for name, rules in stacks.items()},
-        prune_limit=said.get("prune_limit"),
-        reverts=said.get("on_failure") == "revert",
-        forge=said["commit_status"].get("forge", "") if "commit_status" in said else None,
-        token=said.get("commit_status", {}).get("token", ""),
-        named={f"{kind}.{name}": _key_of(root, kind, name) for kind in ("folders", "stacks") for name in said.get(kind, {})},
+        prune_limit=configured.get("prune_limit"),
+        reverts=configured.get("on_failure") == "revert",
+        forge=configured["commit_status"].get("forge", "") if "commit_status" in configured else None,
+        token=configured.get("commit_status", {}).get("token", ""),
+        positions={
+            f"{kind}.{name}": _key_of(root, kind, name) for kind in ("folders", "stacks") for name in configured.get(kind, {})
+        },
     )
 
 
-def settings_in(files: Files) -> tuple[Settings, tuple[Problem, ...]]:
+def load_settings(files: Files) -> tuple[SourceSettings, tuple[Problem, ...]]:
     """Load the settings file from a source's root, if there is one. Return the settings and their errors."""
     try:
         return read_settings(files.read(SETTINGS_FILE)), ()
@@ -148,7 +148,7 @@ def settings_in(files: Files) -> tuple[Settings, tuple[Problem, ...]]:
         return NO_SETTINGS, () if is_missing else (Problem(exc.code, exc.message, Position(SETTINGS_FILE), exc.hint),)
 
 
-def unknown_names(settings: Settings, stacks: Mapping[str, str], file: str = SETTINGS_FILE) -> tuple[Problem, ...]:
+def warn_unknown_names(settings: SourceSettings, stacks: Mapping[str, str], file: str = SETTINGS_FILE) -> tuple[Problem, ...]:
     """Return warnings for settings that name an unknown stack or directory, since a typo would disable a rule.
 
     `stacks` maps stack names to files.
@@ -158,12 +158,12 @@ def unknown_names(settings: Settings, stacks: Mapping[str, str], file: str = SET
         Problem(
             "source.settings.unused",
             f'{file} has settings for the {kind} "{name}", which does not exist in the source',
-            settings.named.get(f"{kind}s.{name}") or Position(file),
+            settings.positions.get(f"{kind}s.{name}") or Position(file),
             f'did you mean "{near}"?' if (near := nearest(name, known)) else f"remove these settings if the {kind} was deleted",
             severity="warning",
         )
-        for kind, said, known in (("folder", settings.folders, folders), ("stack", settings.stacks, stacks.keys()))
-        for name in said
+        for kind, configured, known in (("folder", settings.folders, folders), ("stack", settings.stacks, stacks.keys()))
+        for name in configured
         if name not in known
     )
 
@@ -173,19 +173,19 @@ def _parents(path: str) -> Iterator[str]:
         yield path
 
 
-def _rules(said: Mapping[str, Any]) -> Rules:
-    windows, notify = said.get("windows"), said.get("notify")
-    return Rules(
-        needs_approval=said["approval"] == MANUAL if "approval" in said else None,
+def _rules(configured: Mapping[str, Any]) -> DeployRules:
+    windows, notify = configured.get("windows"), configured.get("notify")
+    return DeployRules(
+        needs_approval=configured["approval"] == MANUAL if "approval" in configured else None,
         windows=None if windows is None else tuple(map(_window, windows)),
         notify=None if notify is None else tuple(notify),
-        prunes=said["prune"] != MANUAL if "prune" in said else None,
+        prunes=configured["prune"] != MANUAL if "prune" in configured else None,
     )
 
 
-def _window(said: Mapping[str, str]) -> Window:
-    start, end = (time.fromisoformat(said[key]) for key in ("from", "to"))
-    return Window(days_of(said.get("days", "")), start, end, ZoneInfo(said.get("time_zone", "UTC")))
+def _window(configured: Mapping[str, str]) -> DeployWindow:
+    start, end = (time.fromisoformat(configured[key]) for key in ("from", "to"))
+    return DeployWindow(parse_days(configured.get("days", "")), start, end, ZoneInfo(configured.get("time_zone", "UTC")))
 
 
 @cache
@@ -206,34 +206,41 @@ def _problem(error: Any, root: Node) -> Problem:
             wrong = next(name for name in error.instance if name not in known)
             near = nearest(str(wrong), known)
             hint = f'did you mean "{near}"?' if near else f"valid keys: {', '.join(known)}"
-            place = _key_of(node, str(wrong))
-            return Problem("source.settings.key", f'unknown key "{wrong}"{under}', place, hint)
+            position = _key_of(node, str(wrong))
+            return Problem("source.settings.key", f'unknown key "{wrong}"{under}', position, hint)
         case "required":
             missing = next(name for name in error.validator_value if name not in error.instance)
-            return Problem("source.settings.missing", f'missing required key "{missing}"{under}', node.position(), _told(error))
+            return Problem(
+                "source.settings.missing",
+                f'missing required key "{missing}"{under}',
+                node.position(),
+                _schema_description(error),
+            )
         case "enum":
             choices = ", ".join(map(str, error.validator_value))
             return Problem(
                 "source.settings.value",
                 f"{where} must be one of {choices}, not {describe(node)}",
                 node.position(),
-                _told(error),
+                _schema_description(error),
             )
         case "type":
             wanted = _KINDS.get(error.validator_value, str(error.validator_value))
             message = f"{where or 'the file'} must be {wanted}, not {describe(node)}"
-            return Problem("source.settings.value", message, node.position(), _told(error))
+            return Problem("source.settings.value", message, node.position(), _schema_description(error))
         case _:
-            return Problem("source.settings.value", f"{where} cannot be {describe(node)}", node.position(), _told(error))
+            return Problem(
+                "source.settings.value", f"{where} cannot be {describe(node)}", node.position(), _schema_description(error)
+            )
 
 
 _KINDS = {"object": "a mapping", "array": "a list", "string": "a string", "integer": "an integer"}
 
 
-def _told(error: Any) -> str | None:
+def _schema_description(error: Any) -> str | None:
     """Return the schema's description of the key, for use as a hint."""
-    told: str | None = error.schema.get("description")
-    return told
+    description: str | None = error.schema.get("description")
+    return description
 
 
 def _node_at(node: Node, path: Iterable[str | int]) -> Node:

@@ -22,7 +22,7 @@ _SSH = re.compile(r"[^\s#]\S*\s+(?:\S+\s+)*?(?:ssh|ecdsa|sk)-\S+\s+AAAA\S+.*")
 """A line of an allowed signers file: principal, optional options and public key (ssh-keygen(1), ALLOWED SIGNERS)."""
 
 
-def checked_signers(text: str) -> str:
+def validate_signers(text: str) -> str:
     """Validate a list of signers: ssh allowed signers lines, PGP public keys, or both. "" requires no signature.
 
     Raises StackdError `source.signers.bad`.
@@ -42,7 +42,7 @@ def _ssh_lines(text: str) -> list[str]:
     return [line for line in lines if line and not line.startswith("#")]
 
 
-def keep_signers(home: Path, signers: str) -> tuple[str, ...]:
+def install_signers(home: Path, signers: str) -> tuple[str, ...]:
     """Install the signers' keys in git's `home`, replacing the previous ones, and return the git options that use them.
 
     Blocks. Raises StackdError `source.signers.unusable`.
@@ -59,15 +59,15 @@ def keep_signers(home: Path, signers: str) -> tuple[str, ...]:
         except FileNotFoundError as exc:
             raise StackdError("source.signers.unusable", "gpg is not installed on this host", hint="install gnupg") from exc
         except subprocess.SubprocessError as exc:
-            said = (getattr(exc, "stderr", None) or b"").decode(errors="replace").strip().splitlines()
-            message = f"gpg failed to import the signers' keys: {said[0] if said else exc}"
+            stderr_lines = (getattr(exc, "stderr", None) or b"").decode(errors="replace").strip().splitlines()
+            message = f"gpg failed to import the signers' keys: {stderr_lines[0] if stderr_lines else exc}"
             raise StackdError("source.signers.unusable", message, retry=Retry.LATER) from exc
     return "-c", f"gpg.ssh.allowedSignersFile={allowed}"
 
 
-def unsigned(commit: str, error: StackdError) -> Problem:
+def unsigned_problem(commit: str, error: StackdError) -> Problem:
     """Return the problem to report for a commit that failed `git verify-commit` with `error`."""
-    is_bare = error.message.endswith("exit status 1")  # git prints nothing for an unsigned commit
-    message = f"commit {commit[:12]} is not signed by an allowed signer: {'it has no signature' if is_bare else error.message}"
+    has_no_signature = error.message.endswith("exit status 1")  # git prints nothing for an unsigned commit
+    message = f"commit {commit[:12]} is not signed by an allowed signer: {'it has no signature' if has_no_signature else error.message}"
     hint = "sign the commit (`git commit --amend -S`), or allow its signer: `stackd source update NAME --signers FILE`"
     return Problem(UNSIGNED, message, hint=hint)

@@ -15,11 +15,11 @@ from typing import Protocol
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.engine.state.values import PassedCommit
-from stackd.gitops.discovery import StackFile, find_stack_files, unread_overrides, without_overrides
-from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, Settings, settings_in, unknown_names
+from stackd.gitops.discovery import StackFile, drop_used_override_warnings, filter_load_problems, find_stack_files
+from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
 from stackd.spec.files import Files, Packed
 from stackd.spec.load import LoadedStack, load_stack
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +40,8 @@ class SourceSnapshot:
     unseen: Mapping[str, str] = field(default_factory=dict)
     author: str = ""
     subject: str = ""
-    settings: Settings = NO_SETTINGS
-    overtaken: Callable[[str], Awaitable[tuple[PassedCommit, ...]]] | None = None
+    settings: SourceSettings = NO_SETTINGS
+    skipped_commits: Callable[[str], Awaitable[tuple[PassedCommit, ...]]] | None = None
 
     def stack_names(self) -> frozenset[str]:
         return frozenset(stack.spec.name for stack in self.stacks)
@@ -54,7 +54,7 @@ class Packer(Protocol):
         """Pack the file or directory at `path`, relative to the stack file's directory. Raises StackdError."""
         ...
 
-    def gives(self, path: str, packed: Packed) -> bool:
+    def is_current(self, path: str, packed: Packed) -> bool:
         """Return True if `pack(path)` would return `packed` again."""
         ...
 
@@ -76,7 +76,7 @@ class TreeFiles(Files, Protocol):
         ...
 
 
-class Tree(Protocol):
+class SourceTree(Protocol):
     """The file tree of a source at one point in time."""
 
     @property
@@ -92,7 +92,7 @@ class Tree(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class ReadResult:
     """The result of reading a source tree.
 
     `digest` is a keyed hash of all files read. `variables_used` lists the environment variables that each stack file used.
@@ -103,8 +103,8 @@ class Reading:
     warnings: tuple[Problem, ...]
     unseen: Mapping[str, str]
     digest: str
-    asked: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    settings: Settings = NO_SETTINGS
+    variables_used: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    settings: SourceSettings = NO_SETTINGS
 
 
 class StackReader:
@@ -117,67 +117,67 @@ class StackReader:
     def __init__(self, environment: Mapping[str, str], *, key: bytes = b"") -> None:
         self._environment = environment
         self._key = key
-        self._known: dict[StackFile, _Parsed] = {}
+        self._cache: dict[StackFile, _Parsed] = {}
         self._settings = _ReadSettings()
 
-    def read(self, tree: Tree, root_name: str) -> Reading:
+    def read(self, tree: SourceTree, root_name: str) -> ReadResult:
         """Read all stacks in `tree`. Raises StackdError if the tree itself cannot be read."""
         found, problems = find_stack_files(tree.paths(), root_name)
         # Rebuild the cache on every read, so that deleted files are dropped.
-        self._known = {file: self._parsed(file, tree.files(file.folder)) for file in found}
-        parsed = self._known.values()
+        self._cache = {file: self._parsed(file, tree.files(file.folder)) for file in found}
+        parsed = self._cache.values()
         stacks = tuple(each.stack for each in parsed if each.stack is not None)
         self._settings = self._settings_of(tree.files(""))
         problems = (
             *self._settings.problems,
             *problems,
             *(problem for each in parsed for problem in each.problems),
-            *_namesakes(stacks),
+            *_duplicate_names(stacks),
         )
         if not any(problem.severity == "error" for problem in problems):
-            problems = (*problems, *unknown_names(self._settings.said, {stack.spec.name: stack.file for stack in stacks}))
+            problems = (*problems, *warn_unknown_names(self._settings.value, {stack.spec.name: stack.file for stack in stacks}))
         # Stacks that share a file report the same problems, so remove duplicates.
-        problems = unread_overrides(dict.fromkeys(problems), self._paths_read)
-        return Reading(
+        problems = drop_used_override_warnings(dict.fromkeys(problems), self._paths_read)
+        return ReadResult(
             stacks=stacks,
             problems=tuple(problem for problem in problems if problem.severity == "error"),
             warnings=tuple(problem for problem in problems if problem.severity != "error"),
             unseen=tree.unseen,
             digest=self._digest(),
-            asked={file.path: parsed.asked for file, parsed in self._known.items() if parsed.asked},
-            settings=self._settings.said,
+            variables_used={file.path: parsed.variables_used for file, parsed in self._cache.items() if parsed.variables_used},
+            settings=self._settings.value,
         )
 
     def files_read(self) -> tuple[tuple[str, str], ...]:
         """Return the directory and path of every file that the last read tried to open, including missing ones."""
-        return (("", SETTINGS_FILE), *((file.folder, path) for file, parsed in self._known.items() for path in parsed.seen))
+        return (("", SETTINGS_FILE), *((file.folder, path) for file, parsed in self._cache.items() for path in parsed.seen))
 
     def _paths_read(self) -> set[str]:
         """Return the tree paths of the files that stack files reference, excluding the stack files themselves."""
         read = {posixpath.normpath(posixpath.join(folder, path)) for folder, path in self.files_read()}
-        return read - {file.path for file in self._known}
+        return read - {file.path for file in self._cache}
 
     def _settings_of(self, files: TreeFiles) -> _ReadSettings:
         known = self._settings
         if known.fingerprint and known.fingerprint == files.fingerprint(SETTINGS_FILE):
             return known
-        recorder = _Recorder(files, self._key)
-        said, problems = settings_in(recorder)
+        recorder = _RecordingFiles(files, self._key)
+        settings, problems = load_settings(recorder)
         seen = recorder.seen[SETTINGS_FILE]
-        is_there = problems or said is not NO_SETTINGS  # a missing file must not affect the label
-        return _ReadSettings(said, problems, seen.fingerprint, seen.digest if is_there else "")
+        exists = problems or settings is not NO_SETTINGS  # a missing file must not affect the label
+        return _ReadSettings(settings, problems, seen.fingerprint, seen.digest if exists else "")
 
     def _parsed(self, file: StackFile, files: TreeFiles) -> _Parsed:
-        known = self._known.get(file)
-        if known is not None and known.still_true(files):
+        known = self._cache.get(file)
+        if known is not None and known.is_current(files):
             return known
-        recorder, environment = _Recorder(files, self._key), _Asked(self._environment)
+        recorder, environment = _RecordingFiles(files, self._key), _RecordingEnvironment(self._environment)
         try:
             text = recorder.text(posixpath.basename(file.path))
             pack = recorder.pack if files.packer is not None else None
-            stack = load_stack(text, Surroundings(file.path, file.name, recorder, environment, pack=pack))
+            stack = load_stack(text, LoadContext(file.path, file.name, recorder, environment, pack=pack))
         except SpecErrors as exc:
-            problems = without_overrides(file.path, exc.problems)
+            problems = filter_load_problems(file.path, exc.problems)
             return _Parsed(None, problems, recorder.seen, packed=recorder.packed)
         except StackdError as exc:
             problem = Problem(exc.code, exc.message, exc.position or Position(file.path), exc.hint)
@@ -188,14 +188,14 @@ class StackReader:
 
     def _digest(self) -> str:
         total = hashlib.blake2b(self._settings.digest.encode(), digest_size=16, key=self._key)
-        for file, parsed in sorted(self._known.items(), key=lambda item: item[0].path):
+        for file, parsed in sorted(self._cache.items(), key=lambda item: item[0].path):
             for path, seen in sorted(parsed.seen.items()):
                 total.update(f"{file.path}\0{path}\0{seen.digest}\0".encode(errors="surrogateescape"))
         return total.hexdigest()
 
 
 @dataclass(frozen=True, slots=True)
-class _Seen:
+class _FileState:
     """The fingerprint and digest of a file at the time it was read."""
 
     fingerprint: str | None
@@ -206,7 +206,7 @@ class _Seen:
 class _ReadSettings:
     """A source's parsed settings, with the fingerprint and digest of their file. The digest is "" if there is no file."""
 
-    said: Settings = NO_SETTINGS
+    value: SourceSettings = NO_SETTINGS
     problems: tuple[Problem, ...] = ()
     fingerprint: str | None = None
     digest: str = ""
@@ -220,17 +220,17 @@ class _Parsed:
 
     stack: LoadedStack | None
     problems: tuple[Problem, ...]
-    seen: Mapping[str, _Seen] = field(default_factory=dict)
-    asked: frozenset[str] = frozenset()
+    seen: Mapping[str, _FileState] = field(default_factory=dict)
+    variables_used: frozenset[str] = frozenset()
     packed: Mapping[str, Packed | None] = field(default_factory=dict)
 
-    def still_true(self, files: TreeFiles) -> bool:
+    def is_current(self, files: TreeFiles) -> bool:
         return all(
             seen.fingerprint and seen.fingerprint == files.fingerprint(path) for path, seen in self.seen.items()
-        ) and all(packed and files.packer and files.packer.gives(path, packed) for path, packed in self.packed.items())
+        ) and all(packed and files.packer and files.packer.is_current(path, packed) for path, packed in self.packed.items())
 
 
-class _Asked(Mapping[str, str]):
+class _RecordingEnvironment(Mapping[str, str]):
     """An environment mapping that records the `names` of the variables read from it."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
@@ -252,13 +252,13 @@ class _Asked(Mapping[str, str]):
         return len(self._environment)
 
 
-class _Recorder:
+class _RecordingFiles:
     """Wraps file access and records each file read, to track the dependencies of a parsed stack."""
 
     def __init__(self, files: TreeFiles, key: bytes) -> None:
         self._files = files
         self._key = key
-        self.seen: dict[str, _Seen] = {}
+        self.seen: dict[str, _FileState] = {}
         self.packed: dict[str, Packed | None] = {}
 
     @property
@@ -289,10 +289,10 @@ class _Recorder:
         return packed
 
     def _note(self, path: str, fingerprint: str | None, data: bytes) -> None:
-        self.seen[path] = _Seen(fingerprint, hashlib.blake2b(data, digest_size=16, key=self._key).hexdigest())
+        self.seen[path] = _FileState(fingerprint, hashlib.blake2b(data, digest_size=16, key=self._key).hexdigest())
 
 
-def _namesakes(stacks: Iterable[LoadedStack]) -> tuple[Problem, ...]:
+def _duplicate_names(stacks: Iterable[LoadedStack]) -> tuple[Problem, ...]:
     """Return an error for each stack name that is used by more than one file of the source."""
     first: dict[str, str] = {}
     problems: list[Problem] = []

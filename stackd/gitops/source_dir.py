@@ -36,7 +36,7 @@ from stackd.gitops.snapshot import SourceSnapshot, StackReader
 
 _log = logging.getLogger(__name__)
 
-QUIET_SECONDS = 0.05
+DEBOUNCE_SECONDS = 0.05
 """Debounce time for file system events. Saving one file causes several events within a millisecond or two."""
 
 MAX_WAIT_SECONDS = 0.5
@@ -48,7 +48,7 @@ SWEEP_SECONDS = 10.0
 CONFIRM_SECONDS = 0.2
 """Time that a stack file must stay missing to count as deleted. Some tools replace a file by deleting and recreating it."""
 
-MAX_OUTSIDE = 64
+MAX_EXTERNAL_WATCHES = 64
 """Maximum number of watched directories outside the source, each of which costs a thread. Polling covers the rest."""
 
 _EVENTS: list[type[FileSystemEvent]] = [
@@ -92,7 +92,7 @@ class DirectorySource:
         self._outside: Folders = {}
         self._hint = asyncio.Event()
         self._loop = asyncio.get_running_loop()
-        self._watch = _Watch(self._root, exclude, self._hint_from_thread)
+        self._watch = _DirectoryWatcher(self._root, exclude, self._hint_from_thread)
 
     async def snapshot(self) -> SourceSnapshot:
         """Return the directory's current snapshot. Raises StackdError `source.unreadable` or `source.too_large`."""
@@ -111,11 +111,11 @@ class DirectorySource:
                 await self._hint.wait()
         except TimeoutError:
             return
-        give_up = self._loop.time() + MAX_WAIT_SECONDS
-        while self._loop.time() < give_up:
+        deadline = self._loop.time() + MAX_WAIT_SECONDS
+        while self._loop.time() < deadline:
             self._hint.clear()
             try:
-                async with asyncio.timeout(QUIET_SECONDS):
+                async with asyncio.timeout(DEBOUNCE_SECONDS):
                     await self._hint.wait()
             except TimeoutError:
                 return
@@ -128,10 +128,10 @@ class DirectorySource:
 
         If reading finds new paths to watch, those were read before they were watched, so another poll is scheduled.
         """
-        self._watch.follow(self._outside)
+        self._watch.update(self._outside)
         reading = self._reader.read(self._tree, self._root.name)
         self._outside = self._find_outside()
-        if self._watch.follow(self._outside):
+        if self._watch.update(self._outside):
             self._hint_from_thread()
         return SourceSnapshot(
             label=reading.digest,
@@ -148,12 +148,12 @@ class DirectorySource:
         files: dict[str, set[str]] = {}
         for folder, path in self._reader.files_read():
             written = os.path.join(self._root, folder, path)
-            for place in {
+            for real_path in {
                 os.path.realpath(written),
                 os.path.join(os.path.realpath(os.path.dirname(written)), os.path.basename(path)),
             }:
-                if os.path.commonpath((place, real_root)) != real_root:
-                    files.setdefault(os.path.dirname(place), set()).add(place)
+                if os.path.commonpath((real_path, real_root)) != real_root:
+                    files.setdefault(os.path.dirname(real_path), set()).add(real_path)
         outside: Folders = {folder: frozenset(names) for folder, names in files.items()}
         for folder in self._tree.linked_folders:
             if os.path.commonpath((folder, real_root)) != real_root:
@@ -168,7 +168,7 @@ class DirectorySource:
 
 
 @dataclass(frozen=True, slots=True)
-class _Scheduled:
+class _ActiveWatch:
     """An active watch. `identity` (device, inode) detects a replaced directory, and `names` lists the relevant files."""
 
     watch: ObservedWatch
@@ -176,14 +176,14 @@ class _Scheduled:
     names: frozenset[str] | None
 
 
-class _Watch:
+class _DirectoryWatcher:
     """Maintains the set of watched directories. Only one reader thread may use it at a time."""
 
     def __init__(self, root: Path, exclude: tuple[Path, ...], changed: Callable[[], None]) -> None:
         self._root = os.fspath(root)
         self._exclude = tuple(os.path.realpath(path) for path in exclude)
         self._changed = changed
-        self._scheduled: dict[str, _Scheduled] = {}
+        self._scheduled: dict[str, _ActiveWatch] = {}
         self._observer = Observer()
         self._lock = threading.Lock()
         self._closed = False
@@ -192,7 +192,7 @@ class _Watch:
         warnings.filterwarnings("ignore", "Callback with id .* already exists", RuntimeWarning, r"watchdog\.")
         self._observer.start()
 
-    def follow(self, outside: Folders) -> bool:
+    def update(self, outside: Folders) -> bool:
         """Update the watches to match the current symlink targets, and return True if a new directory is watched.
 
         Watches the root recursively, the root's entry in its parent, and the `outside` directories non-recursively. All other
@@ -203,7 +203,7 @@ class _Watch:
                 return False
             root = os.path.realpath(self._root)
             above = os.path.realpath(os.path.dirname(self._root))
-            wanted: Folders = dict(sorted(outside.items())[:MAX_OUTSIDE])
+            wanted: Folders = dict(sorted(outside.items())[:MAX_EXTERNAL_WATCHES])
             entry = frozenset({os.path.join(above, os.path.basename(self._root))})
             names = wanted.get(above, entry)
             wanted[above] = names if names is None else names | entry
@@ -227,13 +227,13 @@ class _Watch:
             if known is not None and (known.identity, known.names) == (identity, names):
                 return False
             self._unschedule(folder)
-            handler = _Handler(self._changed, self._concerns_below(folder) if recursive else _concerns(names))
+            handler = _Handler(self._changed, self._tree_filter(folder) if recursive else _name_filter(names))
             watch = self._observer.schedule(handler, folder, recursive=recursive, event_filter=_EVENTS)
         except OSError as exc:
             self._unschedule(folder)
             self._warn(folder, exc)
             return False
-        self._scheduled[folder] = _Scheduled(watch, identity, names)
+        self._scheduled[folder] = _ActiveWatch(watch, identity, names)
         return True
 
     def _unschedule(self, folder: str) -> None:
@@ -241,19 +241,19 @@ class _Watch:
         if known is not None:
             self._observer.unschedule(known.watch)
 
-    def _concerns_below(self, root: str) -> Callable[[str], bool]:
+    def _tree_filter(self, root: str) -> Callable[[str], bool]:
         """Return a filter that ignores events in excluded and hidden directories, such as `.git`.
 
         Hidden files are not ignored, because stacks read `.env`. Neither are names like `..data`, the symlink that tools swap
         to update a whole directory atomically.
         """
 
-        def concerns(path: str) -> bool:
+        def is_relevant(path: str) -> bool:
             folders = os.path.relpath(path, root).split(os.sep)[:-1]
             hidden = any(part.startswith(".") and not part.startswith("..") for part in folders)
             return not hidden and not any(path == top or path.startswith(top + os.sep) for top in self._exclude)
 
-        return concerns
+        return is_relevant
 
     def _warn(self, folder: str, exc: OSError) -> None:
         if not self._warned and not isinstance(exc, FileNotFoundError):
@@ -261,7 +261,7 @@ class _Watch:
             _log.warning("cannot watch %s (%s): polling it every %g s instead", folder, exc, SWEEP_SECONDS)
 
 
-def _concerns(names: frozenset[str] | None) -> Callable[[str], bool]:
+def _name_filter(names: frozenset[str] | None) -> Callable[[str], bool]:
     if names is None:
         return lambda path: True
     return names.__contains__
@@ -270,10 +270,10 @@ def _concerns(names: frozenset[str] | None) -> Callable[[str], bool]:
 class _Handler(FileSystemEventHandler):
     """A watchdog event handler that calls `changed` when a relevant path changes."""
 
-    def __init__(self, changed: Callable[[], None], concerns: Callable[[str], bool]) -> None:
+    def __init__(self, changed: Callable[[], None], is_relevant: Callable[[str], bool]) -> None:
         self._changed = changed
-        self._concerns = concerns
+        self._is_relevant = is_relevant
 
     def on_any_event(self, event: FileSystemEvent) -> None:
-        if any(path and self._concerns(os.fsdecode(path)) for path in (event.src_path, event.dest_path)):
+        if any(path and self._is_relevant(os.fsdecode(path)) for path in (event.src_path, event.dest_path)):
             self._changed()

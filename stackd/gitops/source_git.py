@@ -18,12 +18,12 @@ from stackd.base.errors import Position, Problem, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.values import PassedCommit
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
-from stackd.gitops.git import SUBMODULE, Commit, Git, TreeEntry
+from stackd.gitops.git import SUBMODULE, Commit, GitMirror, TreeEntry
 from stackd.gitops.git_tree import GitTree
-from stackd.gitops.mounted import Packing, Shelf
-from stackd.gitops.remote import checked_path, checked_ref, checked_remote
+from stackd.gitops.mounted import MountPacker, MountStore
+from stackd.gitops.remote import validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import UNSIGNED
-from stackd.gitops.snapshot import Reading, SourceSnapshot, StackReader
+from stackd.gitops.snapshot import ReadResult, SourceSnapshot, StackReader
 from stackd.spec.mounts import contents_of
 
 FAILURES_PER_MIRROR = 3
@@ -31,7 +31,7 @@ FAILURES_PER_MIRROR = 3
 corrupted the mirror.
 """
 
-SUBMODULES_NAMED = 3
+MAX_SUBMODULES_LISTED = 3
 
 _COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
@@ -65,21 +65,21 @@ class GitSource:
         *,
         home: Path,
         environment: Mapping[str, str],
-        named: Container[str] | None = None,
+        allowed_variables: Container[str] | None = None,
         credentials: Credentials = NO_CREDENTIALS,
-        shelf: Shelf | None = None,
+        mount_store: MountStore | None = None,
     ) -> None:
-        remote = checked_remote(location.url, allow_local=location.allow_local)
-        self._ref = checked_ref(location.ref)
-        self._path = checked_path(location.path)
+        remote = validate_remote(location.url, allow_local=location.allow_local)
+        self._ref = validate_ref(location.ref)
+        self._path = validate_path(location.path)
         self._signers = location.signers
         self._interval_seconds = location.interval_ns / SECOND
         self._root_name = posixpath.basename(self._path) or remote.name
-        self._git = Git(home, remote, credentials)
+        self._git = GitMirror(home, remote, credentials)
         self._reader = StackReader(environment)
-        self._shelf = shelf
-        self._packing = Packing(shelf) if shelf is not None else None
-        self._named = named
+        self._mount_store = mount_store
+        self._packing = MountPacker(mount_store) if mount_store is not None else None
+        self._allowed_variables = allowed_variables
         self._prepared = False
         self._failures = 0
         self._wanted = ""
@@ -91,21 +91,21 @@ class GitSource:
             await self._git.prepare()
             self._prepared = True
         wanted, commit = await self._resolve()
-        if self._latest is None or self._latest.label != commit or not await self._is_kept(self._latest):
-            self._latest = await self._fetched(wanted, commit)
+        if self._latest is None or self._latest.label != commit or not await self._mounts_are_stored(self._latest):
+            self._latest = await self._fetch_snapshot(wanted, commit)
         latest = self._latest
         if any(problem.code == UNSIGNED for problem in latest.problems):
             self._latest = None  # do not cache: the cause of the failed verification may be fixed on this host
         return latest
 
-    async def _is_kept(self, snapshot: SourceSnapshot) -> bool:
+    async def _mounts_are_stored(self, snapshot: SourceSnapshot) -> bool:
         """Return True if the snapshot's packed mounts are still stored. The check also renews them, since a commit may wait for
         days.
         """
-        shelf = self._shelf
+        mount_store = self._mount_store
         specs = (service.task for stack in snapshot.stacks for service in stack.spec.services)
         names = {content for spec in specs for content in contents_of(spec)}
-        return shelf is None or not names or await asyncio.to_thread(lambda: all(map(shelf.has, names)))
+        return mount_store is None or not names or await asyncio.to_thread(lambda: all(map(mount_store.has, names)))
 
     async def changed(self) -> None:
         await asyncio.sleep(self._interval_seconds)
@@ -131,50 +131,57 @@ class GitSource:
             "source.ref.missing", message, hint="push the ref, or use another one (a commit requires its full ID)"
         )
 
-    async def _fetched(self, wanted: str, commit: str) -> SourceSnapshot:
+    async def _fetch_snapshot(self, wanted: str, commit: str) -> SourceSnapshot:
         if self._failures == FAILURES_PER_MIRROR:
             self._failures = 0
-            await self._git.renew()
+            await self._git.recreate()
         self._failures += 1
         self._wanted, fetched = wanted, await self._git.fetch(wanted, commit)
         if self._signers:
             self._failures = 0
-            if (problem := await self._git.unsigned(fetched.id, self._signers)) is not None:
-                return self._made(fetched, problems=(problem,))
+            if (problem := await self._git.check_signature(fetched.id, self._signers)) is not None:
+                return self._make_snapshot(fetched, problems=(problem,))
         snapshot = await self._snapshot_of(fetched)
         self._failures = 0
         return snapshot
 
-    def _made(self, commit: Commit, **found: Any) -> SourceSnapshot:
-        async def overtaken(known: str) -> tuple[PassedCommit, ...]:
-            others = await self._git.overtaken(self._wanted, known, commit.id)
+    def _make_snapshot(self, commit: Commit, **found: Any) -> SourceSnapshot:
+        async def skipped_commits(known: str) -> tuple[PassedCommit, ...]:
+            others = await self._git.commits_between(self._wanted, known, commit.id)
             return tuple(
                 PassedCommit(commit=one.id, author=one.author, subject=one.subject, newer=commit.id) for one in reversed(others)
             )
 
-        return SourceSnapshot(label=commit.id, author=commit.author, subject=commit.subject, overtaken=overtaken, **found)
+        return SourceSnapshot(
+            label=commit.id, author=commit.author, subject=commit.subject, skipped_commits=skipped_commits, **found
+        )
 
     async def _snapshot_of(self, commit: Commit) -> SourceSnapshot:
         entries = await self._git.tree(commit.id)
         reading = await asyncio.to_thread(self._read, entries)
-        return self._made(
+        return self._make_snapshot(
             commit,
             stacks=reading.stacks,
             problems=reading.problems,
-            warnings=(*reading.warnings, *_submodules(entries, self._path, reading), *self._unnamed(reading)),
+            warnings=(*reading.warnings, *_submodules(entries, self._path, reading), *self._variable_warnings(reading)),
             unseen=reading.unseen,
             settings=reading.settings,
         )
 
-    def _unnamed(self, reading: Reading) -> list[Problem]:
+    def _variable_warnings(self, reading: ReadResult) -> list[Problem]:
         """Return a warning for each daemon environment variable that is used but not explicitly allowed.
 
         Anyone with push access can read such variables, and another leader may have different values.
         """
-        named = self._named
-        if named is None:
+        allowed_variables = self._allowed_variables
+        if allowed_variables is None:
             return []
-        uses = [(file, name) for file, names in reading.asked.items() for name in sorted(names) if name not in named]
+        uses = [
+            (file, name)
+            for file, names in reading.variables_used.items()
+            for name in sorted(names)
+            if name not in allowed_variables
+        ]
         return [
             Problem(
                 "source.variable.unnamed",
@@ -186,17 +193,21 @@ class GitSource:
             for file, name in uses
         ]
 
-    def _read(self, entries: Mapping[str, TreeEntry]) -> Reading:
+    def _read(self, entries: Mapping[str, TreeEntry]) -> ReadResult:
         with self._git.blobs() as blobs:
             return self._reader.read(GitTree(entries, blobs, self._path, self._packing), self._root_name)
 
 
-def _submodules(entries: Mapping[str, TreeEntry], path: str, reading: Reading) -> list[Problem]:
+def _submodules(entries: Mapping[str, TreeEntry], path: str, reading: ReadResult) -> list[Problem]:
     """Return a warning if the source contains submodules, since the user may expect their stacks to be deployed."""
-    found = [place for place in reading.unseen if (one := entries.get(posixpath.join(path, place))) and one.mode == SUBMODULE]
+    found = [
+        entry_path
+        for entry_path in reading.unseen
+        if (one := entries.get(posixpath.join(path, entry_path))) and one.mode == SUBMODULE
+    ]
     if not found:
         return []
-    names = ", ".join(sorted(found)[:SUBMODULES_NAMED]) + (" and others" if len(found) > SUBMODULES_NAMED else "")
+    names = ", ".join(sorted(found)[:MAX_SUBMODULES_LISTED]) + (" and others" if len(found) > MAX_SUBMODULES_LISTED else "")
     message = f"stacks in submodules are not deployed: {names}"
     hint = "commit their files directly, or use --path to select a directory without submodules"
     return [Problem("source.submodule.ignored", message, Position(sorted(found)[0]), hint, severity="warning")]

@@ -33,13 +33,13 @@ def hidden_stacks(owned: Mapping[str, str], snapshot: SourceSnapshot) -> tuple[P
     return tuple(
         Problem(
             "source.stack.hidden",
-            f'cannot read the stack "{name}": {place} {why}',
-            position=Position(place),
+            f'cannot read the stack "{name}": {path} {why}',
+            position=Position(path),
             hint="commit the directory itself, or remove the stack with `stackd sync --approve-prune`",
         )
         for name, file in sorted(owned.items())
-        for place, why in snapshot.unseen.items()
-        if name not in snapshot.stack_names() and file.startswith(f"{place}/")
+        for path, why in snapshot.unseen.items()
+        if name not in snapshot.stack_names() and file.startswith(f"{path}/")
     )
 
 
@@ -53,28 +53,28 @@ def decide(
     if snapshot.problems:
         return SyncDecision(deploy=False)
     settings, now = snapshot.settings, snapshot.stack_names()
-    gone = tuple(sorted(owned.keys() - now))
+    removed = tuple(sorted(owned.keys() - now))
     if approve_prune:
-        return SyncDecision(deploy=bool(now or gone), prune=gone)
-    if reason := reason_to_hold(len(gone), len(owned), len(now), has_moved, settings.prune_limit):
-        return SyncDecision(deploy=bool(now), held=gone, reason=reason)
-    held = tuple(name for name in gone if not settings.of(name, owned[name]).prunes)
-    prune = tuple(name for name in gone if name not in held)
+        return SyncDecision(deploy=bool(now or removed), prune=removed)
+    if reason := reason_to_hold(len(removed), len(owned), len(now), has_moved, settings.prune_limit):
+        return SyncDecision(deploy=bool(now), held=removed, reason=reason)
+    held = tuple(name for name in removed if not settings.rules_for(name, owned[name]).prunes)
+    prune = tuple(name for name in removed if name not in held)
     reason = "the source's settings require approval to prune" if held else ""
     return SyncDecision(deploy=bool(now or prune), prune=prune, held=held, reason=reason)
 
 
-def reason_to_hold(gone: int, before: int, now: int, has_moved: bool, limit: int | None = None) -> str:
+def reason_to_hold(removed: int, before: int, now: int, has_moved: bool, limit: int | None = None) -> str:
     """Return why removing `removed` of `before` stacks needs approval, or "" if it does not.
 
     `limit` is the maximum number of stacks to prune at once. None means half of them.
     """
-    if gone and has_moved:
+    if removed and has_moved:
         return "the source's location has changed"
-    if gone and not now:
+    if removed and not now:
         return "the source no longer contains any stacks"
     if limit is not None:
-        return f"{gone} stacks were removed from the source, but prune_limit is {limit}" if gone > limit else ""
-    if gone > 1 and 2 * gone > before:
-        return f"{gone} of {before} stacks were removed from the source at once"
+        return f"{removed} stacks were removed from the source, but prune_limit is {limit}" if removed > limit else ""
+    if removed > 1 and 2 * removed > before:
+        return f"{removed} of {before} stacks were removed from the source at once"
     return ""

@@ -15,7 +15,7 @@ _WEEK = 7
 
 
 @dataclass(frozen=True, slots=True)
-class Window:
+class DeployWindow:
     """A deploy window from `start` to `end` on each of `days` (0 is Monday). If `end` <= `start`, it ends the next day."""
 
     days: frozenset[int]
@@ -24,7 +24,7 @@ class Window:
     zone: ZoneInfo
 
 
-def opening(windows: Iterable[Window], now: Instant) -> Instant | None:
+def next_opening(windows: Iterable[DeployWindow], now: Instant) -> Instant | None:
     """Return the earliest time to deploy: `now` if a window is open or there are no windows, else the next opening.
 
     Returns None if no window ever opens.
@@ -40,7 +40,7 @@ def opening(windows: Iterable[Window], now: Instant) -> Instant | None:
     return None if following is None else Instant(round(following.timestamp()) * SECOND)
 
 
-def days_of(text: str) -> frozenset[int]:
+def parse_days(text: str) -> frozenset[int]:
     """Parse an already validated list of days such as `mon-fri,sun`. "" means every day."""
     if not text:
         return frozenset(range(_WEEK))
@@ -53,7 +53,7 @@ def days_of(text: str) -> frozenset[int]:
     return frozenset(found)
 
 
-def _spans(window: Window, at: datetime) -> Iterator[tuple[datetime, datetime]]:
+def _spans(window: DeployWindow, at: datetime) -> Iterator[tuple[datetime, datetime]]:
     """Yield the window's open intervals from yesterday until a week from today.
 
     A local time skipped by daylight saving time is treated as one hour later.

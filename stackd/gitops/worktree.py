@@ -10,12 +10,12 @@ from pathlib import Path
 
 from stackd.gitops.git import LINK, TreeEntry
 from stackd.gitops.git_tree import GitTree
-from stackd.gitops.mounted import Packing, Shelf
+from stackd.gitops.mounted import MountPacker, MountStore
 
 _GIT = ".git"
 
 
-def worktree(top: Path, shelf: Shelf) -> GitTree:
+def worktree(top: Path, store: MountStore) -> GitTree:
     """Return a GitTree of all files under `top`."""
     entries: dict[str, TreeEntry] = {}
     for folder, folders, files in os.walk(top):
@@ -24,7 +24,7 @@ def worktree(top: Path, shelf: Shelf) -> GitTree:
             path = posixpath.normpath(posixpath.join(os.path.relpath(folder, top), name))
             if (entry := _entry(top, path)) is not None:
                 entries[path] = entry
-    return GitTree(entries, _Files(top), packing=Packing(shelf))
+    return GitTree(entries, _Files(top), packing=MountPacker(store))
 
 
 def _entry(top: Path, path: str) -> TreeEntry | None:
@@ -43,8 +43,8 @@ class _Files:
         self._top = top
 
     def read(self, object_id: str) -> bytes:
-        place = self._top / object_id
-        return os.fsencode(os.readlink(place)) if place.is_symlink() else place.read_bytes()
+        path = self._top / object_id
+        return os.fsencode(os.readlink(path)) if path.is_symlink() else path.read_bytes()
 
     def read_all(self, object_ids: Sequence[str]) -> Iterator[bytes]:
         return map(self.read, object_ids)

@@ -267,7 +267,7 @@ class CommitHistory:
             author="Ann",
             subject=commit.subject,
             settings=found.settings,
-            overtaken=self._overtaken,
+            skipped_commits=self._overtaken,
         )
 
     async def _overtaken(self, known: str) -> tuple[PassedCommit, ...]:

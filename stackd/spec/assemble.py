@@ -20,7 +20,7 @@ from stackd.spec import dotenv, encrypted
 from stackd.spec import environment as variables
 from stackd.spec.decoding import decoded
 from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
-from stackd.spec.interpolate import SET_AGAIN, interpolate, is_text
+from stackd.spec.interpolate import ENCODING_HINT, interpolate, is_text
 from stackd.spec.merge import merge_services, merge_stacks, with_defaults
 from stackd.spec.nodes import Mapping as MappingNode
 from stackd.spec.nodes import Node
@@ -30,8 +30,8 @@ from stackd.spec.read.service import Base, WrittenService
 from stackd.spec.read.stack import Include, WrittenStack, read_stack
 from stackd.spec.rebase import rebased_service, rebased_stack
 from stackd.spec.sourcemap import SourceMap
-from stackd.spec.surroundings import FileText, Surroundings, layered
-from stackd.spec.taken import taken_away, without
+from stackd.spec.surroundings import FileText, LoadContext, layered
+from stackd.spec.taken import remove_path, tagged_paths
 
 T = TypeVar("T")
 
@@ -61,21 +61,21 @@ class Assembled:
     side_files: frozenset[str]
 
 
-def assemble(texts: Sequence[FileText], parse: Parse, around: Surroundings, problems: Problems) -> Assembled:
+def assemble(texts: Sequence[FileText], parse: Parse, around: LoadContext, problems: Problems) -> Assembled:
     """Merge the files in `texts`, with later files overriding earlier ones. Raises SpecErrors only for invalid YAML."""
     assembler = _Assembler(parse, around, problems)
-    document = assembler.stack(texts, _Place(around.environment))
+    document = assembler.stack(texts, _FileContext(around.environment))
     document = msgspec.structs.replace(document, secrets=assembler.env_secrets | document.secrets)
     return Assembled(document, assembler.sources, frozenset(assembler.read_paths))
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
+class _FileContext:
     """The context of one stack file: its variables, its base directory relative to the first file, and its include chain."""
 
     environment: Mapping[str, str]
     folder: str = ""
-    way: tuple[str, ...] = ()
+    include_chain: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,20 +84,20 @@ class _File:
 
     written: WrittenStack
     root: Node
-    shown: str
-    place: _Place
+    display_path: str
+    context: _FileContext
 
 
 class _Assembler:
     """Assembles one stack, caching the files read and the services built."""
 
-    def __init__(self, parse: Parse, around: Surroundings, problems: Problems) -> None:
+    def __init__(self, parse: Parse, around: LoadContext, problems: Problems) -> None:
         self.sources = SourceMap()
         self.read_paths: set[str] = set()
         self.env_secrets: dict[str, FileObjectDocument] = {}
         """Secrets created for encrypted env files."""
         self._parse = parse
-        self._around = around
+        self._load_context = around
         self._files = around.files
         self._problems = problems
         self._contents: dict[str, bytes | None] = {}
@@ -112,19 +112,19 @@ class _Assembler:
 
     # Files
 
-    def stack(self, texts: Sequence[FileText], place: _Place) -> StackDocument:
+    def stack(self, texts: Sequence[FileText], place: _FileContext) -> StackDocument:
         """Load several stack files and merge them in order."""
         first, *others = [(self._parse(text.text, text.file, self._problems), text.file) for text in texts]
         stack = self._stack_of(*first, place)
-        for root, shown in others:
-            stack = merge_stacks(self._left(stack, root), self._stack_of(root, shown, place))
+        for root, display_path in others:
+            stack = merge_stacks(self._apply_merge_tags(stack, root), self._stack_of(root, display_path, place))
         return with_defaults(stack)
 
-    def _stack_of(self, root: Node, shown: str, place: _Place) -> StackDocument:
+    def _stack_of(self, root: Node, display_path: str, place: _FileContext) -> StackDocument:
         """Build the document for one file, including everything that it includes or extends."""
         interpolate(root, place.environment, self._problems)
         self.sources.add_root(root)
-        file = _File(read_stack(root, self._problems), root, shown, place)
+        file = _File(read_stack(root, self._problems), root, display_path, place)
         written = file.written
         services = {name: self._service(file, name, 0) for name in written.services}
         own = StackDocument(
@@ -139,26 +139,26 @@ class _Assembler:
             extras=written.extras,
         )
         own = rebased_stack(own, place.folder)
-        for said in written.includes:
-            included = self._include(said, file)
+        for located in written.includes:
+            included = self._include(located, file)
             if included is not None:
-                own = self._joined(own, included, said)
+                own = self._add_included(own, included, located)
         return own
 
-    def _tree(self, path: str, shown: str, said: Located[object]) -> Node | None:
+    def _tree(self, path: str, display_path: str, located: Located[object]) -> Node | None:
         """Return the YAML tree of a referenced file, or None after an error. Each file is parsed once."""
         if path in self._trees:
             return self._trees[path]
         self._trees[path] = None
         if len(self._trees) > MAX_FILES:
-            self._error("spec.limit.files", f"{said.path}: the stack uses more than {MAX_FILES} files", said)
+            self._error("spec.limit.files", f"{located.path}: the stack uses more than {MAX_FILES} files", located)
             return None
-        data = self._read(path, said)
+        data = self._read(path, located)
         if data is not None:
-            self._trees[path] = self._parse(data, shown, self._problems)
+            self._trees[path] = self._parse(data, display_path, self._problems)
         return self._trees[path]
 
-    def _read(self, path: str, said: Located[object]) -> bytes | None:
+    def _read(self, path: str, located: Located[object]) -> bytes | None:
         """Return a file's content, or None after an error. A missing path is recorded too, since it may be created later."""
         if path not in self._contents:
             self.read_paths.add(path)
@@ -166,122 +166,122 @@ class _Assembler:
             try:
                 self._contents[path] = self._files.read(path)
             except StackdError as error:
-                self._error(error.code, f"{said.path}: {error.message}", said, error.hint)
+                self._error(error.code, f"{located.path}: {error.message}", located, error.hint)
         return self._contents[path]
 
     # Includes
 
-    def _include(self, said: Located[Include], file: _File) -> StackDocument | None:
+    def _include(self, located: Located[Include], file: _File) -> StackDocument | None:
         """Load an included stack. Return None if it was already included, or after an error."""
-        paths = [posixpath.join(file.place.folder, path) for path in said.value.paths]
+        paths = [posixpath.join(file.context.folder, path) for path in located.value.paths]
         first = posixpath.normpath(paths[0])
-        if first in file.place.way:
-            self._error("spec.include.cycle", f'{said.path}: "{first}" includes itself', said)
+        if first in file.context.include_chain:
+            self._error("spec.include.cycle", f'{located.path}: "{first}" includes itself', located)
             return None
-        if len(file.place.way) >= MAX_DEPTH:
-            self._error("spec.limit.depth", f"{said.path}: includes are nested more than {MAX_DEPTH} levels deep", said)
+        if len(file.context.include_chain) >= MAX_DEPTH:
+            self._error("spec.limit.depth", f"{located.path}: includes are nested more than {MAX_DEPTH} levels deep", located)
             return None
         if first in self._included:
             return None
         self._included.add(first)
         folder = posixpath.dirname(first)
-        if said.value.project_directory:
-            folder = posixpath.normpath(posixpath.join(file.place.folder, said.value.project_directory))
+        if located.value.project_directory:
+            folder = posixpath.normpath(posixpath.join(file.context.folder, located.value.project_directory))
         folder = "" if folder == "." else folder
-        place = _Place(self._included_environment(said, file, folder), folder, (*file.place.way, first))
+        place = _FileContext(self._included_environment(located, file, folder), folder, (*file.context.include_chain, first))
         stack: StackDocument | None = None
         for path in paths:
-            shown = self._around.shown(path)
-            root = self._tree(path, shown, said)
+            display_path = self._load_context.shown(path)
+            root = self._tree(path, display_path, located)
             if root is not None:
-                upper = self._stack_of(root, shown, place)
-                stack = upper if stack is None else merge_stacks(self._left(stack, root), upper)
+                upper = self._stack_of(root, display_path, place)
+                stack = upper if stack is None else merge_stacks(self._apply_merge_tags(stack, root), upper)
         return None if stack is None else with_defaults(stack)
 
-    def _included_environment(self, said: Located[Include], file: _File, folder: str) -> Mapping[str, str]:
+    def _included_environment(self, located: Located[Include], file: _File, folder: str) -> Mapping[str, str]:
         """Return the variables for an included file.
 
         The including file's variables take precedence over the include's `env_file`, or else the `.env` in its directory.
         """
-        outer = file.place.environment
-        paths = [posixpath.join(file.place.folder, path) for path in said.value.env_files]
-        contents = {path: self._read(path, said) for path in paths}
-        if not paths and folder != file.place.folder:
+        outer = file.context.environment
+        paths = [posixpath.join(file.context.folder, path) for path in located.value.env_files]
+        contents = {path: self._read(path, located) for path in paths}
+        if not paths and folder != file.context.folder:
             path = posixpath.join(folder, dotenv.VARIABLES_FILE)
             contents[path] = self._optional(path)
         found: dict[str, str] = {}
         for path, data in contents.items():
-            if data is not None and self._has_room(data, said):
-                text = FileText(data, self._around.shown(path))
+            if data is not None and self._fits_env_limit(data, located):
+                text = FileText(data, self._load_context.shown(path))
                 found |= dotenv.parse(text, layered(outer, found), self._problems)
         return layered(outer, found)
 
-    def _joined(self, own: StackDocument, included: StackDocument, said: Located[Include]) -> StackDocument:
+    def _add_included(self, own: StackDocument, included: StackDocument, located: Located[Include]) -> StackDocument:
         """Add an included stack to the including one. An include only adds; changing a definition takes an override file."""
         sections: dict[str, dict[str, object]] = {}
         for section in ("services", "networks", "volumes", "secrets", "configs"):
-            mine, theirs = getattr(own, section), getattr(included, section)
-            for name in mine.keys() & theirs.keys():
-                if mine[name] != theirs[name]:
-                    message = f'{said.path}: {section}.{name} is defined both in this file and in "{said.value.paths[0]}"'
-                    self._error("spec.include.conflict", message, said, "rename one of them")
-            sections[section] = {**theirs, **mine}
+            own_items, included_items = getattr(own, section), getattr(included, section)
+            for name in own_items.keys() & included_items.keys():
+                if own_items[name] != included_items[name]:
+                    message = f'{located.path}: {section}.{name} is defined both in this file and in "{located.value.paths[0]}"'
+                    self._error("spec.include.conflict", message, located, "rename one of them")
+            sections[section] = {**included_items, **own_items}
         return msgspec.structs.replace(own, **sections)
 
     # Services
 
     def _service(self, file: _File, name: str, depth: int) -> ServiceDocument | None:
         """Return a service with `extends` and its env files applied, or None after an error."""
-        key = (file.shown, file.place.folder, name)
+        key = (file.display_path, file.context.folder, name)
         if key not in self._services:
             self._services[key] = None  # marks the service as in progress, to detect a cycle
             written = file.written.services[name]
-            document = rebased_service(self._folded(written, file), file.place.folder)
+            document = rebased_service(self._with_env_files(written, file), file.context.folder)
             if written.base is not None:
                 document = self._extended(document, written.base, file, depth)
             self._services[key] = document
             self._count_ports(document)
         return self._services[key]
 
-    def _extended(self, service: ServiceDocument, said: Located[Base], file: _File, depth: int) -> ServiceDocument:
+    def _extended(self, service: ServiceDocument, located: Located[Base], file: _File, depth: int) -> ServiceDocument:
         if depth >= MAX_DEPTH:
-            self._error("spec.limit.depth", f"{said.path}: extends is nested more than {MAX_DEPTH} levels deep", said)
+            self._error("spec.limit.depth", f"{located.path}: extends is nested more than {MAX_DEPTH} levels deep", located)
             return service
-        source = self._base_file(said, file)
+        source = self._base_file(located, file)
         if source is None:
             return service
-        if said.value.service not in source.written.services:
-            message = f'{said.path}: service "{said.value.service}" is not defined in {source.shown}'
-            self._error("spec.extends.bad", message, said)
+        if located.value.service not in source.written.services:
+            message = f'{located.path}: service "{located.value.service}" is not defined in {source.display_path}'
+            self._error("spec.extends.bad", message, located)
             return service
-        base = self._service(source, said.value.service, depth + 1)
+        base = self._service(source, located.value.service, depth + 1)
         if base is None:
-            message = f'{said.path}: service "{said.value.service}" extends itself or cannot be loaded'
-            self._error("spec.extends.cycle", message, said)
+            message = f'{located.path}: service "{located.value.service}" extends itself or cannot be loaded'
+            self._error("spec.extends.cycle", message, located)
             return service
-        self._values_left -= _weight(base)
+        self._values_left -= _count_values(base)
         if self._values_left < 0:
             message = f"services inherit more than {MAX_EXTENDED_VALUES} values through extends"
-            self._error("spec.limit.values", message, said, "split the stack")
+            self._error("spec.limit.values", message, located, "split the stack")
             return service
-        node = _service_node(source.root, said.value.service)
+        node = _service_node(source.root, located.value.service)
         if node is not None:
             self.sources.add_base(service.path, node)
         own = _service_node(file.root, service.name)
-        return merge_services(base if own is None else self._left(base, own), service)
+        return merge_services(base if own is None else self._apply_merge_tags(base, own), service)
 
-    def _base_file(self, said: Located[Base], file: _File) -> _File | None:
-        if not said.value.file:
+    def _base_file(self, located: Located[Base], file: _File) -> _File | None:
+        if not located.value.file:
             return file
-        path = posixpath.normpath(posixpath.join(file.place.folder, said.value.file))
+        path = posixpath.normpath(posixpath.join(file.context.folder, located.value.file))
         if path not in self._bases:
-            shown = self._around.shown(path)
-            root = self._tree(path, shown, said)
+            display_path = self._load_context.shown(path)
+            root = self._tree(path, display_path, located)
             if root is None:
                 return None
-            place = replace(file.place, folder=posixpath.dirname(path))
+            place = replace(file.context, folder=posixpath.dirname(path))
             interpolate(root, place.environment, self._problems)
-            self._bases[path] = _File(read_stack(root, self._problems), root, shown, place)
+            self._bases[path] = _File(read_stack(root, self._problems), root, display_path, place)
         return self._bases[path]
 
     def _count_ports(self, service: ServiceDocument) -> None:
@@ -292,47 +292,47 @@ class _Assembler:
 
     # Environments
 
-    def _folded(self, written: WrittenService, file: _File) -> ServiceDocument:
+    def _with_env_files(self, written: WrittenService, file: _File) -> ServiceDocument:
         """Merge the service's env files, in order, and then its `environment` key into one environment.
 
         As in the Docker CLI, a variable that is empty or has no value takes its value from the outer environment, if set.
         """
         joined: dict[str, str | None] = {}
         secrets: dict[str, Located[ReferenceDocument]] = {}
-        for said in written.env_files:
-            joined |= self._env_file(said, file)
-            secret = encrypted.secret_of(posixpath.join(file.place.folder, said.value.path))
+        for located in written.env_files:
+            joined |= self._env_file(located, file)
+            secret = encrypted.secret_of(posixpath.join(file.context.folder, located.value.path))
             if secret in self.env_secrets:
-                secrets[secret] = Located(said.path, ReferenceDocument(source=secret), said.node)
+                secrets[secret] = Located(located.path, ReferenceDocument(source=secret), located.node)
         joined |= written.document.environment
-        outside = file.place.environment
+        outside = file.context.environment
         filled = {name: value or outside.get(name, value) for name, value in joined.items()}
         for name, value in filled.items():
             if value and not is_text(value):
                 message = f'{written.document.path}: the variable "{name}" is not valid UTF-8'
                 place = self.sources.position(f"{written.document.path}.environment.{name}")
-                self._problems.error("spec.variable.encoding", message, place, SET_AGAIN)
-        env_file = tuple(said.value for said in written.env_files)
+                self._problems.error("spec.variable.encoding", message, place, ENCODING_HINT)
+        env_file = tuple(located.value for located in written.env_files)
         used = (*written.document.secrets, *secrets.values())
         return msgspec.structs.replace(written.document, environment=filled, env_file=env_file, secrets=used)
 
-    def _env_file(self, said: Located[EnvFileDocument], file: _File) -> dict[str, str]:
+    def _env_file(self, located: Located[EnvFileDocument], file: _File) -> dict[str, str]:
         """Return the variables of an env file. A file shared by several services is parsed once."""
-        path = posixpath.join(file.place.folder, said.value.path)
-        data = self._optional(path) if not said.value.required else self._read(path, said)
-        if data is None or not self._has_room(data, said):
+        path = posixpath.join(file.context.folder, located.value.path)
+        data = self._optional(path) if not located.value.required else self._read(path, located)
+        if data is None or not self._fits_env_limit(data, located):
             return {}
-        key = (file.place.way, path)
+        key = (file.context.include_chain, path)
         if key not in self._env_files:
-            self._env_files[key] = self._variables(path, data, said, file.place.environment)
+            self._env_files[key] = self._variables(path, data, located, file.context.environment)
         return self._env_files[key]
 
-    def _has_room(self, data: bytes, said: Located[object]) -> bool:
+    def _fits_env_limit(self, data: bytes, located: Located[object]) -> bool:
         """Count an env file against the total size limit, and return True if it fits."""
         self._bytes_left -= len(data)
         if self._bytes_left < 0:
             message = f"the total size of the stack's env files exceeds {MAX_ENV_BYTES} bytes"
-            self._error("spec.limit.files", message, said)
+            self._error("spec.limit.files", message, located)
         return self._bytes_left >= 0
 
     def _optional(self, path: str) -> bytes | None:
@@ -343,32 +343,32 @@ class _Assembler:
             return None
 
     def _variables(
-        self, path: str, data: bytes, said: Located[EnvFileDocument], environment: Mapping[str, str]
+        self, path: str, data: bytes, located: Located[EnvFileDocument], environment: Mapping[str, str]
     ) -> dict[str, str]:
         """Parse an env file. An encrypted file becomes a secret, from which the node reads the values."""
-        shown = self._around.shown(path)
+        display_path = self._load_context.shown(path)
         try:
             if not encrypted.is_encrypted(data):
-                return variables.parse(FileText(data, shown), environment, self._problems)
-            found = encrypted.variables(decoded(data, shown), encrypted.secret_of(path))
+                return variables.parse(FileText(data, display_path), environment, self._problems)
+            found = encrypted.variables(decoded(data, display_path), encrypted.secret_of(path))
             self.env_secrets[encrypted.secret_of(path)] = FileObjectDocument(file=path)
             return found
         except StackdError as error:
-            self._error(error.code, f'{said.path}: "{said.value.path}" {error.message}', said, error.hint)
+            self._error(error.code, f'{located.path}: "{located.value.path}" {error.message}', located, error.hint)
             return {}
 
-    def _left(self, lower: T, upper: Node) -> T:
+    def _apply_merge_tags(self, lower: T, upper: Node) -> T:
         """Remove from `lower` the values that the YAML tree `upper` tags with `!reset` or `!override`."""
-        for path, key in taken_away(upper):
+        for path, key in tagged_paths(upper):
             try:
-                lower = without(lower, path)
+                lower = remove_path(lower, path)
             except KeyError:
                 message = f'"{path[-1]}" cannot be reset or overridden'
                 self._problems.error("spec.yaml.tag", message, key.position(), "remove the tag")
         return lower
 
-    def _error(self, code: str, message: str, said: Located[object], hint: str | None = None) -> None:
-        self._problems.error(code, message, said.node.position(), hint)
+    def _error(self, code: str, message: str, located: Located[object], hint: str | None = None) -> None:
+        self._problems.error(code, message, located.node.position(), hint)
 
 
 def _service_node(root: Node, name: str) -> Node | None:
@@ -376,7 +376,7 @@ def _service_node(root: Node, name: str) -> Node | None:
     return services.entries[name].value if isinstance(services, MappingNode) and name in services.entries else None
 
 
-def _weight(service: ServiceDocument) -> int:
+def _count_values(service: ServiceDocument) -> int:
     """Return the approximate number of values in a service."""
     parts: Iterable[object] = (getattr(service, name) for name in service.__struct_fields__)
     return 1 + sum(len(part) for part in parts if isinstance(part, tuple | dict))

@@ -34,10 +34,10 @@ _SECTIONS = {
 }
 """Maps spec fields to stack file keys. The other fields of `container` have the same name in both."""
 
-_STOOD_FOR = "container.digest"
+_IMAGE_DIGEST_FIELD = "container.digest"
 
-FIELDS_TOLD = 4
-VALUES_TOLD = 160
+MAX_SUMMARY_FIELDS = 4
+MAX_SUMMARY_VALUE_LENGTH = 160
 """Maximum combined length of the old and new value in a summary. Longer values are omitted."""
 
 _LEAVES = {"nano_cpus": "cpus", "memory_bytes": "memory"}
@@ -57,38 +57,42 @@ def _leaf(name: str) -> str:
     return _LEAVES.get(name, name.removesuffix("_ns"))
 
 
-def changes_in_words(changes: Sequence[tuple[str, str, str]]) -> str:
+def summarize_changes(changes: Sequence[tuple[str, str, str]]) -> str:
     """Summarize the result of `changed_fields` in one short line.
 
     List values are omitted, because the line is stored and lists such as the environment and command often contain secrets.
     """
-    told = [_told(*change) for change in changes[:FIELDS_TOLD]]
-    more = len(changes) - len(told)
-    return ", ".join((*told, f"{more} more") if more else told)
+    parts = [_format_summary_item(*change) for change in changes[:MAX_SUMMARY_FIELDS]]
+    more = len(changes) - len(parts)
+    return ", ".join((*parts, f"{more} more") if more else parts)
 
 
-def _told(field: str, before: str, after: str) -> str:
-    key, was, will = told_change(field, before, after)
-    return f"{key}: {was} -> {will}" if was or will else key
+def _format_summary_item(field: str, before: str, after: str) -> str:
+    key, old_text, new_text = summarize_change(field, before, after)
+    return f"{key}: {old_text} -> {new_text}" if old_text or new_text else key
 
 
-def told_change(field: str, before: str, after: str) -> tuple[str, str, str]:
+def summarize_change(field: str, before: str, after: str) -> tuple[str, str, str]:
     """Return the stack file key and the old and new value of a change. Lists and long values are returned as ""."""
     if any(isinstance(_value(text), list | dict) for text in (before, after)):
         return file_key(field), "", ""
-    was, will = change_words(field, before, after)
-    return (file_key(field), was, will) if len(was) + len(will) <= VALUES_TOLD else (file_key(field), "", "")
+    old_text, new_text = format_change(field, before, after)
+    return (
+        (file_key(field), old_text, new_text)
+        if len(old_text) + len(new_text) <= MAX_SUMMARY_VALUE_LENGTH
+        else (file_key(field), "", "")
+    )
 
 
-def change_words(field: str, before: str, after: str) -> tuple[str, str]:
+def format_change(field: str, before: str, after: str) -> tuple[str, str]:
     """Format the old and new value in stack file notation. For two lists, only the differing elements are shown."""
     old, new = _value(before), _value(after)
     if isinstance(old, list) and isinstance(new, list):
-        gone = Counter(map(_element, old)) - Counter(map(_element, new))
-        come = Counter(map(_element, new)) - Counter(map(_element, old))
-        if gone or come:
-            return ", ".join(gone.elements()) or "(nothing)", ", ".join(come.elements()) or "(nothing)"
-    return _words(field, before), _words(field, after)
+        removed = Counter(map(_element, old)) - Counter(map(_element, new))
+        added = Counter(map(_element, new)) - Counter(map(_element, old))
+        if removed or added:
+            return ", ".join(removed.elements()) or "(nothing)", ", ".join(added.elements()) or "(nothing)"
+    return _format_value(field, before), _format_value(field, after)
 
 
 def _value(text: str) -> Any:
@@ -112,7 +116,7 @@ def _element(value: Any) -> str:
     return msgspec.json.encode(value).decode()
 
 
-def _words(field: str, text: str) -> str:
+def _format_value(field: str, text: str) -> str:
     if not text:
         return "(unset)"
     if not text.isdecimal():
@@ -154,8 +158,11 @@ def changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) 
     """
     found = _differences("", as_json(before) if before else {}, as_json(after) if after else {})
     if any(field == "container.image" for field, _, _ in found):
-        return [one for one in found if one[0] != _STOOD_FOR]
-    return [("container.image", was, will) if field == _STOOD_FOR else (field, was, will) for field, was, will in found]
+        return [one for one in found if one[0] != _IMAGE_DIGEST_FIELD]
+    return [
+        ("container.image", old_text, new_text) if field == _IMAGE_DIGEST_FIELD else (field, old_text, new_text)
+        for field, old_text, new_text in found
+    ]
 
 
 def _differences(path: str, before: Any, after: Any) -> list[tuple[str, str, str]]:

@@ -6,11 +6,11 @@ from collections.abc import Mapping
 
 from stackd.base.errors import StackdError
 from stackd.spec.document import FileObjectDocument
-from stackd.spec.encrypted import is_encrypted, parted
+from stackd.spec.encrypted import is_encrypted, split_key
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_FILE_BYTES, MAX_SECRET_BYTES, Files
-from stackd.spec.placed import PlacedProblems
+from stackd.spec.placed import PathProblems
 
-MAX_CARRIED_BYTES = 64 * 1024 * 1024
+MAX_TOTAL_BYTES = 64 * 1024 * 1024
 """Maximum total size of a stack's configs and secrets, counting each use separately."""
 
 _LIMITS = {"configs": MAX_CONFIG_BYTES, "secrets": MAX_SECRET_BYTES}
@@ -20,7 +20,7 @@ class Contents:
     """Loads the configs and secrets of one stack. A file used by several of them is read once."""
 
     def __init__(
-        self, files: Files, environment: Mapping[str, str], problems: PlacedProblems, *, may_be_empty: bool = False
+        self, files: Files, environment: Mapping[str, str], problems: PathProblems, *, may_be_empty: bool = False
     ) -> None:
         self.read_paths: set[str] = set()
         self.encrypted: dict[str, str] = {}
@@ -29,7 +29,7 @@ class Contents:
         self._environment = environment
         self._problems = problems
         self._known: dict[str, bytes | None] = {}
-        self._room = MAX_CARRIED_BYTES
+        self._bytes_left = MAX_TOTAL_BYTES
         self._may_be_empty = may_be_empty
 
     def of(self, section: str, key: str, item: FileObjectDocument) -> bytes:
@@ -49,9 +49,9 @@ class Contents:
         if len(data) > limit:
             message = f"{path} is {len(data)} bytes; the limit is {limit}"
             self._problems.error("spec.file.too_large", message, path, "use a volume for larger data")
-        self._room -= len(data)
-        if self._room < 0:
-            message = f"the total size of the stack's configs and secrets exceeds {MAX_CARRIED_BYTES} bytes"
+        self._bytes_left -= len(data)
+        if self._bytes_left < 0:
+            message = f"the total size of the stack's configs and secrets exceeds {MAX_TOTAL_BYTES} bytes"
             self._problems.error("spec.limit.files", message, path, "use volumes for larger data")
             return b""
         return data
@@ -105,7 +105,7 @@ class Contents:
     def _read(self, path: str) -> bytes:
         """Read the file at `path`. For `FILE#KEY`, fall back to reading the encrypted FILE."""
         self.read_paths.add(path)
-        file, value = parted(path)
+        file, value = split_key(path)
         try:
             return self._files.read(path)
         except StackdError as error:

@@ -56,7 +56,7 @@ class Schedule:
 
 
 @lru_cache(256)
-def schedule_of(text: str) -> Schedule:
+def parse_schedule(text: str) -> Schedule:
     """Parse a cron expression. Raises StackdError `spec.schedule.bad`."""
     words = _SHORT.get(text.strip().lower(), text).lower().split()
     if len(words) != len(_FIELDS):
@@ -69,7 +69,7 @@ def schedule_of(text: str) -> Schedule:
     return found
 
 
-def zone_of(name: str) -> ZoneInfo:
+def load_time_zone(name: str) -> ZoneInfo:
     """Return the time zone with this IANA name. Raises StackdError `spec.schedule.zone`."""
     try:
         return ZoneInfo(name)
@@ -104,10 +104,10 @@ def _numbers(word: str, name: str, lowest: int, highest: int, words: tuple[str, 
     """Parse one cron field, such as `*`, `*/10`, `1-5` or `mon,wed`, into its set of values."""
     found: set[int] = set()
     for part in word.split(","):
-        said = _PART.fullmatch(part)
-        if said is None:
+        match = _PART.fullmatch(part)
+        if match is None:
             raise _bad(f'"{shortened(part)}" is not a valid {name}', f"use {_FORM}")
-        first, last, step = said.groups()
+        first, last, step = match.groups()
         if first == "*":
             begin, end = lowest, highest
         else:

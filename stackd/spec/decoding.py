@@ -13,7 +13,7 @@ import re
 from stackd.base.errors import StackdError
 from stackd.spec.nodes import SourceText
 
-_MARKS = (
+_BOMS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),  # starts with the UTF-16 BOM, so check it first
     (codecs.BOM_UTF32_BE, "utf-32-be"),
@@ -55,7 +55,7 @@ def lines_of(text: str) -> list[str]:
 
 
 def _encoding(data: bytes) -> str:
-    marked = next((encoding for mark, encoding in _MARKS if data.startswith(mark)), None)
+    marked = next((encoding for mark, encoding in _BOMS if data.startswith(mark)), None)
     return marked or _ZEROS.get("".join("x" if byte else "0" for byte in data[:4]), "utf-8")
 
 
@@ -63,18 +63,18 @@ def _undecodable(error: UnicodeDecodeError, file: str) -> StackdError:
     """Build an error that gives the undecodable byte, its position and the likely cause."""
     name, data, start = error.encoding.upper().removesuffix("-LE").removesuffix("-BE"), error.object, error.start
     source = SourceText(file, data.decode(error.encoding, "replace").lstrip("\ufeff"))
-    place = source.place(len(data[:start].decode(error.encoding).lstrip("\ufeff")))
+    position = source.place(len(data[:start].decode(error.encoding).lstrip("\ufeff")))
     if error.end == len(data) and error.reason in ("unexpected end of data", "truncated data"):
         message, hint = f"ends in the middle of a {name} character", "the file is truncated: copy it again"
     elif name != "UTF-8":
         message, hint = f"starts as {name} but continues in another encoding", "save it as UTF-8"
     else:
-        message = f"is not valid UTF-8: line {place.line} contains the byte 0x{data[start]:02X}"
-        hint = f"{_likely(data[start : start + 1])}save it as UTF-8"
-    return StackdError("spec.yaml.encoding", f"the file {message}", position=place, hint=hint)
+        message = f"is not valid UTF-8: line {position.line} contains the byte 0x{data[start]:02X}"
+        hint = f"{_legacy_encoding_hint(data[start : start + 1])}save it as UTF-8"
+    return StackdError("spec.yaml.encoding", f"the file {message}", position=position, hint=hint)
 
 
-def _likely(byte: bytes) -> str:
+def _legacy_encoding_hint(byte: bytes) -> str:
     """Return the start of a hint that shows the byte in Windows-1252, the most common legacy encoding."""
     character = byte.decode("cp1252", "replace")
     if character == "\ufffd" or not character.isprintable():

@@ -40,7 +40,7 @@ GLOBAL_MODES = (ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB)
 JOB_MODES = (ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB)
 
 
-def word(kind: type[E], text: str, default: E) -> E:
+def enum_or_default(kind: type[E], text: str, default: E) -> E:
     """Return the member of the enum `kind` named by `text`, or `default`. Invalid values were reported by the reader."""
     member = _members(kind).get(text, default)
     assert isinstance(member, kind)
@@ -53,7 +53,7 @@ def _members(kind: type[StrEnum]) -> Mapping[str, StrEnum]:
 
 
 def mode_of(service: ServiceDocument) -> ServiceMode:
-    return word(ServiceMode, service.deploy.mode, ServiceMode.REPLICATED)
+    return enum_or_default(ServiceMode, service.deploy.mode, ServiceMode.REPLICATED)
 
 
 def settings_of(service: ServiceDocument) -> ServiceSettings:
@@ -67,72 +67,72 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         update=_update(deploy.update_config, service),
         rollback=_update(deploy.rollback_config, service),
         labels=pairs(deploy.labels),
-        endpoint_mode=word(EndpointMode, deploy.endpoint_mode.lower(), EndpointMode.VIP),
-        depends_on=tuple(_dependency(name, said) for name, said in sorted(service.depends_on.items())),
+        endpoint_mode=enum_or_default(EndpointMode, deploy.endpoint_mode.lower(), EndpointMode.VIP),
+        depends_on=tuple(_dependency(name, document) for name, document in sorted(service.depends_on.items())),
         drain_start_first=extension.drain == "start-first",
-        when_lost=word(WhenLost, extension.when_lost, WhenLost.WAIT),
+        when_lost=enum_or_default(WhenLost, extension.when_lost, WhenLost.WAIT),
         each_deploy=extension.run == "each-deploy",
         backup=extension.backup,
-        routes=tuple(sorted({said.value for said in extension.routes}, key=lambda route: (route.host, route.path))),
+        routes=tuple(sorted({document.value for document in extension.routes}, key=lambda route: (route.host, route.path))),
     )
 
 
-def _update(said: UpdateDocument | None, service: ServiceDocument) -> UpdateConfig:
+def _update(document: UpdateDocument | None, service: ServiceDocument) -> UpdateConfig:
     """Build an UpdateConfig. A `monitor` of 0 selects the default, as in the Docker API."""
     default = UpdateConfig()
-    said = said or UpdateDocument()
+    document = document or UpdateDocument()
     deadline = service.extension.progress_deadline
     return UpdateConfig(
-        parallelism=default.parallelism if said.parallelism is None else said.parallelism,
-        delay_ns=said.delay,
-        failure_action=word(FailureAction, said.failure_action, default.failure_action),
-        monitor_ns=said.monitor or default.monitor_ns,
-        max_failure_ratio=said.max_failure_ratio,
-        order=word(UpdateOrder, said.order, default.order),
+        parallelism=default.parallelism if document.parallelism is None else document.parallelism,
+        delay_ns=document.delay,
+        failure_action=enum_or_default(FailureAction, document.failure_action, default.failure_action),
+        monitor_ns=document.monitor or default.monitor_ns,
+        max_failure_ratio=document.max_failure_ratio,
+        order=enum_or_default(UpdateOrder, document.order, default.order),
         progress_deadline_ns=default.progress_deadline_ns if deadline is None else deadline,
     )
 
 
-def _dependency(name: str, said: DependencyDocument | None) -> Dependency:
-    if said is None:
+def _dependency(name: str, document: DependencyDocument | None) -> Dependency:
+    if document is None:
         return Dependency(service=name)
-    condition = word(DependencyCondition, said.condition, DependencyCondition.STARTED)
-    return Dependency(service=name, condition=condition, required=said.required)
+    condition = enum_or_default(DependencyCondition, document.condition, DependencyCondition.STARTED)
+    return Dependency(service=name, condition=condition, required=document.required)
 
 
 def restart_of(service: ServiceDocument) -> RestartPolicy:
     """Return the restart policy from `deploy.restart_policy`, else from `restart`, else the default."""
     if service.deploy.restart_policy is not None:
         return _restart(service.deploy.restart_policy)
-    return shorthand.understood(shorthand.restart, service.restart, None) or RestartPolicy()
+    return shorthand.parse_or_default(shorthand.restart, service.restart, None) or RestartPolicy()
 
 
-def _restart(said: RestartDocument) -> RestartPolicy:
+def _restart(document: RestartDocument) -> RestartPolicy:
     default = RestartPolicy()
     return RestartPolicy(
-        condition=word(RestartCondition, said.condition, default.condition),
-        delay_ns=default.delay_ns if said.delay is None else said.delay,
-        max_attempts=said.max_attempts or 0,
-        window_ns=default.window_ns if said.window is None else said.window,
+        condition=enum_or_default(RestartCondition, document.condition, default.condition),
+        delay_ns=default.delay_ns if document.delay is None else document.delay,
+        max_attempts=document.max_attempts or 0,
+        window_ns=default.window_ns if document.window is None else document.window,
     )
 
 
 def limits_of(service: ServiceDocument) -> Resources:
     """Return the service's resource limits. A `pids` of -1 means unlimited, and `pids_limit` is its older name."""
-    said = service.deploy.resources.limits or AmountsDocument()
-    return _amounts(said, max(said.pids or service.pids_limit, 0))
+    document = service.deploy.resources.limits or AmountsDocument()
+    return _amounts(document, max(document.pids or service.pids_limit, 0))
 
 
 def reservations_of(service: ServiceDocument) -> Resources:
     return _amounts(service.deploy.resources.reservations or AmountsDocument(), 0)
 
 
-def _amounts(said: AmountsDocument, pids: int) -> Resources:
-    named = (item.discrete_resource_spec for item in said.generic_resources)
+def _amounts(document: AmountsDocument, pids: int) -> Resources:
+    named = (item.discrete_resource_spec for item in document.generic_resources)
     generic = sorted((one.kind, one.value) for one in named if one is not None and one.value)
     return Resources(
-        nano_cpus=shorthand.understood(shorthand.nano_cpus, said.cpus, 0),
-        memory_bytes=said.memory,
+        nano_cpus=shorthand.parse_or_default(shorthand.nano_cpus, document.cpus, 0),
+        memory_bytes=document.memory,
         pids=pids,
         generic=tuple(GenericResource(kind=kind, amount=amount) for kind, amount in generic),
     )

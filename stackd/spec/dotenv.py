@@ -20,7 +20,7 @@ from stackd.spec.encrypted import is_encrypted
 from stackd.spec.interpolate import Interpolation
 from stackd.spec.nodes import Scalar, SourceText, shortened
 from stackd.spec.problems import Problems
-from stackd.spec.surroundings import FileText, Surroundings, layered
+from stackd.spec.surroundings import FileText, LoadContext, layered
 
 VARIABLES_FILE = ".env"
 
@@ -36,7 +36,7 @@ _ESCAPED = {"n": "\n", "r": "\r", "t": "\t", "$": "$$"}
 """Escape sequences in double quotes. An escaped dollar sign becomes `$$` because interpolation runs afterwards."""
 
 
-def with_variable_files(around: Surroundings, problems: Problems) -> tuple[Mapping[str, str], frozenset[str]]:
+def with_variable_files(around: LoadContext, problems: Problems) -> tuple[Mapping[str, str], frozenset[str]]:
     """Return the environment extended by the `.env` files, and the paths looked up in the project directory.
 
     Errors in the files are added to `problems`.
@@ -70,16 +70,16 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems) ->
     return _Reader(source, environment, problems).read()
 
 
-def _texts(around: Surroundings, problems: Problems) -> tuple[list[FileText], frozenset[str]]:
+def _texts(around: LoadContext, problems: Problems) -> tuple[list[FileText], frozenset[str]]:
     if around.variable_files is not None:
         return list(around.variable_files), frozenset()
-    shown = around.shown(VARIABLES_FILE)
+    display_path = around.shown(VARIABLES_FILE)
     try:
-        found = [FileText(around.files.read(VARIABLES_FILE), shown)]
+        found = [FileText(around.files.read(VARIABLES_FILE), display_path)]
     except StackdError as error:
         found = []
         if error.code != "spec.file.missing":
-            problems.error(error.code, error.message, Position(shown), error.hint)
+            problems.error(error.code, error.message, Position(display_path), error.hint)
     return found, frozenset({VARIABLES_FILE})
 
 
@@ -108,12 +108,12 @@ class _Reader:
         """Parse one assignment and return the end of its last line. A bare name sets nothing and keeps its outer value."""
         named = _NAME.match(self._text, self._line_start, end)
         if named is None:
-            return self._complain("is not of the form NAME=VALUE", "start comments with #", end)
+            return self._report_error("is not of the form NAME=VALUE", "start comments with #", end)
         at = named.end()
         if at == end or self._text[at] == "#":
             return end
         if self._text[at] not in "=:":
-            return self._complain(f'has no = after the name "{shortened(named["name"])}"', "write NAME=VALUE", end)
+            return self._report_error(f'has no = after the name "{shortened(named["name"])}"', "write NAME=VALUE", end)
         raw = self._text[at + 1 : end]
         at = end - len(raw.lstrip())
         if raw.lstrip()[:1] in ("'", '"'):
@@ -125,13 +125,13 @@ class _Reader:
         quote = self._text[at]
         found = _QUOTED[quote].match(self._text, at)
         if found is None:
-            return self._complain(
+            return self._report_error(
                 f'has an unterminated quote in the value of "{shortened(name)}"', f"add the missing {quote}", end
             )
         end = self._line_end(found.end())
         if not _NOTHING.fullmatch(self._text, found.end(), end):
             hint = "put the whole value in quotes, or start a comment with #"
-            return self._complain(f'has unexpected text after the quoted value of "{shortened(name)}"', hint, end)
+            return self._report_error(f'has unexpected text after the quoted value of "{shortened(name)}"', hint, end)
         if quote == "'":
             self._found[name] = found[1].replace("\\'", "'")
         else:
@@ -146,11 +146,11 @@ class _Reader:
         self._interpolation.visit(scalar)
         self._found[name] = str(scalar.value)
 
-    def _complain(self, what: str, hint: str, end: int) -> int:
+    def _report_error(self, what: str, hint: str, end: int) -> int:
         line = self._text[self._line_start : end]
         column = len(line) - len(line.lstrip())
-        place = self._source.position(self._line, column, len(line.strip()))
-        self._problems.error("spec.env_file.bad", f"the line {what}", place, hint)
+        position = self._source.position(self._line, column, len(line.strip()))
+        self._problems.error("spec.env_file.bad", f"the line {what}", position, hint)
         return end
 
     def _line_end(self, start: int) -> int:

@@ -9,7 +9,7 @@ import re
 from stackd.base.errors import Position, StackdError
 from stackd.spec.decoding import lines_of
 
-_SEALED = b"ENC[AES256_GCM,data:"
+_SOPS_MARKER = b"ENC[AES256_GCM,data:"
 _NAME = re.compile(r"[^\s\"\\\\{}=]+")
 _NO_NAME = re.compile(r"[^A-Za-z0-9_.-]+")
 _NAME_LENGTH = 16
@@ -21,16 +21,16 @@ _SERVICES = re.compile(r"^(?:[ \t]*\"services\"|services)[ \t]*:", re.MULTILINE)
 
 def is_encrypted(data: bytes) -> bool:
     """Return True if the file contains SOPS-encrypted values, even if it is truncated."""
-    return _SEALED in data
+    return _SOPS_MARKER in data
 
 
-def check_legible(text: str, file: str) -> None:
+def reject_encrypted(text: str, file: str) -> None:
     """Refuse to load an encrypted file as a stack.
 
     Raises StackdError `spec.yaml.no_stack` for a secrets file, which may be stored next to stack files, and
     `spec.yaml.encrypted` for an encrypted stack file.
     """
-    if _SEALED.decode() not in text:
+    if _SOPS_MARKER.decode() not in text:
         return
     if _SERVICES.search(text) is None:
         hint = "reference it from a stack file as the file of a secret"
@@ -67,7 +67,7 @@ def secret_of(path: str) -> str:
     return f"env-{name}" if name == path and len(name) <= _NAME_LENGTH else f"env-{name[-_NAME_LENGTH:].lstrip('-.')}-{digest}"
 
 
-def parted(path: str) -> tuple[str, str]:
+def split_key(path: str) -> tuple[str, str]:
     """Split a path such as `db.enc.yaml#password` into the file and the selected key ("" for the whole file)."""
     file, _, value = path.partition("#")
     return file, value

@@ -41,16 +41,16 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems) ->
         if line and not line.startswith("#"):
             name, equals, value = line.partition("=")
             _check(number, name, value)
-            if warning := literally(value) if equals else _without_equals(name):
+            if warning := literal_value_warning(value) if equals else _without_equals(name):
                 message, hint = warning
-                place = Position(text.file, number, 1)
-                problems.warning("spec.env_file.literal", message.format(f"the value of {shortened(name)}"), place, hint)
+                position = Position(text.file, number, 1)
+                problems.warning("spec.env_file.literal", message.format(f"the value of {shortened(name)}"), position, hint)
             if equals or name in environment:
                 found[name] = value if equals else environment[name]
     return found
 
 
-def literally(value: str) -> tuple[str, str] | None:
+def literal_value_warning(value: str) -> tuple[str, str] | None:
     """Return a warning and hint if a literal value looks unintended. The warning has a `{}` placeholder for the value's
     name.
     """

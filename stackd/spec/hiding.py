@@ -14,7 +14,7 @@ from stackd.spec.stack import Mount, TaskSpec
 HIDDEN = "(hidden)"
 
 
-def without_values(spec: TaskSpec, known: TaskSpec | None = None) -> TaskSpec:
+def redact_values(spec: TaskSpec, known: TaskSpec | None = None) -> TaskSpec:
     """Return `spec` with the values of environment variables and volume driver options redacted.
 
     Values that also appear in `known` are kept, because the caller already has that spec.
@@ -22,15 +22,15 @@ def without_values(spec: TaskSpec, known: TaskSpec | None = None) -> TaskSpec:
     container = spec.container
     known_env: Container[str] = known.container.env if known is not None else ()
     known_mounts: Container[Mount] = known.container.mounts if known is not None else ()
-    env = tuple(one if one in known_env else _named(one) for one in container.env)
-    mounts = tuple(one if one in known_mounts else _unoptioned(one) for one in container.mounts)
+    env = tuple(one if one in known_env else _redact_variable(one) for one in container.env)
+    mounts = tuple(one if one in known_mounts else _redact_driver_options(one) for one in container.mounts)
     return msgspec.structs.replace(spec, container=msgspec.structs.replace(container, env=env, mounts=mounts))
 
 
-def _named(variable: str) -> str:
+def _redact_variable(variable: str) -> str:
     name, sign, _ = variable.partition("=")
     return f"{name}={HIDDEN}" if sign else name
 
 
-def _unoptioned(mount: Mount) -> Mount:
+def _redact_driver_options(mount: Mount) -> Mount:
     return msgspec.structs.replace(mount, driver_options=tuple((name, HIDDEN) for name, _ in mount.driver_options))

@@ -55,7 +55,7 @@ _Template = tuple[str | _Reference, ...]
 
 
 @dataclass(eq=False)
-class _Fault(Exception):
+class _InterpolationError(Exception):
     """An interpolation error. `expression` is the text to underline."""
 
     code: str
@@ -74,7 +74,7 @@ def interpolate(root: Node, environment: Environment[str, str], problems: Proble
             interpolation.visit(root.entries[section].value)
 
 
-SET_AGAIN = "set the variable again in a shell with a UTF-8 locale"
+ENCODING_HINT = "set the variable again in a shell with a UTF-8 locale"
 
 
 def is_text(value: str) -> bool:
@@ -103,7 +103,7 @@ class Interpolation:
         self._problems = problems
         self._seen: dict[int, Node] = {}
         self._unset: set[str] = set()
-        self._room = MAX_GROWTH_CHARACTERS
+        self._characters_left = MAX_GROWTH_CHARACTERS
 
     def visit(self, node: Node) -> None:
         match node:
@@ -130,9 +130,9 @@ class Interpolation:
         try:
             template, _ = _parse(text, 0, 0)
             scalar.value = self._expand(template, scalar)
-        except _Fault as fault:
+        except _InterpolationError as error:
             scalar.broken = True
-            self._problems.error(fault.code, fault.message, _place(scalar, fault.expression), fault.hint)
+            self._problems.error(error.code, error.message, _expression_position(scalar, error.expression), error.hint)
 
     def _expand(self, template: _Template, scalar: Scalar) -> str:
         pieces = [part if isinstance(part, str) else self._value(part, scalar) for part in template]
@@ -159,21 +159,21 @@ class Interpolation:
         message = f'the variable "{shortened(reference.name)}" is not set; defaulting to an empty string'
         name = shortened(reference.name)
         hint = f"add a default with ${{{name}:-value}}, or write $${name} to pass it to the container unexpanded"
-        self._problems.warning("spec.variable.unset", message, _place(scalar, reference.text), hint)
+        self._problems.warning("spec.variable.unset", message, _expression_position(scalar, reference.text), hint)
 
     def _required(self, reference: _Reference, scalar: Scalar) -> None:
-        said = self._expand(reference.word, scalar).strip()
-        message = f'the variable "{shortened(reference.name)}" must be set' + (f": {shortened(said)}" if said else "")
-        raise _Fault("spec.variable.required", message, reference.text)
+        detail = self._expand(reference.word, scalar).strip()
+        message = f'the variable "{shortened(reference.name)}" must be set' + (f": {shortened(detail)}" if detail else "")
+        raise _InterpolationError("spec.variable.required", message, reference.text)
 
     def _inserted(self, value: str, reference: _Reference) -> str:
         if not is_text(value):
             message = f'the variable "{shortened(reference.name)}" is not valid UTF-8'
-            raise _Fault("spec.variable.encoding", message, reference.text, SET_AGAIN)
-        self._room -= len(value)
-        if self._room < 0:
+            raise _InterpolationError("spec.variable.encoding", message, reference.text, ENCODING_HINT)
+        self._characters_left -= len(value)
+        if self._characters_left < 0:
             message = f"interpolation adds more than {MAX_GROWTH_CHARACTERS} characters to this file"
-            raise _Fault("spec.limit.size", message, reference.text)
+            raise _InterpolationError("spec.limit.size", message, reference.text)
         return value
 
 
@@ -197,24 +197,26 @@ def _parse(text: str, start: int, depth: int) -> tuple[_Template, int]:
             reference, start = _braced(text, found, depth)
             parts.append(reference)
         else:
-            raise _Fault(
+            raise _InterpolationError(
                 "spec.variable.syntax",
                 f'"{shortened(text[found.start() : found.start() + 12])}" is not a valid variable reference',
                 "$",
                 "write $$ for a literal dollar sign",
             )
     if depth:
-        raise _Fault("spec.variable.syntax", 'unterminated "${"', "${", "add the missing }")
+        raise _InterpolationError("spec.variable.syntax", 'unterminated "${"', "${", "add the missing }")
     return (*parts, text[start:]), len(text)
 
 
 def _braced(text: str, found: re.Match[str], depth: int) -> tuple[_Reference, int]:
     opening = found[0]
     if depth >= MAX_NESTING:
-        raise _Fault("spec.variable.syntax", f"variable expressions are nested more than {MAX_NESTING} levels deep", opening)
+        raise _InterpolationError(
+            "spec.variable.syntax", f"variable expressions are nested more than {MAX_NESTING} levels deep", opening
+        )
     if not found["operator"] and text[found.end() : found.end() + 1] != "}":
         message = f'"{shortened(text[found.start() : found.start() + 24])}" is not a valid variable expression'
-        raise _Fault(
+        raise _InterpolationError(
             "spec.variable.syntax",
             message,
             opening,
@@ -224,7 +226,7 @@ def _braced(text: str, found: re.Match[str], depth: int) -> tuple[_Reference, in
     return _Reference(found["braced"], found["operator"] or "", word, text[found.start() : end]), end
 
 
-def _place(scalar: Scalar, expression: str) -> Position:
+def _expression_position(scalar: Scalar, expression: str) -> Position:
     """Return the position of `expression` in the scalar, or the scalar's position if escapes or line folding hide it."""
     lines = scalar.source.lines
     for line in range(scalar.line, min(scalar.end_line + 1, len(lines))):

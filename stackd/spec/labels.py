@@ -15,7 +15,7 @@ from stackd.spec.read.routes import host_name, path_prefix
 from stackd.spec.stack import Route
 
 
-class Labelled(NamedTuple):
+class LabelRoutes(NamedTuple):
     """The routes defined by a service's labels, and the unsupported labels that prevent other routes."""
 
     routes: tuple[Route, ...] = ()
@@ -26,7 +26,7 @@ _PREFIXES = ("traefik.", "caddy")
 
 _ROUTER = re.compile(r"traefik\.http\.routers\.([^.]+)\.(.+)")
 _SERVICE = re.compile(r"traefik\.http\.services\.([^.]+)\.loadbalancer\.(.+)")
-_OWN_WAY = re.compile(r"entrypoints|tls|tls\.certresolver|tls\.domains.*")
+_IGNORED_ROUTER_OPTIONS = re.compile(r"entrypoints|tls|tls\.certresolver|tls\.domains.*")
 """Traefik router options for things that stackd does automatically. They can be ignored."""
 
 _HARMLESS = re.compile(r"traefik\.(enable|docker\.network|docker\.lbswarm|swarm\.network|swarm\.lbswarm|constraint-label)")
@@ -37,17 +37,19 @@ _SITE = re.compile(r"(caddy(?:_\d+)?)(?:\.(.+))?")
 _UPSTREAMS = re.compile(r"\{\{\s*upstreams(?:\s+(https?|h2c))?(?:\s+(\d+))?\s*\}\}")
 
 
-def routes_in(labels: Mapping[str, str]) -> Labelled:
+def routes_in(labels: Mapping[str, str]) -> LabelRoutes:
     """Return the routes defined by a service's Traefik and Caddy labels."""
     ours = {name: value for name, value in labels.items() if name.startswith(_PREFIXES)}
     if not ours or labels.get("traefik.enable", "").lower() == "false":
-        return Labelled()
+        return LabelRoutes()
     found = [*_of_traefik(ours), *_of_caddy(ours)]
     routes = {(route.host, route.path): route for one in found for route in one.routes}
-    return Labelled(tuple(routes[key] for key in sorted(routes)), tuple(sorted({name for one in found for name in one.unread})))
+    return LabelRoutes(
+        tuple(routes[key] for key in sorted(routes)), tuple(sorted({name for one in found for name in one.unread}))
+    )
 
 
-def _of_traefik(labels: Mapping[str, str]) -> Iterator[Labelled]:
+def _of_traefik(labels: Mapping[str, str]) -> Iterator[LabelRoutes]:
     routers: dict[str, dict[str, str]] = {}
     ports: dict[str, dict[str, str]] = {}
     for name, value in labels.items():
@@ -56,12 +58,16 @@ def _of_traefik(labels: Mapping[str, str]) -> Iterator[Labelled]:
         elif match := _SERVICE.fullmatch(name):
             ports.setdefault(match[1], {})[match[2].lower()] = value
         elif name.startswith("traefik.") and not _HARMLESS.fullmatch(name.lower()):
-            yield Labelled(unread=(name,))
-    for router, said in routers.items():
+            yield LabelRoutes(unread=(name,))
+    for router, options in routers.items():
         prefix = f"traefik.http.routers.{router}"
-        target = said.get("service") or (next(iter(ports)) if len(ports) == 1 else router)
+        target = options.get("service") or (next(iter(ports)) if len(ports) == 1 else router)
         server = ports.get(target, {})
-        unread = [f"{prefix}.{key}" for key in said if key not in ("rule", "service") and not _OWN_WAY.fullmatch(key)]
+        unread = [
+            f"{prefix}.{key}"
+            for key in options
+            if key not in ("rule", "service") and not _IGNORED_ROUTER_OPTIONS.fullmatch(key)
+        ]
         unread += [
             f"traefik.http.services.{target}.loadbalancer.{key}"
             for key, value in server.items()
@@ -69,8 +75,8 @@ def _of_traefik(labels: Mapping[str, str]) -> Iterator[Labelled]:
         ]
         if not server.get("server.port", "").isdecimal():
             unread.append(f"{prefix}.rule")
-        routes = _by_rule(said.get("rule", ""), server) if not unread else ()
-        yield Labelled(routes, tuple(unread) if unread or routes else (f"{prefix}.rule",))
+        routes = _by_rule(options.get("rule", ""), server) if not unread else ()
+        yield LabelRoutes(routes, tuple(unread) if unread or routes else (f"{prefix}.rule",))
 
 
 def _by_rule(rule: str, server: Mapping[str, str]) -> tuple[Route, ...]:
@@ -92,23 +98,23 @@ def _by_rule(rule: str, server: Mapping[str, str]) -> tuple[Route, ...]:
     return tuple(routes)
 
 
-def _of_caddy(labels: Mapping[str, str]) -> Iterator[Labelled]:
+def _of_caddy(labels: Mapping[str, str]) -> Iterator[LabelRoutes]:
     sites: dict[str, dict[str, str]] = {}
     for name, value in labels.items():
         if match := _SITE.fullmatch(name):
             sites.setdefault(match[1], {})[match[2] or ""] = value
-    for site, said in sites.items():
-        unread = [f"{site}.{key}" for key in said if key not in ("", "reverse_proxy")]
-        upstreams = _UPSTREAMS.fullmatch(said.get("reverse_proxy", "").strip())
-        if "" not in said or upstreams is None or upstreams[1] == "https":
-            unread.append(site if "" in said else next(iter(unread), site))
+    for site, options in sites.items():
+        unread = [f"{site}.{key}" for key in options if key not in ("", "reverse_proxy")]
+        upstreams = _UPSTREAMS.fullmatch(options.get("reverse_proxy", "").strip())
+        if "" not in options or upstreams is None or upstreams[1] == "https":
+            unread.append(site if "" in options else next(iter(unread), site))
         if unread or upstreams is None:
-            yield Labelled(unread=tuple(unread))
+            yield LabelRoutes(unread=tuple(unread))
             continue
         port, http2 = int(upstreams[2] or 80), upstreams[1] == "h2c"
         try:
-            names = [host_name(name) for name in re.split(r"[\s,]+", said[""].strip())]
+            names = [host_name(name) for name in re.split(r"[\s,]+", options[""].strip())]
         except StackdError:
-            yield Labelled(unread=(site,))
+            yield LabelRoutes(unread=(site,))
             continue
-        yield Labelled(tuple(Route(host=name, port=port, http2=http2) for name in names))
+        yield LabelRoutes(tuple(Route(host=name, port=port, http2=http2) for name in names))

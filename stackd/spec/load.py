@@ -31,14 +31,14 @@ from stackd.spec.assemble import assemble
 from stackd.spec.decoding import decoded
 from stackd.spec.document import StackDocument
 from stackd.spec.dotenv import with_variable_files
-from stackd.spec.encrypted import check_legible
+from stackd.spec.encrypted import reject_encrypted
 from stackd.spec.nodes import Node, Scalar, SourceText
 from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
 from stackd.spec.resolve.stack import resolve
 from stackd.spec.sourcemap import SourceMap
 from stackd.spec.stack import StackSpec
-from stackd.spec.surroundings import FileText, Surroundings
+from stackd.spec.surroundings import FileText, LoadContext
 from stackd.spec.tree import Event, Kind, build
 
 T = TypeVar("T")
@@ -62,7 +62,7 @@ class LoadedDocument:
     """
 
     document: StackDocument
-    around: Surroundings
+    around: LoadContext
     sources: SourceMap
     problems: Problems
     side_files: frozenset[str]
@@ -81,7 +81,7 @@ class LoadedStack:
     side_files: tuple[str, ...]
 
 
-def load_stack(text: bytes, around: Surroundings, overrides: Sequence[FileText] = ()) -> LoadedStack:
+def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] = ()) -> LoadedStack:
     """Load the stack file `text` and apply `overrides` in order. Raises SpecErrors with all errors."""
     loaded = load_document(text, around, overrides)
     resolved = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems)
@@ -90,7 +90,7 @@ def load_stack(text: bytes, around: Surroundings, overrides: Sequence[FileText] 
     return LoadedStack(resolved.spec, loaded.sources, loaded.problems.warnings(), around.file, side_files)
 
 
-def load_document(text: bytes, around: Surroundings, overrides: Sequence[FileText] = ()) -> LoadedDocument:
+def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText] = ()) -> LoadedDocument:
     """Parse and merge stack files without resolving them. Takes the same arguments as `load_stack`.
 
     Raises SpecErrors only for invalid YAML.
@@ -108,14 +108,14 @@ def parse(text: bytes, file: str, problems: Problems) -> Node:
     """Parse a file into a YAML tree. For invalid YAML, raises SpecErrors, including the problems collected earlier."""
     try:
         source = SourceText(file, _text(text, file))
-        check_legible(source.text, file)
+        reject_encrypted(source.text, file)
         _check_characters(source)
         try:
             root = build(_events(source, pure=False), source, problems)
         except _ColonInFlowError:
             source = SourceText(file, source.text, yaml_1_2=True)
             root = build(_events(source, pure=True), source, problems)
-        if isinstance(root, Scalar) and (cause := _copied(source, root.line)) is not None:
+        if isinstance(root, Scalar) and (cause := _paste_error(source, root.line)) is not None:
             raise cause
         return root
     except StackdError as error:
@@ -226,7 +226,7 @@ _EQUALS = re.compile(r" *[A-Za-z_][\w.-]* *(=)(?: .*)?")
 _UNQUOTED = re.compile(r""""[^"]*"|'[^']*'|(?:^|(?<=\s))#.*""")
 """Matches quoted strings and comments, which may contain any character."""
 
-_NO_BLANK = re.compile(r"( *(?:- )?)([A-Za-z_][\w.-]*:)\S[^#]*")
+_MISSING_SPACE = re.compile(r"( *(?:- )?)([A-Za-z_][\w.-]*:)\S[^#]*")
 """Matches a `key:value` line that is missing the space after the colon."""
 
 
@@ -240,17 +240,17 @@ def _syntax_error(error: MarkedYAMLError, source: SourceText) -> StackdError:
             "spec.yaml.tab", "tabs are not allowed for indentation in YAML", position=tab, hint="indent with spaces"
         )
     if context is not None and "unexpected end of stream" in problem:
-        return StackdError("spec.yaml.syntax", "unterminated quoted string", position=_marked(source, context))
-    if "mapping values are not allowed" in problem and (blank := _missing_blank(source, mark.line)) is not None:
+        return StackdError("spec.yaml.syntax", "unterminated quoted string", position=_mark_position(source, context))
+    if "mapping values are not allowed" in problem and (blank := _missing_space_error(source, mark.line)) is not None:
         return blank
-    if (cause := _copied(source, mark.line if mark else 0)) is not None:
+    if (cause := _paste_error(source, mark.line if mark else 0)) is not None:
         return cause
-    said = next(((sentence, hint) for part, sentence, hint in _SYNTAX if part in problem), None)
-    sentence, hint = said or (f"{error.context}: {problem}" if error.context else problem, None)
-    return StackdError("spec.yaml.syntax", f"invalid YAML: {sentence}", position=_marked(source, mark), hint=hint)
+    known = next(((summary, hint) for part, summary, hint in _SYNTAX if part in problem), None)
+    summary, hint = known or (f"{error.context}: {problem}" if error.context else problem, None)
+    return StackdError("spec.yaml.syntax", f"invalid YAML: {summary}", position=_mark_position(source, mark), hint=hint)
 
 
-def _copied(source: SourceText, line: int) -> StackdError | None:
+def _paste_error(source: SourceText, line: int) -> StackdError | None:
     """Return an error if a syntax error looks like a copy-and-paste artifact.
 
     This detects lines that are not part of the file, and lookalike characters on this line or the previous one.
@@ -260,33 +260,35 @@ def _copied(source: SourceText, line: int) -> StackdError | None:
         pasted,  # imported lazily: only needed for invalid YAML
     )
 
-    found = pasted.pasted(source, line)
+    found = pasted.find_pasted_line(source, line)
     if found is not None:
         number, what, hint = found
-        place = source.position(number, 0, len(source.lines[number]))
-        return StackdError("spec.yaml.syntax", f"invalid YAML: this line is {what}", position=place, hint=hint)
+        position = source.position(number, 0, len(source.lines[number]))
+        return StackdError("spec.yaml.syntax", f"invalid YAML: this line is {what}", position=position, hint=hint)
     written = [number for number in range(min(line, len(source.lines) - 1), -1, -1) if source.lines[number].strip()]
     for number in written[:2]:
         text = _UNQUOTED.sub(lambda part: "x" * len(part[0]), source.lines[number])
-        if (at := lookalikes.stray(text)) is not None:
+        if (at := lookalikes.find_in_syntax(text)) is not None:
             message = "invalid YAML: found a lookalike or invisible Unicode character"
-            hint = lookalikes.advice(source.lines[number], at)
+            hint = lookalikes.hint_for(source.lines[number], at)
             return StackdError("spec.yaml.syntax", message, position=source.position(number, at), hint=hint)
     return None
 
 
-def _missing_blank(source: SourceText, line: int) -> StackdError | None:
+def _missing_space_error(source: SourceText, line: int) -> StackdError | None:
     """Return an error for a line like `image:nginx` or `image = nginx`, which the scanner only notices on the next line."""
     before = source.lines[line - 1] if 0 < line < len(source.lines) else ""
     if equals := _EQUALS.fullmatch(before):
-        place = source.position(line - 1, equals.start(1))
-        return StackdError("spec.yaml.syntax", "a key must be followed by a colon, not by =", position=place, hint='write ": "')
-    found = _NO_BLANK.fullmatch(before)
+        position = source.position(line - 1, equals.start(1))
+        return StackdError(
+            "spec.yaml.syntax", "a key must be followed by a colon, not by =", position=position, hint='write ": "'
+        )
+    found = _MISSING_SPACE.fullmatch(before)
     if found is None:
         return None
-    place = source.position(line - 1, len(found[1]), len(found[2]))
+    position = source.position(line - 1, len(found[1]), len(found[2]))
     return StackdError(
-        "spec.yaml.syntax", f'missing space after "{found[2]}"', position=place, hint="add a space before the value"
+        "spec.yaml.syntax", f'missing space after "{found[2]}"', position=position, hint="add a space before the value"
     )
 
 
@@ -297,7 +299,7 @@ def _tab_position(source: SourceText, line: int) -> Position | None:
     return source.position(line, column) if column >= 0 else None
 
 
-def _marked(source: SourceText, mark: Any) -> Position:
+def _mark_position(source: SourceText, mark: Any) -> Position:
     """Return the position of a scanner mark. A mark past the end of the text maps to the last line."""
     if mark is None or not source.lines:
         return source.position(0, 0)

@@ -24,15 +24,15 @@ _DASHES = dict.fromkeys("\u2010\u2011\u2012\u2013\u2014\u2015\u2022\u2212\u30fc"
 _COLONS = dict.fromkeys("\u2236\ua789\u02d0", ":")
 # ambiguous on purpose
 _LETTERS = dict(zip("АВЕКМНОРСТХаеорсухіјѕΑΒΕΖΗΙΚΜΝΟΡΤΥΧοℓ", "ABEKMHOPCTXaeopcyxijsABEZHIKMNOPTYXol", strict=True))  # noqa: RUF001
-_MEANT = _QUOTES | _DASHES | _COLONS | _LETTERS
+_ASCII_EQUIVALENTS = _QUOTES | _DASHES | _COLONS | _LETTERS
 
 _SIGNS = "".join({**_QUOTES, **_DASHES}).replace("-", "\\-")
-_STRAY = re.compile(
+_IN_SYNTAX = re.compile(
     f"[{_INVISIBLE}{_BLANKS}{''.join(_COLONS)}{_WIDE}]"  # anywhere
     rf"|(?<![^\s:=\[{{(,-])[{_SIGNS}]"  # at the start of a value
     f"|(?<=[A-Za-z])[{''.join(_LETTERS)}]|[{''.join(_LETTERS)}](?=[A-Za-z])"  # next to an ASCII letter
 )
-_UNMEANT = re.compile(
+_IN_VALUE = re.compile(
     f"[{_INVISIBLE}{_BLANKS}{_WIDE}]"
     r"|(?:^|(?<=[\s=]))[\u2012-\u2015\u2212](?=\w)"  # the dash of a command-line option
     # quotes around the whole value
@@ -40,35 +40,35 @@ _UNMEANT = re.compile(
 )
 
 
-def stray(text: str) -> int | None:
+def find_in_syntax(text: str) -> int | None:
     """Return the index of a character in stack file text that was probably meant to be ASCII syntax, or None."""
-    found = None if text.isascii() else _STRAY.search(text)
+    found = None if text.isascii() else _IN_SYNTAX.search(text)
     return found.start() if found else None
 
 
-def unmeant(text: str) -> int | None:
+def find_in_value(text: str) -> int | None:
     """Return the index of a probably unintended character in a literal value, or None.
 
     Multi-line values and text in other languages are skipped, since they use such characters legitimately.
     """
     if text.isascii() or "\n" in text:
         return None
-    found = _UNMEANT.search(text)
+    found = _IN_VALUE.search(text)
     rest = re.sub(f"[{_INVISIBLE}{_BLANKS}{_WIDE}{_SIGNS}]", "", text)
     return found.start() if found and rest.isascii() else None
 
 
-def advice(text: str, at: int) -> str:
+def hint_for(text: str, at: int) -> str:
     """Return a hint that names the character at index `at`, says where it is, and says what to type instead."""
     character, before = text[at], text[:at].split()[-1:]
     name = unicodedata.name(character, "unnamed character").lower()
-    place = f'after "{shortened(before[0], 30)}"' if before else "at the start"
+    location = f'after "{shortened(before[0], 30)}"' if before else "at the start"
     article = "an" if name[0] in "aeiou" else "a"
-    return f"found {article} {name} (U+{ord(character):04X}) {place}: {_remedy(character)}"
+    return f"found {article} {name} (U+{ord(character):04X}) {location}: {_remedy(character)}"
 
 
 def _remedy(character: str) -> str:
     if re.fullmatch(f"[{_INVISIBLE}]", character):
         return "remove it"
-    meant = _MEANT.get(character) or unicodedata.normalize("NFKC", character)
-    return "replace it with a regular space, or remove it" if meant.isspace() else f"replace it with {meant}"
+    replacement = _ASCII_EQUIVALENTS.get(character) or unicodedata.normalize("NFKC", character)
+    return "replace it with a regular space, or remove it" if replacement.isspace() else f"replace it with {replacement}"

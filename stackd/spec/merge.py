@@ -75,7 +75,7 @@ def _records(base: T, upper: T, special: Mapping[str, Callable[[Any, Any], Any]]
     return replace(base, **changes)  # type: ignore[type-var]  # every record is a dataclass
 
 
-def unsaid(kind: type, name: str) -> Any:
+def field_default(kind: type, name: str) -> Any:
     """Return the value that a record's field has when its key is absent."""
     return dict(_fields(kind))[name]
 
@@ -125,8 +125,8 @@ def _by(key: Callable[[Any], Hashable]) -> Callable[[Any, Any], Any]:
     """Return a function that merges and sorts lists by `key`. A later item replaces an earlier one with the same key."""
 
     def merge(lower: Iterable[Located[T]], above: Iterable[Located[T]]) -> tuple[Located[T], ...]:
-        named = {key(said.value): said for said in (*lower, *above)}
-        return tuple(sorted(named.values(), key=lambda said: key(said.value)))  # type: ignore[arg-type,return-value]
+        named = {key(item.value): item for item in (*lower, *above)}
+        return tuple(sorted(named.values(), key=lambda item: key(item.value)))  # type: ignore[arg-type,return-value]
 
     return merge
 

@@ -92,7 +92,7 @@ LOCAL_DRIVER = "local"
 """The default volume driver, available on every node."""
 
 
-def stays_on_its_node(driver: str, options: Mapping[str, str]) -> bool:
+def is_node_local(driver: str, options: Mapping[str, str]) -> bool:
     """Return True if a volume with this driver and options stores its data on one node's disk.
 
     Other drivers, and network mounts of the local driver, have the same data on every node.

@@ -33,7 +33,7 @@ _PASTED = tuple((re.compile(pattern), what, hint) for pattern, what, hint in _LI
 _NUMBERED = re.compile(r"([0-9]{1,6})[:.|]?\s")
 
 
-def pasted(source: SourceText, line: int) -> tuple[int, str, str] | None:
+def find_pasted_line(source: SourceText, line: int) -> tuple[int, str, str] | None:
     """Find the nearest pasted line at or before `line`, and return its zero-based number, a description and a hint.
 
     Earlier lines are considered only if they are not indented, because indented ones may be part of a block scalar.
@@ -41,7 +41,7 @@ def pasted(source: SourceText, line: int) -> tuple[int, str, str] | None:
     for number in range(min(line, len(source.lines) - 1), -1, -1):
         text = source.lines[number].rstrip()
         text = text.lstrip() if number == line else text
-        if numbered(text, number):
+        if has_line_number(text, number):
             return number, "prefixed with its line number", "copy the text without line numbers"
         for pattern, what, hint in _PASTED:
             if pattern.fullmatch(text):
@@ -49,7 +49,7 @@ def pasted(source: SourceText, line: int) -> tuple[int, str, str] | None:
     return None
 
 
-def numbered(text: str, line: int) -> bool:
+def has_line_number(text: str, line: int) -> bool:
     """Return True if `text` starts with its own line number, as copied from an editor. `line` is zero-based."""
     found = _NUMBERED.match(text)
     return found is not None and int(found[1]) == line + 1

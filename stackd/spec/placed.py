@@ -7,7 +7,7 @@ from stackd.spec.problems import Problems
 from stackd.spec.sourcemap import SourceMap
 
 
-class PlacedProblems:
+class PathProblems:
     """Reports semantic problems in a stack document at the stack file position of a key path."""
 
     def __init__(self, problems: Problems, sources: SourceMap) -> None:

@@ -13,7 +13,7 @@ _NO_SETTINGS = ServiceSettings()
 _NO_TASK = TaskSpec(container=ContainerSpec(image=""))
 
 
-class Place(Record):
+class KeyPosition(Record):
     """The file and line that set `key` of a service ("" for the service itself). `service` is the cluster-wide name."""
 
     service: str
@@ -22,9 +22,9 @@ class Place(Record):
     line: int
 
 
-def places_of(
+def key_positions(
     stack: StackSpec, position: Callable[[str], Position | None], is_new: Callable[[str], bool] = lambda _name: False
-) -> Iterator[Place]:
+) -> Iterator[KeyPosition]:
     """Yield the position of each service and each of its non-default settings. `position` looks up a key path.
 
     For a service that `is_new` in the cluster, only the service's own position is needed, so the slow lookups are skipped.
@@ -34,7 +34,7 @@ def places_of(
         for key in ("", *keys):
             path = f"services.{service.name}.{key}" if key else f"services.{service.name}"
             if (found := position(path)) is not None:
-                yield Place(service=f"{stack.name}_{service.name}", key=key, file=found.file, line=found.line)
+                yield KeyPosition(service=f"{stack.name}_{service.name}", key=key, file=found.file, line=found.line)
 
 
 def _written_keys(service: ServiceSpec) -> dict[str, None]:

@@ -27,7 +27,7 @@ class Problems:
 
     def __init__(self) -> None:
         self._kept: dict[object, Problem] = {}
-        self._of_meaning: set[object] = set()
+        self._semantic: set[object] = set()
         self._left_out = 0
 
     def error(self, code: str, message: str, position: Position | None = None, hint: str | None = None) -> None:
@@ -38,7 +38,7 @@ class Problems:
         """Add a semantic error: the value is well-formed but invalid."""
         identity = self._add(Problem(code, message, position, hint))
         if identity is not None:
-            self._of_meaning.add(identity)
+            self._semantic.add(identity)
 
     def warning(self, code: str, message: str, position: Position | None = None, hint: str | None = None) -> None:
         self._add(Problem(code, message, position, hint, severity="warning"))
@@ -69,8 +69,8 @@ class Problems:
     @property
     def form_is_wrong(self) -> bool:
         """Return True if there is a structural error, in which case the document may be incomplete."""
-        form = (problem for identity, problem in self._kept.items() if identity not in self._of_meaning)
-        return any(problem.severity == "error" for problem in form)
+        structural = (problem for identity, problem in self._kept.items() if identity not in self._semantic)
+        return any(problem.severity == "error" for problem in structural)
 
     def warnings(self) -> tuple[Problem, ...]:
         return in_file_order(problem for problem in self._kept.values() if problem.severity == "warning")
@@ -82,21 +82,21 @@ class Problems:
 
     def raise_form_errors(self) -> None:
         """Raise SpecErrors if there are structural errors. Semantic errors are ignored."""
-        form = (problem for identity, problem in self._kept.items() if identity not in self._of_meaning)
-        self._raise(problem for problem in form if problem.severity == "error")
+        structural = (problem for identity, problem in self._kept.items() if identity not in self._semantic)
+        self._raise(problem for problem in structural if problem.severity == "error")
 
     def _raise(self, found: Iterable[Problem], warnings: Iterable[Problem] = ()) -> None:
         errors = in_file_order(found)
         if not errors:
             return
-        unseen = len(errors) - MAX_SHOWN + self._left_out
+        omitted = len(errors) - MAX_SHOWN + self._left_out
         errors = tuple(_with_cause(problem) for problem in errors[:MAX_SHOWN])
-        if unseen > 0:
+        if omitted > 0:
             last = errors[-1].position
             place = last and replace(last, text="")
-            errors = (*errors, Problem("spec.more", f"{unseen} more errors are not shown", place))
-        places = {_place(problem) for problem in errors}
-        raise SpecErrors(errors, (each for each in warnings if each.code != _LOOKALIKE or _place(each) not in places))
+            errors = (*errors, Problem("spec.more", f"{omitted} more errors are not shown", place))
+        positions = {_sort_key(problem) for problem in errors}
+        raise SpecErrors(errors, (each for each in warnings if each.code != _LOOKALIKE or _sort_key(each) not in positions))
 
 
 def _with_cause(problem: Problem) -> Problem:
@@ -107,18 +107,18 @@ def _with_cause(problem: Problem) -> Problem:
     from stackd.spec import lookalikes  # imported lazily: most files are ASCII
 
     marked = place.text[place.column - 1 : place.column - 1 + place.length]
-    at = lookalikes.stray(marked)
+    at = lookalikes.find_in_syntax(marked)
     if at is None or (problem.hint and "(U+" in problem.hint):
         return problem
-    cause = lookalikes.advice(marked, at)
+    cause = lookalikes.hint_for(marked, at)
     return replace(problem, hint=f"{cause} ({problem.hint})" if problem.hint else cause)
 
 
 def in_file_order(problems: Iterable[Problem]) -> tuple[Problem, ...]:
     """Sort problems by file, line and column. Problems without a position come last."""
-    return tuple(sorted(problems, key=_place))
+    return tuple(sorted(problems, key=_sort_key))
 
 
-def _place(problem: Problem) -> tuple[str, int, int]:
+def _sort_key(problem: Problem) -> tuple[str, int, int]:
     position = problem.position
     return (position.file, position.line, position.column) if position else ("\U0010ffff", 0, 0)

@@ -15,7 +15,7 @@ def rebased_service(service: ServiceDocument, folder: str) -> ServiceDocument:
     """Prefix the service's relative bind mount and env file paths with `folder` ("" is the project directory)."""
     if not folder:
         return service
-    volumes = tuple(Located(said.path, _mount(said.value, folder), said.node) for said in service.volumes)
+    volumes = tuple(Located(mount.path, _mount(mount.value, folder), mount.node) for mount in service.volumes)
     env_file = tuple(replace(file, path=posixpath.join(folder, file.path)) for file in service.env_file)
     return replace(service, volumes=volumes, env_file=env_file)
 

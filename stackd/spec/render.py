@@ -38,7 +38,7 @@ _SIZES = frozenset({"memory"})
 _TRISTATE = frozenset({"init"})
 """Fields where `false` differs from unset."""
 
-_SPENT = frozenset({"env_file", "profiles"})
+_ALREADY_APPLIED = frozenset({"env_file", "profiles"})
 """Service keys that have already been applied, to the environment or to the selection of services."""
 
 _HIDDEN = frozenset({"name", "path", "extension", "extras"})
@@ -48,10 +48,10 @@ _HIDDEN = frozenset({"name", "path", "extension", "extras"})
 def render(document: StackDocument, directory: str | None, environment: Mapping[str, str]) -> dict[str, Any]:
     """Render the document as plain data. `directory` and `environment` are used to make bind mount paths absolute."""
     renderer = _Renderer(directory, environment)
-    shown: dict[str, Any] = {"version": document.version}
+    rendered: dict[str, Any] = {"version": document.version}
     if document.name:
-        shown["name"] = document.name
-    shown["services"] = {name: renderer.service(document.services[name]) for name in sorted(document.services)}
+        rendered["name"] = document.name
+    rendered["services"] = {name: renderer.service(document.services[name]) for name in sorted(document.services)}
     sections: tuple[tuple[str, Mapping[str, Any], Callable[[Any], dict[str, Any]]], ...] = (
         ("networks", document.networks, _object),
         ("volumes", document.volumes, _object),
@@ -60,8 +60,8 @@ def render(document: StackDocument, directory: str | None, environment: Mapping[
     )
     for section, items, show in sections:
         if items:
-            shown[section] = {name: show(items[name]) for name in sorted(items)}
-    return shown | document.extras
+            rendered[section] = {name: show(items[name]) for name in sorted(items)}
+    return rendered | document.extras
 
 
 def as_stack_file(shown: Mapping[str, Any]) -> dict[str, Any]:
@@ -69,7 +69,7 @@ def as_stack_file(shown: Mapping[str, Any]) -> dict[str, Any]:
 
     Dollar signs are escaped, and keys that have already been applied are removed.
     """
-    services = {name: _without(service, _SPENT) for name, service in shown["services"].items()}
+    services = {name: _without(service, _ALREADY_APPLIED) for name, service in shown["services"].items()}
     document = {**shown, "services": services}
     return {name: escaped(value) if name in SECTIONS else value for name, value in document.items()}
 
@@ -86,20 +86,20 @@ class _Renderer:
         self._environment = environment
 
     def service(self, service: ServiceDocument) -> dict[str, Any]:
-        shown = {name: value for name, value in _record(service).items() if name not in _HIDDEN}
+        rendered = {name: value for name, value in _record(service).items() if name not in _HIDDEN}
         if service.depends_on and not any(service.depends_on.values()):
-            shown["depends_on"] = list(service.depends_on)
+            rendered["depends_on"] = list(service.depends_on)
         if extension := _extension(service.extension):
-            shown[EXTENSION] = extension
+            rendered[EXTENSION] = extension
         if service.volumes:
-            shown["volumes"] = [self._mount(said.value) for said in service.volumes]
-        return shown | service.extras
+            rendered["volumes"] = [self._mount(section.value) for section in service.volumes]
+        return rendered | service.extras
 
     def _mount(self, mount: MountDocument) -> dict[str, Any]:
-        shown = _record(mount)
+        rendered = _record(mount)
         if mount.type == MountType.BIND:
-            shown["source"] = self._host_path(mount.source)
-        return shown
+            rendered["source"] = self._host_path(mount.source)
+        return rendered
 
     def _host_path(self, source: str) -> str:
         try:
@@ -108,46 +108,46 @@ class _Renderer:
             return source  # cannot be resolved; deploying reports the error
 
     def file_object(self, item: FileObjectDocument) -> dict[str, Any]:
-        shown = _object(item)
+        rendered = _object(item)
         is_file = not item.driver and item.content is None and not item.environment
         if is_file and not item.external:
-            shown["file"] = posixpath.normpath(posixpath.join(self._directory or "", item.file))
-        return shown
+            rendered["file"] = posixpath.normpath(posixpath.join(self._directory or "", item.file))
+        return rendered
 
 
-def _extension(said: Extension) -> dict[str, Any]:
-    deadline = None if said.progress_deadline is None else {"progress_deadline": duration_text(said.progress_deadline)}
-    volumes = {"when_lost": said.when_lost} if said.when_lost else None
+def _extension(section: Extension) -> dict[str, Any]:
+    deadline = None if section.progress_deadline is None else {"progress_deadline": duration_text(section.progress_deadline)}
+    volumes = {"when_lost": section.when_lost} if section.when_lost else None
     keys = {
-        "executor": said.executor,
-        "fence": said.fence,
-        "drain": said.drain,
-        "drain_time": None if said.drain_time is None else duration_text(said.drain_time),
+        "executor": section.executor,
+        "fence": section.fence,
+        "drain": section.drain,
+        "drain_time": None if section.drain_time is None else duration_text(section.drain_time),
         "volumes": volumes,
         "update": deadline,
-        "run": said.run,
-        "backup": _backup(said.backup) if said.backup is not None else None,
-        "route": [_route(one.value) for one in said.routes],
+        "run": section.run,
+        "backup": _backup(section.backup) if section.backup is not None else None,
+        "route": [_route(one.value) for one in section.routes],
     }
     return {name: value for name, value in keys.items() if value not in (None, "", [])}
 
 
 def _route(route: Route) -> dict[str, Any]:
-    usual = Route(host="", port=0)
-    return {name: getattr(route, name) for name in Route.__struct_fields__ if getattr(route, name) != getattr(usual, name)}
+    default = Route(host="", port=0)
+    return {name: getattr(route, name) for name in Route.__struct_fields__ if getattr(route, name) != getattr(default, name)}
 
 
-def _backup(said: BackupSettings) -> dict[str, Any]:
-    keep = {name: number for name in said.keep.__struct_fields__ if (number := getattr(said.keep, name))}
-    shown = {
-        "to": said.to,
-        "schedule": said.schedule,
+def _backup(section: BackupSettings) -> dict[str, Any]:
+    keep = {name: number for name in section.keep.__struct_fields__ if (number := getattr(section.keep, name))}
+    rendered = {
+        "to": section.to,
+        "schedule": section.schedule,
         "keep": keep,
-        "before": said.before,
-        "hold": "stop" if said.stops else "",
+        "before": section.before,
+        "hold": "stop" if section.stops else "",
     }
-    zone = {} if said.time_zone == "UTC" else {"time_zone": said.time_zone}
-    return {name: value for name, value in shown.items() if value} | zone
+    zone = {} if section.time_zone == "UTC" else {"time_zone": section.time_zone}
+    return {name: value for name, value in rendered.items() if value} | zone
 
 
 def _object(item: Any) -> dict[str, Any]:
@@ -157,15 +157,15 @@ def _object(item: Any) -> dict[str, Any]:
 
 def _record(record: Any) -> dict[str, Any]:
     """Render a record as a dict, omitting empty and default fields."""
-    shown: dict[str, Any] = {}
+    rendered: dict[str, Any] = {}
     for field in fields(record):
         value = getattr(record, field.name)
         if value is None or value == field.default or (field.default not in (None, True) and _is_empty(value)):
             continue
         if value is False and field.default is None and field.name not in _TRISTATE:
             continue
-        shown[field.name] = _value(field.name, value)
-    return shown
+        rendered[field.name] = _value(field.name, value)
+    return rendered
 
 
 def _is_empty(value: Any) -> bool:

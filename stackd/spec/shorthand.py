@@ -95,7 +95,7 @@ MAX_OBJECT_NAME = 128
 """Maximum length of an object name. With the stack name as prefix, a volume name must still be a valid file name."""
 
 
-def understood(parse: Callable[[str], T], text: str, default: T) -> T:
+def parse_or_default(parse: Callable[[str], T], text: str, default: T) -> T:
     """Return `parse(text)`, or `default` if the text is empty or invalid. The error was already reported."""
     try:
         return parse(text) if text else default
@@ -131,7 +131,7 @@ def _duration_hint(text: str) -> str:
     return "use a number with a unit, such as 30s, 1m30s or 500ms"
 
 
-def _with_point(text: str) -> str | None:
+def _decimal_comma_hint(text: str) -> str | None:
     """Return a hint if the number uses a decimal comma."""
     is_comma = re.fullmatch(r"[0-9]{1,12},[0-9]{1,12} ?[A-Za-z]{0,3}", text)
     return f'use a decimal point: "{text.replace(",", ".")}"' if is_comma else None
@@ -141,7 +141,7 @@ def byte_size(text: str) -> int:
     """Parse a size such as `64M` or `1.5g` to bytes. Units are powers of 1024."""
     found = _SIZE.fullmatch(text) if len(text) <= _LONGEST else None
     if found is None:
-        hint = _with_point(text) or "use a number with the unit k, m, g or t, such as 64M"
+        hint = _decimal_comma_hint(text) or "use a number with the unit k, m, g or t, such as 64M"
         raise StackdError("spec.size.bad", f'"{shortened(text)}" is not a valid size', hint=hint)
     number, unit = found.groups()
     size = _exact(number, 1024 ** _SIZE_POWERS.index(unit.lower() or " "))
@@ -153,7 +153,7 @@ def byte_size(text: str) -> int:
 def nano_cpus(text: str) -> int:
     """Parse a CPU count such as `0.5` or `1/2` to billionths of a core. Finer fractions are rejected, not rounded."""
     if len(text) > _LONGEST or not _CPUS.fullmatch(text):
-        hint = _with_point(text) or "use a number such as 0.5 or 2"
+        hint = _decimal_comma_hint(text) or "use a number such as 0.5 or 2"
         raise StackdError("spec.cpus.bad", f'"{shortened(text)}" is not a valid number of CPUs', hint=hint)
     value = Fraction(f"0{text}" if text.startswith(".") else text) * 10**9
     if value.denominator != 1 or value > _LARGEST:

@@ -15,14 +15,14 @@ _INDEX_DIGITS = 7
 
 
 @dataclass(frozen=True, slots=True)
-class _Reached:
+class _Match:
     """The result of a path lookup: the node, its key (None at the root and in lists), and the length of the unmatched path."""
 
     node: Node
     key: Scalar | None
     unused: int
 
-    def shown(self) -> Position:
+    def position(self) -> Position:
         """Return the position of a non-empty scalar, or the key's position for a mapping, list or empty value."""
         if self.key is None or (isinstance(self.node, Scalar) and self.node.written):
             return self.node.position()
@@ -48,13 +48,13 @@ class SourceMap:
 
     def position(self, path: str) -> Position | None:
         """Return the position of the value at `path` or of its nearest ancestor, or None if only the root matches."""
-        reached = self._reach(path)
-        return None if reached is None or reached.node in self._roots() else reached.shown()
+        found = self._lookup(path)
+        return None if found is None or found.node in self._roots() else found.position()
 
     def key(self, path: str) -> Position | None:
         """Return the position of the last key in `path`. A list item has no key, so its own position is returned."""
-        reached = self._reach(path)
-        return reached.key.position() if reached and reached.key and not reached.unused else self.position(path)
+        found = self._lookup(path)
+        return found.key.position() if found and found.key and not found.unused else self.position(path)
 
     def start(self) -> Position | None:
         """Return the start of the first file, for errors about something that all files lack."""
@@ -64,27 +64,27 @@ class SourceMap:
     def _roots(self) -> list[Node]:
         return [node for prefix, node in self._layers if not prefix]
 
-    def _reach(self, path: str) -> _Reached | None:
+    def _lookup(self, path: str) -> _Match | None:
         """Look up `path` in every layer and return the longest match."""
-        best: _Reached | None = None
+        best: _Match | None = None
         for prefix, node in self._layers:
             if path == prefix or path.startswith(f"{prefix}." if prefix else ""):
                 rest = path[len(prefix) :].removeprefix(".") if prefix else path
-                reached = _walk(_Reached(node, None, len(rest)), rest)
-                if best is None or reached.unused <= best.unused:
-                    best = reached
+                found = _walk(_Match(node, None, len(rest)), rest)
+                if best is None or found.unused <= best.unused:
+                    best = found
         return best
 
 
-def _walk(start: _Reached, path: str) -> _Reached:
+def _walk(start: _Match, path: str) -> _Match:
     """Return the node at `path` under `start`, or its nearest ancestor.
 
     Keys may contain dots (`com.example.tier`), so every prefix that is a key is tried, and the longest match wins.
     """
     steps = [
-        _walk(_Reached(node, key, len(rest)), rest) for name, rest in _splits(path) for node, key in _children(start.node, name)
+        _walk(_Match(node, key, len(rest)), rest) for name, rest in _splits(path) for node, key in _children(start.node, name)
     ]
-    return min((start, *steps), key=lambda reached: reached.unused)
+    return min((start, *steps), key=lambda found: found.unused)
 
 
 def _splits(path: str) -> list[tuple[str, str]]:

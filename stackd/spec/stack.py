@@ -266,7 +266,7 @@ Docker Engine runs on the node's own file system.
 EXECUTORS = ("docker", "process", CONTAINER)
 
 
-USUAL_DRAIN_TIME = Duration(SECOND)
+DEFAULT_DRAIN_TIME = Duration(SECOND)
 
 
 class TaskSpec(Record):
@@ -288,7 +288,7 @@ class TaskSpec(Record):
     log: LogDriver | None = None
     executor: str = ""
     fence: bool = False
-    drain_time_ns: Annotated[Duration, since(4)] = USUAL_DRAIN_TIME
+    drain_time_ns: Annotated[Duration, since(4)] = DEFAULT_DRAIN_TIME
 
 
 class UpdateOrder(enum.StrEnum):

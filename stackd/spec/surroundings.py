@@ -24,7 +24,7 @@ def layered(*environments: Mapping[str, str]) -> Mapping[str, str]:
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class LoadContext:
     """Everything that loading a stack depends on, apart from the text of its files.
 
     - `file`: the path of the first stack file, as shown in errors.

@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stackd.spec.document import Extension, ServiceDocument
-from stackd.spec.merge import unsaid
+from stackd.spec.merge import field_default
 from stackd.spec.nodes import Mapping, Node, Scalar
 from stackd.spec.read.value import EXTENSION
 
@@ -25,28 +25,28 @@ _FOLDED = frozenset({"env_file"})
 """Service keys that cannot be reset, because env files have already been merged into the environment."""
 
 
-def taken_away(node: Node) -> Iterator[tuple[tuple[str, ...], Scalar]]:
+def tagged_paths(node: Node) -> Iterator[tuple[tuple[str, ...], Scalar]]:
     """Yield the path and key of every value under `node` that is tagged `!reset` or `!override`."""
     if isinstance(node, Mapping):
         for name, key in node.marked.items():
             yield (name,), key
         for name, entry in node.entries.items():
             if name not in node.marked:
-                for path, key in taken_away(entry.value):
+                for path, key in tagged_paths(entry.value):
                     yield (name, *path), key
 
 
-def without(document: T, path: tuple[str, ...]) -> T:
+def remove_path(document: T, path: tuple[str, ...]) -> T:
     """Return the document, or part of one, without the value at `path`. Raises KeyError if the path cannot be reset."""
     value: Any = document
     name, rest = path[0], path[1:]
     if isinstance(value, dict):
         others = {key: item for key, item in value.items() if key != name}
-        return {**value, name: without(value[name], rest)} if rest and name in value else others  # type: ignore[return-value]
+        return {**value, name: remove_path(value[name], rest)} if rest and name in value else others  # type: ignore[return-value]
     if not isinstance(value, msgspec.Struct):
         return document  # nothing to remove here
     name, rest = _field(value, name, rest)
-    unmarked = without(getattr(value, name), rest) if rest else unsaid(type(value), name)
+    unmarked = remove_path(getattr(value, name), rest) if rest else field_default(type(value), name)
     return replace(value, **{name: unmarked})  # type: ignore[return-value]
 
 

@@ -46,7 +46,7 @@ _EXAMPLE: Mapping[str, Value] = {
 }
 
 
-def listens_where_told(spec: TaskSpec) -> bool:
+def uses_task_port(spec: TaskSpec) -> bool:
     """Return True if the task reads its listen port from `.Task.Port`.
 
     A task without its own network can then be given a port other than the published port's target.

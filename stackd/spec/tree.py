@@ -35,7 +35,7 @@ _UNTAGGED = ("", "!")
 _MERGE = "<<"
 
 _RESET, _OVERRIDE = "!reset", "!override"
-_MARKS = (_RESET, _OVERRIDE)
+_MERGE_TAGS = (_RESET, _OVERRIDE)
 """Compose tags that control how a value is merged with other files (`merge_tags.py`)."""
 
 
@@ -117,7 +117,7 @@ class _Builder:
             case Kind.SCALAR:
                 values = 1 + len(event.text) // CHARACTERS_PER_VALUE
                 self._count(values, event)
-                self._attach(self._noted(self._scalar(event), event), event.anchor, values, 0)
+                self._attach(self._track_tagged(self._scalar(event), event), event.anchor, values, 0)
             case Kind.MAPPING | Kind.SEQUENCE:
                 self._count(1, event)
                 self._begin(event)
@@ -130,7 +130,7 @@ class _Builder:
             case Kind.DOCUMENT:
                 self._documents += 1
                 if self._documents > 1:
-                    self._refuse(
+                    self._fail(
                         event,
                         "spec.yaml.documents",
                         "a stack file must contain only one YAML document",
@@ -142,23 +142,23 @@ class _Builder:
     def _begin(self, event: Event) -> None:
         self._check_depth(1, event)
         is_mapping = event.kind is Kind.MAPPING
-        if event.tag not in (*_UNTAGGED, *_MARKS, _TAG_PREFIX + ("map" if is_mapping else "seq")):
+        if event.tag not in (*_UNTAGGED, *_MERGE_TAGS, _TAG_PREFIX + ("map" if is_mapping else "seq")):
             self._unknown_tag(event)
         if event.anchor:
             self._anchors[event.anchor] = None  # still open: an alias to it from inside would be recursive
-        place = (self._source, event.line, event.column, _length(event))
-        node = Mapping(*place) if is_mapping else Sequence(*place)
-        self._noted(node, event)
+        location = (self._source, event.line, event.column, _length(event))
+        node = Mapping(*location) if is_mapping else Sequence(*location)
+        self._track_tagged(node, event)
         self._open.append(_Open(node, event.anchor))
 
     def _alias(self, event: Event) -> None:
         if event.anchor not in self._anchors:
-            self._refuse(
+            self._fail(
                 event, "spec.yaml.alias", f'undefined anchor "{event.anchor}"', "define the anchor with &NAME before using it"
             )
         anchored = self._anchors[event.anchor]
         if anchored is None:
-            self._refuse(
+            self._fail(
                 event,
                 "spec.yaml.alias",
                 f'the anchor "{event.anchor}" contains an alias to itself',
@@ -189,7 +189,7 @@ class _Builder:
             if isinstance(key, Scalar) and isinstance(key.value, str) and len(key.value) <= MAX_KEY_CHARACTERS:
                 if key.value in entries:
                     self._duplicate(key, entries[key.value].key)
-                elif not self._takes_away(done.node, key, value):
+                elif not self._record_merge_tag(done.node, key, value):
                     entries[key.value] = Entry(key, value)
             else:
                 self._not_a_key(key)
@@ -198,13 +198,13 @@ class _Builder:
             del entries[_MERGE]
             self._merge(done.node, merge.value)
 
-    def _noted(self, node: N, event: Event) -> N:
+    def _track_tagged(self, node: N, event: Event) -> N:
         """Record the node if it is tagged `!reset` or `!override`, and return it."""
-        if event.tag in _MARKS:
+        if event.tag in _MERGE_TAGS:
             self._marks[id(node)] = (node, event)
         return node
 
-    def _takes_away(self, mapping: Mapping, key: Scalar, value: Node) -> bool:
+    def _record_merge_tag(self, mapping: Mapping, key: Scalar, value: Node) -> bool:
         """Record a merge tag on a mapping value, and return True if it is `!reset`. Tags inside lists have no key path."""
         marked = self._marks.get(id(value)) if self._marks else None
         if marked is None or not all(isinstance(each.node, Mapping) for each in self._open):
@@ -242,24 +242,24 @@ class _Builder:
                 "spec.yaml.character", message, self._position(event), "remove it: a NUL byte cannot be passed to a program"
             )
         if not event.text.isascii():
-            self._look_closely(event)
+            self._check_lookalikes(event)
         return Scalar(self._source, event.line, event.column, length, value, event.text, event.plain, event.end_line)
 
-    def _look_closely(self, event: Event) -> None:
+    def _check_lookalikes(self, event: Event) -> None:
         """Warn about a lookalike or invisible character in a scalar. Characters written as escapes are intentional."""
         from stackd.spec import lookalikes  # imported lazily: most files are ASCII
 
-        at = lookalikes.unmeant(event.text)
+        at = lookalikes.find_in_value(event.text)
         if at is not None and event.text[at] in self._source.lines[event.line]:
             message = "the value contains a lookalike or invisible Unicode character"
-            hint = lookalikes.advice(event.text, at)
+            hint = lookalikes.hint_for(event.text, at)
             self._problems.warning("spec.text.lookalike", message, self._position(event), hint)
 
     def _value(self, event: Event) -> ScalarValue:
         """Return a scalar's value. Plain scalars are resolved and quoted ones are strings, unless a standard YAML tag sets the
         type.
         """
-        if not event.tag or event.tag in _MARKS:
+        if not event.tag or event.tag in _MERGE_TAGS:
             return scalars.resolve(event.text) if event.plain else event.text
         name = event.tag.removeprefix(_TAG_PREFIX)
         if event.tag == "!" or name == "str":
@@ -306,13 +306,13 @@ class _Builder:
             message = (
                 f"the file has more than {MAX_VALUES} values, counting each use of an alias and long strings several times"
             )
-            self._refuse(event, "spec.limit.values", message, "split the stack, or use fewer aliases inside of anchors")
+            self._fail(event, "spec.limit.values", message, "split the stack, or use fewer aliases inside of anchors")
 
     def _check_depth(self, levels: int, event: Event) -> None:
         if len(self._open) + levels > MAX_DEPTH:
-            self._refuse(event, "spec.limit.depth", f"values are nested more than {MAX_DEPTH} levels deep", None)
+            self._fail(event, "spec.limit.depth", f"values are nested more than {MAX_DEPTH} levels deep", None)
 
-    def _refuse(self, event: Event, code: str, message: str, hint: str | None) -> NoReturn:
+    def _fail(self, event: Event, code: str, message: str, hint: str | None) -> NoReturn:
         raise StackdError(code, message, position=self._position(event), hint=hint)
 
     def _position(self, event: Event) -> Position:

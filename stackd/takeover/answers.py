@@ -14,29 +14,29 @@ from stackd.base.errors import StackdError
 T = TypeVar("T")
 
 Labels = dict[str, str]
-Told = Any
+RawJson = Any
 """Decoded JSON that has not been validated yet."""
 
 
-def understood(told: Told, form: type[T]) -> T:
+def decode_response(raw: RawJson, form: type[T]) -> T:
     """Convert Docker Engine's JSON to the type `form`. Raises StackdError `cli.import.answer` if it does not match."""
     try:
-        return msgspec.convert(without_null(told), form)
+        return msgspec.convert(without_null(raw), form)
     except msgspec.ValidationError as error:
         raise StackdError("cli.import.answer", f"unexpected response from Docker: {error}") from error
 
 
-def without_null(told: Told) -> Told:
-    if isinstance(told, dict):
-        return {key: without_null(value) for key, value in told.items() if value is not None}
-    return [without_null(value) for value in told] if isinstance(told, list) else told
+def without_null(raw: RawJson) -> RawJson:
+    if isinstance(raw, dict):
+        return {key: without_null(value) for key, value in raw.items() if value is not None}
+    return [without_null(value) for value in raw] if isinstance(raw, list) else raw
 
 
-class Answer(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+class ApiObject(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     """Base class for Docker API objects. Fields that a stack file cannot express are ignored."""
 
 
-class Healthcheck(Answer, frozen=True):
+class Healthcheck(ApiObject, frozen=True):
     test: tuple[str, ...] = ()
     interval: int = 0
     timeout: int = 0
@@ -45,29 +45,29 @@ class Healthcheck(Answer, frozen=True):
     retries: int = 0
 
 
-class Driver(Answer, frozen=True):
+class Driver(ApiObject, frozen=True):
     name: str = ""
     options: Labels = {}
 
 
-class VolumeOptions(Answer, frozen=True):
+class VolumeOptions(ApiObject, frozen=True):
     no_copy: bool = False
     subpath: str = ""
     labels: Labels = {}
     driver_config: Driver = Driver()
 
 
-class BindOptions(Answer, frozen=True):
+class BindOptions(ApiObject, frozen=True):
     propagation: str = ""
     create_mountpoint: bool = False
 
 
-class TmpfsOptions(Answer, frozen=True):
+class TmpfsOptions(ApiObject, frozen=True):
     size_bytes: int = 0
     mode: int = 0
 
 
-class Mount(Answer, frozen=True):
+class Mount(ApiObject, frozen=True):
     target: str
     type: str = "bind"
     source: str = ""
@@ -78,7 +78,7 @@ class Mount(Answer, frozen=True):
     tmpfs_options: TmpfsOptions = TmpfsOptions()
 
 
-class TargetFile(Answer, frozen=True):
+class TargetFile(ApiObject, frozen=True):
     """The path, owner and mode of a config or secret in a container."""
 
     name: str
@@ -87,37 +87,37 @@ class TargetFile(Answer, frozen=True):
     mode: int = 0o444
 
 
-class ConfigUse(Answer, frozen=True):
+class ConfigUse(ApiObject, frozen=True):
     config_id: str = msgspec.field(name="ConfigID")
     config_name: str
     file: TargetFile | None = None
 
 
-class SecretUse(Answer, frozen=True):
+class SecretUse(ApiObject, frozen=True):
     secret_id: str = msgspec.field(name="SecretID")
     secret_name: str
     file: TargetFile | None = None
 
 
-class Dns(Answer, frozen=True):
+class Dns(ApiObject, frozen=True):
     nameservers: tuple[str, ...] = ()
     search: tuple[str, ...] = ()
     options: tuple[str, ...] = ()
 
 
-class Ulimit(Answer, frozen=True):
+class Ulimit(ApiObject, frozen=True):
     name: str
     soft: int = 0
     hard: int = 0
 
 
-class CredentialSpec(Answer, frozen=True):
+class CredentialSpec(ApiObject, frozen=True):
     config: str = ""
     file: str = ""
     registry: str = ""
 
 
-class Privileges(Answer, frozen=True):
+class Privileges(ApiObject, frozen=True):
     credential_spec: CredentialSpec | None = None
     selinux: dict[str, Any] | None = msgspec.field(name="SELinuxContext", default=None)
     seccomp: dict[str, Any] | None = None
@@ -125,7 +125,7 @@ class Privileges(Answer, frozen=True):
     no_new_privileges: bool = False
 
 
-class Container(Answer, frozen=True):
+class Container(ApiObject, frozen=True):
     image: str
     labels: Labels = {}
     command: tuple[str, ...] = ()
@@ -156,55 +156,55 @@ class Container(Answer, frozen=True):
     oom_score_adj: int = 0
 
 
-class Discrete(Answer, frozen=True):
+class Discrete(ApiObject, frozen=True):
     kind: str
     value: int
 
 
-class Generic(Answer, frozen=True):
+class Generic(ApiObject, frozen=True):
     discrete_resource_spec: Discrete | None = None
 
 
-class Amounts(Answer, frozen=True):
+class Amounts(ApiObject, frozen=True):
     nano_cpus: int = msgspec.field(name="NanoCPUs", default=0)
     memory_bytes: int = 0
     pids: int = 0
     generic_resources: tuple[Generic, ...] = ()
 
 
-class Resources(Answer, frozen=True):
+class Resources(ApiObject, frozen=True):
     limits: Amounts = Amounts()
     reservations: Amounts = Amounts()
 
 
-class Restart(Answer, frozen=True):
+class Restart(ApiObject, frozen=True):
     condition: str = ""
     delay: int | None = None
     max_attempts: int = 0
     window: int = 0
 
 
-class Spread(Answer, frozen=True):
+class Spread(ApiObject, frozen=True):
     spread_descriptor: str
 
 
-class Preference(Answer, frozen=True):
+class Preference(ApiObject, frozen=True):
     spread: Spread
 
 
-class Platform(Answer, frozen=True):
+class Platform(ApiObject, frozen=True):
     architecture: str = ""
     os: str = msgspec.field(name="OS", default="")
 
 
-class Placement(Answer, frozen=True):
+class Placement(ApiObject, frozen=True):
     constraints: tuple[str, ...] = ()
     preferences: tuple[Preference, ...] = ()
     max_replicas: int = 0
     platforms: tuple[Platform, ...] = ()
 
 
-class Attachment(Answer, frozen=True):
+class Attachment(ApiObject, frozen=True):
     """A service's network attachment. `target` is the network ID."""
 
     target: str
@@ -212,7 +212,7 @@ class Attachment(Answer, frozen=True):
     driver_opts: Labels = {}
 
 
-class Task(Answer, frozen=True):
+class Task(ApiObject, frozen=True):
     """A service's task template. `container_spec` is absent for plugins and other runtimes."""
 
     container_spec: Container | None = None
@@ -225,23 +225,23 @@ class Task(Answer, frozen=True):
     force_update: int = 0
 
 
-class Replicated(Answer, frozen=True):
+class Replicated(ApiObject, frozen=True):
     replicas: int = 1
 
 
-class Job(Answer, frozen=True):
+class Job(ApiObject, frozen=True):
     total_completions: int = 1
     max_concurrent: int = 0
 
 
-class Mode(Answer, frozen=True):
+class Mode(ApiObject, frozen=True):
     replicated: Replicated | None = None
     global_: dict[str, Any] | None = msgspec.field(name="Global", default=None)
     replicated_job: Job | None = None
     global_job: dict[str, Any] | None = None
 
 
-class Update(Answer, frozen=True):
+class Update(ApiObject, frozen=True):
     parallelism: int = 0
     delay: int = 0
     failure_action: str = ""
@@ -250,19 +250,19 @@ class Update(Answer, frozen=True):
     order: str = ""
 
 
-class Port(Answer, frozen=True):
+class Port(ApiObject, frozen=True):
     target_port: int
     protocol: str = "tcp"
     published_port: int = 0
     publish_mode: str = "ingress"
 
 
-class Endpoint(Answer, frozen=True):
+class Endpoint(ApiObject, frozen=True):
     mode: str = ""
     ports: tuple[Port, ...] = ()
 
 
-class ServiceSpec(Answer, frozen=True):
+class ServiceSpec(ApiObject, frozen=True):
     name: str
     task_template: Task
     labels: Labels = {}
@@ -273,24 +273,24 @@ class ServiceSpec(Answer, frozen=True):
     endpoint_spec: Endpoint = Endpoint()
 
 
-class Service(Answer, frozen=True):
+class Service(ApiObject, frozen=True):
     id: str = msgspec.field(name="ID")
     spec: ServiceSpec
 
 
-class Pool(Answer, frozen=True):
+class Pool(ApiObject, frozen=True):
     subnet: str = ""
     gateway: str = ""
     ip_range: str = msgspec.field(name="IPRange", default="")
 
 
-class Ipam(Answer, frozen=True):
+class Ipam(ApiObject, frozen=True):
     driver: str = "default"
     options: Labels = {}
     config: tuple[Pool, ...] = ()
 
 
-class Network(Answer, frozen=True):
+class Network(ApiObject, frozen=True):
     id: str
     name: str
     driver: str = ""
@@ -302,7 +302,7 @@ class Network(Answer, frozen=True):
     labels: Labels = {}
 
 
-class ObjectSpec(Answer, frozen=True):
+class ObjectSpec(ApiObject, frozen=True):
     """The spec of a config or secret. The API never returns a secret's data."""
 
     name: str
@@ -312,12 +312,12 @@ class ObjectSpec(Answer, frozen=True):
     driver: Driver = Driver()
 
 
-class Object(Answer, frozen=True):
+class Object(ApiObject, frozen=True):
     id: str = msgspec.field(name="ID")
     spec: ObjectSpec
 
 
-class Cluster(Answer, frozen=True):
+class Cluster(ApiObject, frozen=True):
     default_addr_pool: tuple[str, ...] = ()
     subnet_size: int = 24
 

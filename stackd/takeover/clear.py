@@ -7,28 +7,28 @@ from collections.abc import Iterator, Mapping
 from stackd.base.errors import Problem, SpecErrors
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 from stackd.takeover.found import Note
 
-_CLEAR = "spec.environment.secret"
+_PLAINTEXT_SECRET_CODE = "spec.environment.secret"
 
 
-def examined(text: bytes, name: str, file: str, files: Mapping[str, bytes]) -> tuple[Note, ...]:
+def validate_imported_file(text: bytes, name: str, file: str, files: Mapping[str, bytes]) -> tuple[Note, ...]:
     """Load the stack file `text` as if it were at `file` with `files` next to it, and return notes about its problems."""
-    around = Surroundings(file, name, DictFiles(files), {})
+    context = LoadContext(file, name, DictFiles(files), {})
     try:
-        return tuple(_clear(load_stack(text, around).warnings))
+        return tuple(_plaintext_notes(load_stack(text, context).warnings))
     except SpecErrors as error:
-        refused = (
+        unsupported = (
             Note(f"line {one.position.line if one.position else 0}", f"not supported by stackd: {one.message}", one.hint or "")
             for one in error.problems
         )
-        return (*_clear(error.warnings), *refused)
+        return (*_plaintext_notes(error.warnings), *unsupported)
 
 
-def _clear(warnings: tuple[Problem, ...]) -> Iterator[Note]:
+def _plaintext_notes(warnings: tuple[Problem, ...]) -> Iterator[Note]:
     """Yield a single note that lists the lines with plaintext passwords, if there are any."""
-    lines = sorted({one.position.line for one in warnings if one.code == _CLEAR and one.position is not None})
+    lines = sorted({one.position.line for one in warnings if one.code == _PLAINTEXT_SECRET_CODE and one.position is not None})
     if lines:
         where = f"{'line' if len(lines) == 1 else 'lines'} {', '.join(map(str, lines))}"
         hint = "before committing the file, replace them with secrets or variables: ${NAME:?}"

@@ -9,15 +9,15 @@ from collections.abc import Iterable, Sequence
 
 from stackd.spec.resolve.links import DEFAULT_NETWORK
 from stackd.takeover.containers import NETWORK, PROJECT, Config, Container, Engine, HostConfig, MountPoint
-from stackd.takeover.found import Body, FoundStack, Note, given
-from stackd.takeover.names import Keys, folder_of
+from stackd.takeover.found import Body, ImportedStack, Note, non_empty
+from stackd.takeover.names import KeyAllocator, folder_of
 from stackd.takeover.service import cpus_text, environment_of, healthcheck_body, size_text
 
 _COMPOSE = "com.docker.compose."
-_USUAL_SHM_BYTES = 64 << 20
+_DEFAULT_SHM_BYTES = 64 << 20
 
 
-def project_of(engine: Engine, project: str) -> FoundStack:
+def import_project(engine: Engine, project: str) -> ImportedStack:
     """Return the project's running services as a stack, with one replica per container."""
     writer = _Writer(engine, project)
     services: dict[str, list[Container]] = {}
@@ -26,8 +26,8 @@ def project_of(engine: Engine, project: str) -> FoundStack:
             services.setdefault(container.service, []).append(container)
     bodies = {name: writer.service(name, containers) for name, containers in sorted(services.items())}
     written = {name: body for name, body in bodies.items() if body}
-    document = {"services": written, **given(networks=writer.networks, volumes=writer.volumes)}
-    return FoundStack(folder_of(project), project, document, {}, tuple(dict.fromkeys(writer.notes)))
+    document = {"services": written, **non_empty(networks=writer.networks, volumes=writer.volumes)}
+    return ImportedStack(folder_of(project), project, document, {}, tuple(dict.fromkeys(writer.notes)))
 
 
 class _Writer:
@@ -41,7 +41,7 @@ class _Writer:
         self._images = {image.id: image.config for image in engine.images}
         self._labels = engine.networks
         folder = folder_of(project)
-        self._volume_keys, self._network_keys = Keys(project, folder), Keys(project, folder)
+        self._volume_keys, self._network_keys = KeyAllocator(project, folder), KeyAllocator(project, folder)
 
     def service(self, name: str, containers: Sequence[Container]) -> Body | None:
         """Build a service definition from its first running container. Return None if none is running."""
@@ -51,7 +51,7 @@ class _Writer:
             return None
         first, count = running[0], len(running)
         config, host, base = first.config, first.host_config, self._images.get(first.image, Config())
-        return given(
+        return non_empty(
             image=config.image,
             hostname=config.hostname if not first.id.startswith(config.hostname) else None,
             **_process(config, base),
@@ -60,13 +60,13 @@ class _Writer:
                 for label, value in config.labels.items()
                 if not label.startswith(_COMPOSE) and base.labels.get(label) != value
             },
-            **_rights(host),
-            logging=given(driver=host.log_config.type, options=host.log_config.config) if host.log_config.config else None,
+            **_host_settings(host),
+            logging=non_empty(driver=host.log_config.type, options=host.log_config.config) if host.log_config.config else None,
             volumes=[self._mount(mount) for mount in first.mounts],
             tmpfs=[f"{path}:{options}" if options else path for path, options in host.tmpfs.items()],
             ports=_ports(host),
             **self._networks(first),
-            deploy=given(replicas=count if count > 1 else None, resources=_resources(host), restart_policy=_restart(host)),
+            deploy=non_empty(replicas=count if count > 1 else None, resources=_resources(host), restart_policy=_restart(host)),
         )
 
     def _mount(self, mount: MountPoint) -> Body | str:
@@ -74,8 +74,8 @@ class _Writer:
         ending = "" if mount.rw else ":ro"
         if mount.type == "volume":
             key = self._volume_keys.key(mount.name)
-            name = self._volume_keys.own_name(mount.name)
-            self.volumes[key] = given(external=True if name else None, name=name if name != key else None) or None
+            name = self._volume_keys.explicit_name(mount.name)
+            self.volumes[key] = non_empty(external=True if name else None, name=name if name != key else None) or None
             return f"{key}:{mount.destination}{ending}"
         if mount.type == "bind":
             message = "this host path was not copied"
@@ -84,17 +84,17 @@ class _Writer:
             )
             if ":" not in mount.source + mount.destination:
                 return f"{mount.source}:{mount.destination}{ending}"
-        return given(type=mount.type, source=mount.source, target=mount.destination, read_only=None if mount.rw else True)
+        return non_empty(type=mount.type, source=mount.source, target=mount.destination, read_only=None if mount.rw else True)
 
     def _networks(self, container: Container) -> Body:
         """Return the container's networks and aliases, omitting the aliases that every container gets."""
         if container.host_config.network_mode in ("host", "none"):
             return {"network_mode": container.host_config.network_mode}
-        usual = {container.service, container.name.removeprefix("/"), container.id[:12]}
+        implicit_aliases = {container.service, container.name.removeprefix("/"), container.id[:12]}
         found: Body = {}
         for name, endpoint in sorted(container.network_settings.networks.items()):
             key = self._network(name)
-            found[key] = given(aliases=sorted(set(endpoint.aliases) - usual)) or None
+            found[key] = non_empty(aliases=sorted(set(endpoint.aliases) - implicit_aliases)) or None
         if list(found.items()) == [(DEFAULT_NETWORK, None)]:
             return {}
         return {"networks": found if any(found.values()) else list(found)}
@@ -104,7 +104,7 @@ class _Writer:
         key = labels.get(NETWORK) if labels.get(PROJECT) == self._project else None
         if key is None:
             key = self._network_keys.key(name)
-            self.networks[key] = given(external=True, name=name if key != name else None)
+            self.networks[key] = non_empty(external=True, name=name if key != name else None)
         elif key != DEFAULT_NETWORK:
             self.networks[key] = None
         return key
@@ -117,7 +117,7 @@ def _process(config: Config, base: Config) -> Body:
     """
     own_entrypoint = config.entrypoint != base.entrypoint
     is_own_command = config.cmd != base.cmd or (own_entrypoint and config.cmd)
-    return given(
+    return non_empty(
         entrypoint=list(config.entrypoint) if own_entrypoint else None,
         command=list(config.cmd) if is_own_command else None,
         environment=environment_of([one for one in config.env if one not in base.env]),
@@ -133,9 +133,9 @@ def _process(config: Config, base: Config) -> Body:
     )
 
 
-def _rights(host: HostConfig) -> Body:
+def _host_settings(host: HostConfig) -> Body:
     devices = (f"{one.path_on_host}:{one.path_in_container}:{one.cgroup_permissions}" for one in host.devices)
-    return given(
+    return non_empty(
         privileged=host.privileged or None,
         read_only=host.readonly_rootfs or None,
         init=host.init,
@@ -150,7 +150,7 @@ def _rights(host: HostConfig) -> Body:
         security_opt=list(host.security_opt) if not host.privileged else None,
         sysctls=host.sysctls,
         ulimits={limit.name: {"soft": limit.soft, "hard": limit.hard} for limit in host.ulimits},
-        shm_size=size_text(host.shm_size) if host.shm_size != _USUAL_SHM_BYTES else None,
+        shm_size=size_text(host.shm_size) if host.shm_size != _DEFAULT_SHM_BYTES else None,
     )
 
 
@@ -159,13 +159,13 @@ def _ports(host: HostConfig) -> list[str]:
     found = []
     for port, bindings in sorted(host.port_bindings.items()):
         target, _, protocol = port.partition("/")
-        for binding in _each_once(f"{_address(one.host_ip)}{one.host_port}" for one in bindings):
+        for binding in _unique(f"{_address(one.host_ip)}{one.host_port}" for one in bindings):
             published = f"{binding}:" if binding else ""
             found.append(f"{published}{target}{'' if protocol == 'tcp' else f'/{protocol}'}")
     return found
 
 
-def _each_once(texts: Iterable[str]) -> list[str]:
+def _unique(texts: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(texts))
 
 
@@ -176,12 +176,12 @@ def _address(host_ip: str) -> str:
 
 
 def _resources(host: HostConfig) -> Body:
-    limits = given(
+    limits = non_empty(
         cpus=cpus_text(host.nano_cpus),
         memory=size_text(host.memory),
         pids=host.pids_limit if host.pids_limit > 0 else None,
     )
-    return given(limits=limits, reservations=given(memory=size_text(host.memory_reservation)))
+    return non_empty(limits=limits, reservations=non_empty(memory=size_text(host.memory_reservation)))
 
 
 def _restart(host: HostConfig) -> Body:
@@ -189,4 +189,4 @@ def _restart(host: HostConfig) -> Body:
     policy = host.restart_policy
     if policy.name != "on-failure":
         return {}
-    return given(condition="on-failure", max_attempts=policy.maximum_retry_count or None)
+    return non_empty(condition="on-failure", max_attempts=policy.maximum_retry_count or None)

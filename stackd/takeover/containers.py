@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.takeover.answers import Answer, Healthcheck, Labels, Ulimit
+from stackd.takeover.answers import ApiObject, Healthcheck, Labels, Ulimit
 
 PROJECT = "com.docker.compose.project"
 SERVICE = "com.docker.compose.service"
@@ -17,7 +17,7 @@ FOLDER = "com.docker.compose.project.working_dir"
 FILES = "com.docker.compose.project.config_files"
 
 
-class Config(Answer, frozen=True):
+class Config(ApiObject, frozen=True):
     """The configuration of a container, or the defaults of an image."""
 
     image: str = ""
@@ -35,28 +35,28 @@ class Config(Answer, frozen=True):
     healthcheck: Healthcheck | None = None
 
 
-class Binding(Answer, frozen=True):
+class Binding(ApiObject, frozen=True):
     host_ip: str = ""
     host_port: str = ""
 
 
-class RestartPolicy(Answer, frozen=True):
+class RestartPolicy(ApiObject, frozen=True):
     name: str = ""
     maximum_retry_count: int = 0
 
 
-class LogConfig(Answer, frozen=True):
+class LogConfig(ApiObject, frozen=True):
     type: str = ""
     config: Labels = msgspec.field(default_factory=dict)
 
 
-class Device(Answer, frozen=True):
+class Device(ApiObject, frozen=True):
     path_on_host: str
     path_in_container: str
     cgroup_permissions: str = "rwm"
 
 
-class HostConfig(Answer, frozen=True):
+class HostConfig(ApiObject, frozen=True):
     network_mode: str = ""
     port_bindings: dict[str, tuple[Binding, ...]] = msgspec.field(default_factory=dict)
     restart_policy: RestartPolicy = RestartPolicy()
@@ -83,7 +83,7 @@ class HostConfig(Answer, frozen=True):
     pids_limit: int = 0
 
 
-class MountPoint(Answer, frozen=True):
+class MountPoint(ApiObject, frozen=True):
     destination: str
     type: str = "bind"
     name: str = ""
@@ -91,19 +91,19 @@ class MountPoint(Answer, frozen=True):
     rw: bool = msgspec.field(name="RW", default=True)
 
 
-class Endpoint(Answer, frozen=True):
+class Endpoint(ApiObject, frozen=True):
     aliases: tuple[str, ...] = ()
 
 
-class NetworkSettings(Answer, frozen=True):
+class NetworkSettings(ApiObject, frozen=True):
     networks: dict[str, Endpoint] = msgspec.field(default_factory=dict)
 
 
-class State(Answer, frozen=True):
+class State(ApiObject, frozen=True):
     running: bool = False
 
 
-class Container(Answer, frozen=True):
+class Container(ApiObject, frozen=True):
     """An inspected container. `image` is the image ID; the image name is in `config`."""
 
     id: str
@@ -124,7 +124,7 @@ class Container(Answer, frozen=True):
         return self.config.labels.get(SERVICE, "")
 
 
-class Image(Answer, frozen=True):
+class Image(ApiObject, frozen=True):
     id: str
     config: Config = Config()
 

@@ -19,7 +19,7 @@ class Note:
 
 
 @dataclass(frozen=True, slots=True)
-class FoundStack:
+class ImportedStack:
     """A running stack that was imported from Docker.
 
     `name` is its directory name and `origin` is its name in Docker. `files` holds the accompanying files by relative path.
@@ -38,6 +38,6 @@ class FoundStack:
         return sum(not (body or {}).get("external") for body in self.document.get(section, {}).values())
 
 
-def given(**settings: Any) -> Body:
+def non_empty(**settings: Any) -> Body:
     """Return the settings that are not None or empty. False and 0 are kept."""
     return {name: value for name, value in settings.items() if value is not None and value not in ("", {}, [])}

@@ -21,7 +21,7 @@ def folder_of(stack: str) -> str:
         return _FIRST.sub("", _NOT_IN_NAMES.sub("-", stack.lower()))[:60] or "stack"
 
 
-class Keys:
+class KeyAllocator:
     """Allocates the keys of one stack file section. `stack` is the stack's name in Docker, and `folder` is its directory
     name.
     """
@@ -39,7 +39,7 @@ class Keys:
                 return key
         raise StackdError("cli.import.names", f"too many objects have names similar to {name}")
 
-    def own_name(self, name: str) -> str | None:
+    def explicit_name(self, name: str) -> str | None:
         """Return the explicit `name:` that an object needs, or None if its key already produces that name."""
         return None if scoped(self._folder, self.key(name)) == name else name
 

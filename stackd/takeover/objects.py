@@ -8,13 +8,13 @@ import re
 from stackd.spec.docker.body import IMAGE_LABEL, NAMESPACE_LABEL
 from stackd.spec.resolve.links import DEFAULT_NETWORK
 from stackd.takeover.answers import Cluster, ConfigUse, Labels, Mount, Network, Object, Pool, SecretUse, Swarm, TargetFile
-from stackd.takeover.found import Body, Note, given
-from stackd.takeover.names import Keys
+from stackd.takeover.found import Body, Note, non_empty
+from stackd.takeover.names import KeyAllocator
 
 SECRETS = "secrets"
 """The directory for secret values, which is ignored by git."""
 
-_OF_THE_ENGINE = "com.docker.network.driver.overlay.vxlanid_list"
+_VXLAN_ID_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 """A network option that Docker Engine sets automatically."""
 
 _POOLS = ("10.0.0.0/8",)
@@ -23,7 +23,7 @@ _POOLS = ("10.0.0.0/8",)
 _READABLE = 0o444
 
 
-class Objects:
+class StackObjects:
     """Collects the top-level sections of one stack file, except services. `stack` is the stack's name in Docker."""
 
     def __init__(self, swarm: Swarm, stack: str, folder: str) -> None:
@@ -33,7 +33,7 @@ class Objects:
         self._stack = stack
         self._cluster = swarm.cluster
         self._values = swarm.values
-        self._keys = {section: Keys(stack, folder) for section in self.sections}
+        self._keys = {section: KeyAllocator(stack, folder) for section in self.sections}
         self._networks = {name: network for network in swarm.networks for name in (network.name, network.id)}
         self._configs = {config.id: config for config in swarm.configs}
 
@@ -48,19 +48,19 @@ class Objects:
         keys, section = self._keys["networks"], self.sections["networks"]
         key = keys.key(found.name)
         if self._is_own(found.labels):
-            section[key] = self._own_network(found, keys.own_name(found.name))
+            section[key] = self._own_network(found, keys.explicit_name(found.name))
         else:
-            section[key] = given(external=True, name=found.name if key != found.name else None)
+            section[key] = non_empty(external=True, name=found.name if key != found.name else None)
         return key
 
     def _own_network(self, network: Network, name: str | None) -> Body:
-        options = {option: value for option, value in network.options.items() if option != _OF_THE_ENGINE}
+        options = {option: value for option, value in network.options.items() if option != _VXLAN_ID_OPTION}
         pools = [
-            given(subnet=pool.subnet, gateway=pool.gateway if _was_chosen(pool) else None, ip_range=pool.ip_range)
+            non_empty(subnet=pool.subnet, gateway=pool.gateway if _has_custom_gateway(pool) else None, ip_range=pool.ip_range)
             for pool in network.ipam.config
-            if not _was_given_out(pool, self._cluster)
+            if not _is_auto_allocated(pool, self._cluster)
         ]
-        return given(
+        return non_empty(
             name=name,
             driver=network.driver if network.driver != "overlay" else None,
             driver_opts=options,
@@ -68,7 +68,7 @@ class Objects:
             attachable=network.attachable or None,
             enable_ipv6=network.enable_ipv6 or None,
             labels=self.own_labels(network.labels),
-            ipam=given(driver=network.ipam.driver if network.ipam.driver != "default" else None, config=pools),
+            ipam=non_empty(driver=network.ipam.driver if network.ipam.driver != "default" else None, config=pools),
         )
 
     def volume(self, mount: Mount) -> str:
@@ -76,14 +76,14 @@ class Objects:
         keys, section, options = self._keys["volumes"], self.sections["volumes"], mount.volume_options
         key = keys.key(mount.source)
         if self._is_own(options.labels):
-            section[key] = given(
-                name=keys.own_name(mount.source),
+            section[key] = non_empty(
+                name=keys.explicit_name(mount.source),
                 driver=options.driver_config.name,
                 driver_opts=options.driver_config.options,
                 labels=self.own_labels(options.labels),
             )
         else:
-            section[key] = given(external=True, name=mount.source if key != mount.source else None)
+            section[key] = non_empty(external=True, name=mount.source if key != mount.source else None)
         return key
 
     def config(self, use: ConfigUse) -> Body | str:
@@ -100,8 +100,8 @@ class Objects:
         spec, keys = config.spec, self._keys["configs"]
         key = keys.key(spec.name)
         self.files[f"configs/{key}"] = spec.data
-        self.sections["configs"][key] = given(
-            name=keys.own_name(spec.name),
+        self.sections["configs"][key] = non_empty(
+            name=keys.explicit_name(spec.name),
             file=f"./configs/{key}",
             labels=self.own_labels(spec.labels),
             template_driver=spec.templating.name,
@@ -113,10 +113,10 @@ class Objects:
         """
         key = self._keys["secrets"].key(use.secret_name)
         self.sections["secrets"][key] = _external(key, use.secret_name)
-        self.notes.append(self._about_value(key, use.secret_name))
+        self.notes.append(self._secret_note(key, use.secret_name))
         return _reference(key, use.file)
 
-    def _about_value(self, key: str, name: str) -> Note:
+    def _secret_note(self, key: str, name: str) -> Note:
         subject, create = f"secret {name}", f"stackd secret create {name} FILE"
         if self._values is None:
             return Note(subject, "Docker's API does not expose its value", create)
@@ -138,7 +138,7 @@ class Objects:
             name = config.spec.name
             if keys.key(name) in self.sections["configs"]:
                 continue
-            if keys.own_name(name) is None:
+            if keys.explicit_name(name) is None:
                 self._write_config(config)
                 self.notes.append(Note(f"config {name}", "no service uses it", "remove it from the file if it is obsolete"))
             else:
@@ -149,21 +149,21 @@ class Objects:
         networks = self.sections["networks"]
         if networks.get(DEFAULT_NETWORK) == {}:
             networks = {key: body for key, body in networks.items() if key != DEFAULT_NETWORK}
-        return given(**{**self.sections, "networks": networks})
+        return non_empty(**{**self.sections, "networks": networks})
 
     def _is_own(self, labels: Labels) -> bool:
         return labels.get(NAMESPACE_LABEL) == self._stack
 
 
 def _external(key: str, name: str) -> Body:
-    return given(external=True, name=name if key != name else None)
+    return non_empty(external=True, name=name if key != name else None)
 
 
 def _reference(key: str, file: TargetFile | None) -> Body | str:
     """Return a config or secret reference, in short syntax if it has the default target, owner and mode."""
     if file is None:
         return key
-    body = given(
+    body = non_empty(
         source=key,
         target=file.name if file.name != key else None,
         uid=file.uid if file.uid not in ("", "0") else None,
@@ -173,7 +173,7 @@ def _reference(key: str, file: TargetFile | None) -> Body | str:
     return key if body == {"source": key} else body
 
 
-def _was_given_out(pool: Pool, cluster: Cluster) -> bool:
+def _is_auto_allocated(pool: Pool, cluster: Cluster) -> bool:
     """Return True if a subnet looks automatically allocated by Swarm. The API does not distinguish it from a configured one."""
     if not re.fullmatch(r"[0-9.]+/[0-9]+", pool.subnet):
         return not pool.subnet
@@ -182,7 +182,7 @@ def _was_given_out(pool: Pool, cluster: Cluster) -> bool:
     return subnet.prefixlen == cluster.subnet_size and any(subnet.subnet_of(one) for one in pools)
 
 
-def _was_chosen(pool: Pool) -> bool:
+def _has_custom_gateway(pool: Pool) -> bool:
     """Return True if the pool's gateway differs from the default, which is the subnet's first address."""
     try:
         return bool(pool.gateway) and pool.gateway != str(ipaddress.ip_network(pool.subnet, strict=False)[1])

@@ -18,19 +18,19 @@ _PLAIN = re.compile(r"[\w./@+-]+")
 """Matches text that needs no escaping in any style of YAML scalar."""
 
 
-class FixedError(Exception):
+class RelocationError(Exception):
     """Raised when a Compose file cannot be moved to another directory. The message gives the reason."""
 
 
-def moved(text: str, loaded: LoadedDocument, project: str) -> tuple[str, tuple[Note, ...]]:
+def relocate_compose_file(text: str, loaded: LoadedDocument, project: str) -> tuple[str, tuple[Note, ...]]:
     """Rewrite the Compose file `text`, parsed as `loaded`, for the directory `project`. Raises RelocationError."""
     lines = text.splitlines(keepends=True)
     notes = []
-    for said in _binds(loaded):
-        source = _full_path(said, loaded)
+    for mount in _binds(loaded):
+        source = _full_path(mount, loaded)
         notes.append(Note(f"bind {source}", "this host path was not copied", "run the service on this host"))
-        if source != said.value.source:
-            _replace(lines, _place(said, loaded), said.value.source, source)
+        if source != mount.value.source:
+            _replace(lines, _source_position(mount, loaded), mount.value.source, source)
     name = loaded.sources.key("name") if loaded.document.name else None
     if name is not None and loaded.document.name == project:
         lines[name.line - 1] = (
@@ -41,27 +41,27 @@ def moved(text: str, loaded: LoadedDocument, project: str) -> tuple[str, tuple[N
 
 def _binds(loaded: LoadedDocument) -> Iterator[Located[MountDocument]]:
     for service in loaded.document.services.values():
-        yield from (said for said in service.volumes if said.value.type == MountType.BIND)
+        yield from (mount for mount in service.volumes if mount.value.type == MountType.BIND)
 
 
-def _full_path(said: Located[MountDocument], loaded: LoadedDocument) -> str:
+def _full_path(mount: Located[MountDocument], loaded: LoadedDocument) -> str:
     try:
-        return host_path(said.value.source, loaded.around.files.directory, loaded.around.environment)
+        return host_path(mount.value.source, loaded.around.files.directory, loaded.around.environment)
     except StackdError as error:
-        raise FixedError(error.message) from error
+        raise RelocationError(error.message) from error
 
 
-def _place(said: Located[MountDocument], loaded: LoadedDocument) -> Position:
-    place = loaded.sources.position(f"{said.path}.source")
-    if place is None or place.file != loaded.around.file:
-        raise FixedError(f"{said.path} is defined in another file")
-    return place
+def _source_position(mount: Located[MountDocument], loaded: LoadedDocument) -> Position:
+    position = loaded.sources.position(f"{mount.path}.source")
+    if position is None or position.file != loaded.around.file:
+        raise RelocationError(f"{mount.path} is defined in another file")
+    return position
 
 
-def _replace(lines: list[str], place: Position, old: str, new: str) -> None:
+def _replace(lines: list[str], position: Position, old: str, new: str) -> None:
     """Replace `old` with `new` at the given position, or just after it, such as after an opening quote."""
-    line = lines[place.line - 1]
-    start = line.find(old, place.column - 1)
+    line = lines[position.line - 1]
+    start = line.find(old, position.column - 1)
     if start < 0 or not _PLAIN.fullmatch(new):
-        raise FixedError(f"cannot make the path {old} on line {place.line} absolute")
-    lines[place.line - 1] = line[:start] + new + line[start + len(old) :]
+        raise RelocationError(f"cannot make the path {old} on line {position.line} absolute")
+    lines[position.line - 1] = line[:start] + new + line[start + len(old) :]

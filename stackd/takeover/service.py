@@ -13,14 +13,14 @@ from stackd.spec.render import duration_text
 from stackd.spec.resolve.links import DEFAULT_NETWORK
 from stackd.spec.stack import ServiceMode
 from stackd.takeover.answers import Amounts, Attachment, Container, Healthcheck, Mode, Mount, Port, Restart, ServiceSpec, Update
-from stackd.takeover.found import Body, Note, given
-from stackd.takeover.objects import Objects
+from stackd.takeover.found import Body, Note, non_empty
+from stackd.takeover.objects import StackObjects
 
 
-def service_body(key: str, spec: ServiceSpec, container: Container, objects: Objects) -> Body:
+def service_body(key: str, spec: ServiceSpec, container: Container, objects: StackObjects) -> Body:
     """Return the definition of the service `key`. Its networks, volumes, configs, secrets and notes are added to `objects`."""
     task, dns = spec.task_template, container.dns
-    return given(
+    return non_empty(
         image=_image(spec, container, objects),
         hostname=container.hostname,
         user=container.user,
@@ -47,7 +47,7 @@ def service_body(key: str, spec: ServiceSpec, container: Container, objects: Obj
         dns=list(dns.nameservers),
         dns_search=list(dns.search),
         dns_opt=list(dns.options),
-        logging=None if task.log_driver is None else given(driver=task.log_driver.name, options=task.log_driver.options),
+        logging=None if task.log_driver is None else non_empty(driver=task.log_driver.name, options=task.log_driver.options),
         healthcheck=None if container.healthcheck is None else healthcheck_body(container.healthcheck),
         volumes=[_mount(mount, objects) for mount in container.mounts],
         configs=[objects.config(use) for use in container.configs if use.file is not None],
@@ -69,7 +69,7 @@ def healthcheck_body(check: Healthcheck) -> Body:
     def span(nanoseconds: int) -> str | None:
         return duration_text(nanoseconds) if nanoseconds else None
 
-    return given(
+    return non_empty(
         test=list(check.test),
         interval=span(check.interval),
         timeout=span(check.timeout),
@@ -85,27 +85,27 @@ def tagged(image: str) -> str:
     return image if ":" in image.rpartition("/")[2] else f"{image}:latest"
 
 
-def _image(spec: ServiceSpec, container: Container, objects: Objects) -> str:
+def _image(spec: ServiceSpec, container: Container, objects: StackObjects) -> str:
     """Return the image as written in the original stack file, or the running image if they differ."""
     written, _, digest = container.image.partition("@")
-    said = spec.labels.get(IMAGE_LABEL, "")
-    if said and tagged(said) != tagged(written):
-        message = f"runs {written}, but its stack file specified {said}; the running image was imported"
+    declared = spec.labels.get(IMAGE_LABEL, "")
+    if declared and tagged(declared) != tagged(written):
+        message = f"runs {written}, but its stack file specified {declared}; the running image was imported"
         objects.notes.append(Note(f"service {spec.name}", message, "change the image in the new file if this is wrong"))
-    elif said:
-        written = said
+    elif declared:
+        written = declared
     if digest and "@" not in written:
         message = f"{written} runs as {digest[:19]}; the tag may now point to a different image"
         objects.notes.append(Note(f"image {written}", message, f"to pin this image, use image: {written}@{digest}"))
     return written
 
 
-def _credentials(name: str, container: Container, objects: Objects) -> Body | None:
-    rights = container.privileges
-    credentials = rights.credential_spec
-    if rights.selinux is not None or (credentials is not None and credentials.config):
+def _credentials(name: str, container: Container, objects: StackObjects) -> Body | None:
+    privileges = container.privileges
+    credentials = privileges.credential_spec
+    if privileges.selinux is not None or (credentials is not None and credentials.config):
         objects.notes.append(Note(f"service {name}", "SELinux options and credential specs from a config were not imported"))
-    return None if credentials is None else given(file=credentials.file, registry=credentials.registry)
+    return None if credentials is None else non_empty(file=credentials.file, registry=credentials.registry)
 
 
 def _grace(nanoseconds: int | None) -> str | None:
@@ -113,18 +113,18 @@ def _grace(nanoseconds: int | None) -> str | None:
     return None if nanoseconds in (None, 10 * SECOND) else duration_text(nanoseconds or 0)
 
 
-def _mount(mount: Mount, objects: Objects) -> Body | str:
+def _mount(mount: Mount, objects: StackObjects) -> Body | str:
     source = objects.volume(mount) if mount.type == "volume" and mount.source else mount.source
     options, tmpfs = mount.volume_options, mount.tmpfs_options
-    body = given(
+    body = non_empty(
         type=mount.type,
         source=source,
         target=mount.target,
         read_only=mount.read_only or None,
         consistency=mount.consistency if mount.consistency != "default" else None,
-        volume=given(nocopy=options.no_copy or None, subpath=options.subpath),
-        bind=given(propagation=mount.bind_options.propagation),
-        tmpfs=given(size=tmpfs.size_bytes or None, mode=tmpfs.mode or None),
+        volume=non_empty(nocopy=options.no_copy or None, subpath=options.subpath),
+        bind=non_empty(propagation=mount.bind_options.propagation),
+        tmpfs=non_empty(size=tmpfs.size_bytes or None, mode=tmpfs.mode or None),
     )
     is_short = mount.type in ("volume", "bind") and source and body.keys() <= {"type", "source", "target", "read_only"}
     if is_short and ":" not in source + mount.target:
@@ -136,10 +136,14 @@ def _port(port: Port) -> Body | str:
     if port.publish_mode == "ingress":
         published = f"{port.published_port}:" if port.published_port else ""
         return f"{published}{port.target_port}{'' if port.protocol == 'tcp' else f'/{port.protocol}'}"
-    return given(target=port.target_port, published=port.published_port or None, protocol=port.protocol, mode=port.publish_mode)
+    return non_empty(
+        target=port.target_port, published=port.published_port or None, protocol=port.protocol, mode=port.publish_mode
+    )
 
 
-def _networks(service: str, spec: ServiceSpec, attachments: Sequence[Attachment], objects: Objects) -> Body | list[str] | None:
+def _networks(
+    service: str, spec: ServiceSpec, attachments: Sequence[Attachment], objects: StackObjects
+) -> Body | list[str] | None:
     """Return the service's networks: a list if they have no options, or None if it uses only the default network.
 
     The service's own name is an implicit alias and is omitted.
@@ -151,25 +155,27 @@ def _networks(service: str, spec: ServiceSpec, attachments: Sequence[Attachment]
             message = f"its network {one.target} no longer exists and was skipped"
             objects.notes.append(Note(f"service {spec.name}", message))
             continue
-        found[key] = given(aliases=[alias for alias in one.aliases if alias != service], driver_opts=one.driver_opts) or None
+        found[key] = (
+            non_empty(aliases=[alias for alias in one.aliases if alias != service], driver_opts=one.driver_opts) or None
+        )
     if any(found.values()):
         return found
     return None if list(found) == [DEFAULT_NETWORK] else list(found)
 
 
-def _deploy(spec: ServiceSpec, objects: Objects) -> Body:
+def _deploy(spec: ServiceSpec, objects: StackObjects) -> Body:
     task = spec.task_template
     placement, resources = task.placement, task.resources
-    return given(
+    return non_empty(
         **_mode(spec.mode),
         endpoint_mode=spec.endpoint_spec.mode if spec.endpoint_spec.mode != "vip" else None,
         labels=objects.own_labels(spec.labels),
-        placement=given(
+        placement=non_empty(
             constraints=list(placement.constraints),
             preferences=[{"spread": one.spread.spread_descriptor} for one in placement.preferences],
             max_replicas_per_node=placement.max_replicas or None,
         ),
-        resources=given(limits=_amounts(resources.limits), reservations=_amounts(resources.reservations)),
+        resources=non_empty(limits=_amounts(resources.limits), reservations=_amounts(resources.reservations)),
         restart_policy=_restart(task.restart_policy),
         update_config=_update(spec.update_config),
         rollback_config=_update(spec.rollback_config),
@@ -189,7 +195,7 @@ def _mode(mode: Mode) -> Body:
 
 def _amounts(amounts: Amounts) -> Body:
     discrete = [one.discrete_resource_spec for one in amounts.generic_resources]
-    return given(
+    return non_empty(
         cpus=cpus_text(amounts.nano_cpus),
         memory=size_text(amounts.memory_bytes),
         pids=amounts.pids or None,
@@ -212,7 +218,7 @@ def size_text(size_bytes: int) -> str | None:
 
 
 def _restart(policy: Restart) -> Body:
-    return given(
+    return non_empty(
         condition=policy.condition if policy.condition != "any" else None,
         delay=None if policy.delay in (None, 5 * SECOND) else duration_text(policy.delay or 0),
         max_attempts=policy.max_attempts or None,
@@ -223,7 +229,7 @@ def _restart(policy: Restart) -> Body:
 def _update(update: Update | None) -> Body | None:
     if update is None:
         return None
-    body = given(
+    body = non_empty(
         parallelism=update.parallelism,
         delay=duration_text(update.delay) if update.delay else None,
         order=update.order if update.order != "stop-first" else None,

@@ -10,16 +10,16 @@ from collections.abc import Iterable, Iterator
 
 from stackd.spec.docker.body import NAMESPACE_LABEL
 from stackd.takeover.answers import Mount, Service, Swarm
-from stackd.takeover.found import Body, FoundStack, Note
-from stackd.takeover.names import Keys, folder_of
-from stackd.takeover.objects import Objects
+from stackd.takeover.found import Body, ImportedStack, Note
+from stackd.takeover.names import KeyAllocator, folder_of
+from stackd.takeover.objects import StackObjects
 from stackd.takeover.service import service_body
 
 LOOSE = "loose"
 """The directory for services that are not in a stack (`docker service create`)."""
 
 
-def stacks_of(swarm: Swarm, wanted: Iterable[str] = ()) -> Iterator[FoundStack]:
+def import_stacks(swarm: Swarm, wanted: Iterable[str] = ()) -> Iterator[ImportedStack]:
     """Yield the swarm's stacks sorted by name, limited to `wanted` if it is not empty."""
     services: dict[str, list[Service]] = {}
     for service in sorted(swarm.services, key=lambda one: one.spec.name):
@@ -30,12 +30,12 @@ def stacks_of(swarm: Swarm, wanted: Iterable[str] = ()) -> Iterator[FoundStack]:
             yield _stack(swarm, stack, services[stack])
 
 
-def _stack(swarm: Swarm, stack: str, services: Iterable[Service]) -> FoundStack:
+def _stack(swarm: Swarm, stack: str, services: Iterable[Service]) -> ImportedStack:
     folder = folder_of(stack) if stack else LOOSE
-    objects = Objects(swarm, stack, folder)
+    objects = StackObjects(swarm, stack, folder)
     if folder != stack:
         objects.notes.append(_renamed(stack, folder))
-    keys = Keys(stack, folder)
+    keys = KeyAllocator(stack, folder)
     bodies: dict[str, Body] = {}
     for service in services:
         container = service.spec.task_template.container_spec
@@ -47,10 +47,10 @@ def _stack(swarm: Swarm, stack: str, services: Iterable[Service]) -> FoundStack:
             continue
         key = keys.key(service.spec.name)
         bodies[key] = service_body(key, service.spec, container, objects)
-        objects.notes += _data_places(container.mounts, swarm.places.get(service.spec.name, ()))
+        objects.notes += _local_data_notes(container.mounts, swarm.places.get(service.spec.name, ()))
     objects.unused_configs()
     notes = tuple(dict.fromkeys(objects.notes))
-    return FoundStack(folder, stack, {"services": bodies, **objects.document()}, objects.files, notes)
+    return ImportedStack(folder, stack, {"services": bodies, **objects.document()}, objects.files, notes)
 
 
 def _renamed(stack: str, folder: str) -> Note:
@@ -64,7 +64,7 @@ def _renamed(stack: str, folder: str) -> Note:
     )
 
 
-def _data_places(mounts: Iterable[Mount], hosts: Iterable[str]) -> Iterator[Note]:
+def _local_data_notes(mounts: Iterable[Mount], hosts: Iterable[str]) -> Iterator[Note]:
     """Yield notes about node-local data: bind mounts and local volumes."""
     where = ", ".join(sorted(set(hosts)))
     for mount in mounts:

@@ -5,6 +5,6 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-BESIDE = Path(__file__).parents[2].parent / "shared" / "corpus" / "dev"
+DEFAULT_CORPUS = Path(__file__).parents[2].parent / "shared" / "corpus" / "dev"
 
-collect_ignore_glob = [] if os.environ.get("CORPUS") or BESIDE.is_dir() else ["test_*.py"]
+collect_ignore_glob = [] if os.environ.get("CORPUS") or DEFAULT_CORPUS.is_dir() else ["test_*.py"]

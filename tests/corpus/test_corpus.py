@@ -22,8 +22,8 @@ from stackd.spec.schema import schema_text
 from tests.support.stack_files.official_client import (
     DELIBERATE,
     ENVIRONMENT,
-    Answer,
     Comparison,
+    LoadResult,
     comparable,
     differences,
     our_bodies,
@@ -31,8 +31,8 @@ from tests.support.stack_files.official_client import (
     read_yaml,
 )
 
-BESIDE = Path(__file__).parents[2].parent / "shared" / "corpus" / "dev"
-CORPUS = Path(os.environ.get("CORPUS") or BESIDE)
+DEFAULT_CORPUS = Path(__file__).parents[2].parent / "shared" / "corpus" / "dev"
+CORPUS = Path(os.environ.get("CORPUS") or DEFAULT_CORPUS)
 
 CODES = {
     "bad-version-type": {"spec.type", "spec.version.unsupported"},
@@ -79,7 +79,7 @@ values of variables and labels, quoted numbers, an empty command, and `${NAME:+w
 """
 
 
-FAULTS_OF_FORM = frozenset({"spec.key.unknown", "spec.key.unsupported", "spec.type", "spec.list.duplicate"})
+STRUCTURAL_CODES = frozenset({"spec.key.unknown", "spec.key.unsupported", "spec.type", "spec.list.duplicate"})
 """Error codes that a JSON schema can detect. The others depend on units, other sections, or a short syntax."""
 
 
@@ -87,7 +87,7 @@ def folders() -> list[Path]:
     return sorted(path.parent for path in CORPUS.glob("*/stack.yml"))
 
 
-def compare(kind: str, ours: Callable[[Path], Answer], accepted: str, refused: str) -> Comparison:
+def compare(kind: str, ours: Callable[[Path], LoadResult], accepted: str, refused: str) -> Comparison:
     """Compare stackd's result with the Docker CLI's recorded `kind` result (`config` or `deploy`) for every corpus entry."""
     comparison = Comparison()
     for folder in folders():
@@ -105,7 +105,7 @@ def compare(kind: str, ours: Callable[[Path], Answer], accepted: str, refused: s
     return comparison
 
 
-def _agreement(theirs: Path, answer: Answer, kind: str) -> list[str]:
+def _agreement(theirs: Path, answer: LoadResult, kind: str) -> list[str]:
     if not answer.accepted:
         return list(answer.messages)
     if theirs.suffix == ".json":
@@ -116,7 +116,7 @@ def _agreement(theirs: Path, answer: Answer, kind: str) -> list[str]:
     return [line for line in found if not any(part in line for part, where in DELIBERATE if where == form)]
 
 
-def _refusal(folder: Path, refused: str, kind: str, answer: Answer) -> list[str]:
+def _refusal(folder: Path, refused: str, kind: str, answer: LoadResult) -> list[str]:
     text = (folder / refused).read_text()
     if answer.accepted:
         return [] if any(part in text for part in NEWER) else [f"only the official client refuses: {text}"]
@@ -164,6 +164,6 @@ def test_schema_and_loader_agree_on_the_structure_of_every_corpus_file() -> None
             continue
         read_stack(root, problems)
         seen = [f"{error.json_path}: {error.message}" for error in validator.iter_errors(plain(root))]
-        if (seen and not problems.codes) or (problems.codes & FAULTS_OF_FORM and not seen):
+        if (seen and not problems.codes) or (problems.codes & STRUCTURAL_CODES and not seen):
             disagreements.append(f"{folder.name}: schema {seen}, loader {sorted(problems.codes)}")
     assert disagreements == []

@@ -39,7 +39,7 @@ trap 'exit 0' TERM INT QUIT; while :; do sleep 1000 & wait $!; done
 """
 
 
-def fitted(service: ServiceSpec) -> ServiceSpec:
+def with_stub_image(service: ServiceSpec) -> ServiceSpec:
     """Return the service adapted to run the stub image."""
     task, container = service.task, service.task.container
     ports = tuple(msgspec.structs.replace(port, published=0) for port in task.ports if port.protocol == "tcp")
@@ -81,12 +81,12 @@ def stacks() -> Iterator[StackSpec]:
         loaded = load_folder(folder)
         spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
         if spec.services and not spec.externals and not loaded.problems.codes:
-            stack = msgspec.structs.replace(spec, name=folder.name, services=tuple(map(fitted, spec.services)))
-            if all(asks_for_no_difference(stack, service) for service in stack.services):
+            stack = msgspec.structs.replace(spec, name=folder.name, services=tuple(map(with_stub_image, spec.services)))
+            if all(runs_on_both_executors(stack, service) for service in stack.services):
                 yield stack
 
 
-def asks_for_no_difference(stack: StackSpec, service: ServiceSpec) -> bool:
+def runs_on_both_executors(stack: StackSpec, service: ServiceSpec) -> bool:
     """Return True if the service uses no key that docs/executors.md lists as requiring Docker Engine, such as subnets."""
     networks = {network.name: network for network in stack.networks}
     node = NodeDescription(hostname="node", os="linux", arch=os.uname().machine)
@@ -120,8 +120,8 @@ def all_settled(services: dict[str, object], names: set[str]) -> bool:
 @pytest.mark.timeout(600)
 def test_corpus_stacks_behave_the_same_on_docker_and_process_executors(tmp_path: Path) -> None:
     archive = tmp_path / "listen.tar"
-    said = {"Entrypoint": ["/bin/sh", "-c", LISTEN], "Env": ["PATH=/bin"]}
-    archive.write_bytes(busybox_image(layer(entry("www/index.html", b"here")), form=docker_archive, name="listen:1", **said))
+    config = {"Entrypoint": ["/bin/sh", "-c", LISTEN], "Env": ["PATH=/bin"]}
+    archive.write_bytes(busybox_image(layer(entry("www/index.html", b"here")), form=docker_archive, name="listen:1", **config))
     with ExitStack() as running:
         engine = running.enter_context(private_dockerd())
         engine.docker("load", "-i", str(archive))

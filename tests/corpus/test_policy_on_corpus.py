@@ -16,26 +16,28 @@ from tests.support.stack_files.official_client import load_folder
 SOCKET = "/var/run/docker.sock"
 
 
-def asked(loaded: LoadedDocument) -> dict[str, list[Wish]]:
+def requested_access(loaded: LoadedDocument) -> dict[str, list[Wish]]:
     """Return the host access that each service requests, even if the file's images or referenced files are missing."""
     spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
     return {service.name: list(wishes_of(service.task)) for service in spec.services}
 
 
 def passing(files: dict[Path, dict[str, list[Wish]]], *allowed: str) -> int:
-    return sum(not any(refused(wishes, allowed) for wishes in services.values()) for services in files.values())
+    return sum(not any(refused(requests, allowed) for requests in services.values()) for services in files.values())
 
 
 def test_default_host_policy_allows_most_corpus_files_and_locates_each_violation() -> None:
     loaded = {folder: load_folder(folder) for folder in folders()}
-    files = {folder: asked(one) for folder, one in loaded.items()}
+    files = {folder: requested_access(one) for folder, one in loaded.items()}
     for folder, services in files.items():
-        for name, wishes in services.items():
-            for wish in refused(wishes, DATA_FOLDERS):
-                place = loaded[folder].sources.position(f"services.{name}.{wish.key}")
-                assert place is not None
-                print(f"{folder.name}/{place}: {name} {wish.what}")
-                assert wish.path.rpartition("/")[2] in place.text or place.text.lstrip().startswith(("- type:", "- <<"))
+        for name, requests in services.items():
+            for request in refused(requests, DATA_FOLDERS):
+                position = loaded[folder].sources.position(f"services.{name}.{request.key}")
+                assert position is not None
+                print(f"{folder.name}/{position}: {name} {request.what}")
+                assert request.path.rpartition("/")[2] in position.text or position.text.lstrip().startswith(
+                    ("- type:", "- <<")
+                )
     counts = [passing(files, *DATA_FOLDERS), passing(files, *DATA_FOLDERS, SOCKET), passing(files, "/srv/stack")]
     print(f"{len(files)} files: {counts[0]} pass, {counts[1]} with Docker's socket, {counts[2]} without the data folders")
     assert counts[0] >= 0.7 * len(files)

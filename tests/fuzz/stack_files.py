@@ -37,7 +37,7 @@ from stackd.spec.problems import Problems
 from stackd.spec.render import render
 from stackd.spec.report import format_problem
 from stackd.spec.stack import StackSpec
-from stackd.spec.surroundings import FileText, Surroundings
+from stackd.spec.surroundings import FileText, LoadContext
 from stackd.spec.yamltext import yaml_text
 from tests.support.builders.spec import ENVIRONMENT
 from tests.support.stack_files.mutated_stacks import STACK, Case, case, kept_case, seeds
@@ -49,7 +49,7 @@ CASE_SECONDS = 20
 """Timeout for one case. Valid files of this size take a few milliseconds."""
 
 
-class Fault(AssertionError):
+class FuzzFailure(AssertionError):
     """Raised when a fuzz case violates an invariant of the loader."""
 
 
@@ -74,17 +74,17 @@ def check(case: Case) -> bool:
 
     Raises FuzzFailure unless the result is a stack with an equivalent canonical form, or errors with positions.
     """
-    around = Surroundings(STACK, "s", CaseFiles(case.files, directory=DIRECTORY), ENVIRONMENT)
+    context = LoadContext(STACK, "s", CaseFiles(case.files, directory=DIRECTORY), ENVIRONMENT)
     overrides = [FileText(case.files[path], path) for path in case.overrides]
     try:
-        loaded = load_stack(case.files[STACK], around, overrides)
+        loaded = load_stack(case.files[STACK], context, overrides)
     except SpecErrors as errors:
         _check_problems((*errors.problems, *errors.warnings), case.files)
         return False
     _check_problems(loaded.warnings, case.files)
-    document = load_document(case.files[STACK], around, overrides)
+    document = load_document(case.files[STACK], context, overrides)
     _check_bodies(document)
-    _check_long_form(document, loaded.spec)
+    _check_canonical_form(document, loaded.spec)
     return True
 
 
@@ -95,23 +95,26 @@ def _check_problems(problems: Sequence[Problem], files: Mapping[str, bytes]) -> 
 
 
 def _check_problem(problem: Problem, files: Mapping[str, bytes]) -> None:
-    place = problem.position
+    position = problem.position
     if not problem.code.startswith("spec.") or not problem.message:
-        raise Fault(f"a problem without a code or a message: {problem}")
+        raise FuzzFailure(f"a problem without a code or a message: {problem}")
     if problem.code == "spec.more":
         return
-    if place is None or not place.file:
-        raise Fault(f"a problem without a position: {problem}")
-    if not place.line:
+    if position is None or not position.file:
+        raise FuzzFailure(f"a problem without a position: {problem}")
+    if not position.line:
         return
-    text = files.get(place.file, OTHER_FILE).decode("utf-8-sig", "replace")
+    text = files.get(position.file, OTHER_FILE).decode("utf-8-sig", "replace")
     # YAML 1.1 has more line breaks than 1.2, and the file's content determines which parser reads it.
-    if not any(_has_place(lines, place) for lines in (text.splitlines(), re.split("\r\n|\r|\n", text))):
-        raise Fault(f"a position outside the file: {problem}")
+    if not any(_contains_position(lines, position) for lines in (text.splitlines(), re.split("\r\n|\r|\n", text))):
+        raise FuzzFailure(f"a position outside the file: {problem}")
 
 
-def _has_place(lines: Sequence[str], place: Position) -> bool:
-    return place.line <= max(len(lines), 1) and 1 <= place.column <= len("".join(lines[place.line - 1 : place.line])) + 1
+def _contains_position(lines: Sequence[str], position: Position) -> bool:
+    return (
+        position.line <= max(len(lines), 1)
+        and 1 <= position.column <= len("".join(lines[position.line - 1 : position.line])) + 1
+    )
 
 
 def _check_bodies(loaded: LoadedDocument) -> None:
@@ -119,26 +122,26 @@ def _check_bodies(loaded: LoadedDocument) -> None:
     docker_bodies(loaded.document, loaded.around, loaded.sources, problems)
 
 
-def _check_long_form(loaded: LoadedDocument, meant: StackSpec) -> None:
+def _check_canonical_form(loaded: LoadedDocument, expected: StackSpec) -> None:
     """Check that the canonical form of an accepted stack is equivalent to it and renders to itself."""
-    around = replace(loaded.around, variable_files=())
-    shown = _shown(loaded)
-    text = yaml_text(_literal(shown)).encode()
+    context = replace(loaded.around, variable_files=())
+    rendered = _rendered(loaded)
+    text = yaml_text(_literal(rendered)).encode()
     try:
-        again = load_stack(text, around).spec
+        again = load_stack(text, context).spec
     except SpecErrors as error:
         if {problem.code for problem in error.problems} == {"spec.list.duplicate"}:
             return  # as in the Docker CLI, merging two files can duplicate a list item
-        raise Fault(f"the canonical form is rejected: {error}") from error
-    if again != meant:
-        raise Fault(f"the canonical form is not equivalent: {_first_difference(meant, again)}")
-    if [spec_digest(each.task) for each in again.services] != [spec_digest(each.task) for each in meant.services]:
-        raise Fault("equal specs have different digests")
-    if _shown(load_document(text, around)) != shown:
-        raise Fault("the canonical form does not render to itself")
+        raise FuzzFailure(f"the canonical form is rejected: {error}") from error
+    if again != expected:
+        raise FuzzFailure(f"the canonical form is not equivalent: {_first_difference(expected, again)}")
+    if [spec_digest(each.task) for each in again.services] != [spec_digest(each.task) for each in expected.services]:
+        raise FuzzFailure("equal specs have different digests")
+    if _rendered(load_document(text, context)) != rendered:
+        raise FuzzFailure("the canonical form does not render to itself")
 
 
-def _shown(loaded: LoadedDocument) -> dict[str, Any]:
+def _rendered(loaded: LoadedDocument) -> dict[str, Any]:
     return render(loaded.document, loaded.around.files.directory, loaded.around.environment)
 
 
@@ -180,7 +183,7 @@ def run_batch(seed: int, first: int, count: int, folder: Path) -> int:
 
 
 def _too_long(number: int, frame: FrameType | None) -> None:
-    raise Fault(f"a case took more than {CASE_SECONDS} s")
+    raise FuzzFailure(f"a case took more than {CASE_SECONDS} s")
 
 
 def fuzz(seed: int, count: int, processes: int = 1) -> tuple[int, list[str]]:

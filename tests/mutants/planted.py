@@ -200,7 +200,7 @@ BUGS = (
     ),
     Bug(
         "a changed source is deployed from a stale cache",
-        "stackd.gitops.snapshot:_Parsed.still_true",
+        "stackd.gitops.snapshot:_Parsed.is_current",
         _always,
         found_by=("tests/simulation/test_commit_histories.py",),
     ),

@@ -38,7 +38,7 @@ from stackd.api.views import (
     VolumeView,
 )
 from stackd.engine.state.values import UserRole, VolumeHome
-from stackd.spec.places import Place
+from stackd.spec.places import KeyPosition
 from stackd.spec.stack import ExternalKind, NetworkSpec, StackSpec
 
 
@@ -59,7 +59,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     adopt: bool = False
     override: bool = False
     base_version: int = 0
-    places: tuple[Place, ...] = ()
+    places: tuple[KeyPosition, ...] = ()
     reverts: bool = False
     alone: bool = False
     as_written: bool = False

@@ -16,7 +16,7 @@ from stackd.base.sizes import format_short_duration
 from stackd.cli.render.formats import shortened, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.stack_files import StackFile
-from stackd.spec.changes import change_words, file_key
+from stackd.spec.changes import file_key, format_change
 from stackd.spec.problems import in_file_order
 
 STEPS_SHOWN = 12
@@ -61,7 +61,7 @@ def refusal(plan: PlanView, files: Iterable[StackFile], code: str) -> Refused | 
 
 def _annotated_change(change: ChangeView, service: ServicePlanView, file: StackFile | None) -> ChangeView:
     key = file_key(change.field)
-    before, after = change_words(change.field, change.before, change.after)
+    before, after = format_change(change.field, change.before, change.after)
     named = msgspec.structs.replace(change, field=key, before=before, after=after)
     short_name = service.name.removeprefix(f"{service.stack}_")
     position = file.position(f"services.{short_name}.{key}") if file else None

@@ -24,7 +24,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.daemon.roles.base import Role
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.engine.state.values import Principal, PrincipalKind
-from stackd.gitops.hooks import Signature
+from stackd.gitops.hooks import WebhookSignature
 from stackd.http.messages import HttpError, Request, Response
 from stackd.http.routes import Route, Routes
 from stackd.http.server import Limits, serve_tcp
@@ -76,12 +76,12 @@ class Hooks:
 
     async def _check(self, role: ManagerRole, request: Request, name: str) -> None:
         """Raise HttpError unless the request is authenticated with the source's webhook secret."""
-        signature, size = Signature(role.manager.hook_secret(name), request.head.headers), 0
+        signature, size = WebhookSignature(role.manager.hook_secret(name), request.head.headers), 0
         while piece := await request.read():
             signature.update(piece)
             if (size := size + len(piece)) > MOST_BYTES:
                 raise HttpError(413, f"the request body is larger than {MOST_BYTES} bytes")
-        if not signature.is_genuine():
+        if not signature.is_valid():
             log.warning("webhook rejected: source=%s address=%s", name, request.address)
             raise _REFUSAL
 

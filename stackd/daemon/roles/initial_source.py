@@ -21,7 +21,7 @@ from stackd.daemon.options import UpOptions
 from stackd.engine.admit.inputs import PutSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, SourceKind
-from stackd.gitops.remote import checked_remote
+from stackd.gitops.remote import validate_remote
 from stackd.manager.core.peers import Managers
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
@@ -40,7 +40,7 @@ def asked_source(options: UpOptions, node_id: NodeId) -> Source | None:
         return Source(
             name=MAIN,
             kind=SourceKind.GIT,
-            location=checked_remote(options.git, allow_local=True).url,
+            location=validate_remote(options.git, allow_local=True).url,
             ref=options.ref,
             path=options.path,
             interval_ns=options.interval_ns,

@@ -23,7 +23,7 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.policy import EVERYTHING, HOST, variables_of
 from stackd.engine.state.values import SYSTEM, NodeState, Role, SourceKind
 from stackd.engine.state.view import View
-from stackd.gitops.runner import Origin, SourceRunner, Sources
+from stackd.gitops.runner import SnapshotProvider, SourceRunner, SourceRunners
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.source_git import GitLocation, GitSource
 from stackd.manager.core.controller import Controller
@@ -56,7 +56,7 @@ class ContentShelf:
 class SeenFrom:
     """Origin wrapper that adds the host name to errors, because SSH keys, known hosts and networks differ by manager."""
 
-    def __init__(self, place: Callable[[], str], origin: Origin) -> None:
+    def __init__(self, place: Callable[[], str], origin: SnapshotProvider) -> None:
         self._place = place
         self._origin = origin
 
@@ -104,7 +104,7 @@ class Following:
         self._writer: Writer | None = None
         self._contents: Contents | None = None
         self._tags: Tags | None = None
-        self._sources = Sources()
+        self._sources = SourceRunners()
         self._followed: dict[str, Source] = {}
         self._level = 0
         self._turn = asyncio.Lock()
@@ -128,7 +128,7 @@ class Following:
             return
         if self._is_over:
             return
-        self._sources, self._followed = Sources(), {}
+        self._sources, self._followed = SourceRunners(), {}
         try:
             async with asyncio.TaskGroup() as group:
                 running = group.create_task(self._sources.run(), name="sources")
@@ -140,7 +140,7 @@ class Following:
                     await self._until_news(writer, seen, running)
         finally:
             self._has_begun.clear()
-            self._sources = Sources()
+            self._sources = SourceRunners()
 
     async def raise_if_refused(self) -> None:
         """Raise the error if the cluster refuses the source named on the command line. Retrying cannot help."""
@@ -155,7 +155,7 @@ class Following:
                 return
             is_upgraded, self._level = level != self._level, level  # a higher level stores more of each poll
             for name in [name for name, source in self._followed.items() if is_upgraded or wanted.get(name) != source]:
-                await self._sources.drop(name)
+                await self._sources.remove(name)
                 del self._followed[name]
             for name, source in wanted.items():
                 if name not in self._followed:
@@ -170,7 +170,7 @@ class Following:
                         contents=self._contents,
                         tags=self._tags,
                     )
-                    self._sources.follow(runner)
+                    self._sources.add(runner)
             await asyncio.to_thread(
                 _forget_mirrors, self._options.data_dir / MIRRORS, {one.name for one in writer.view.sources.values()}
             )
@@ -195,7 +195,7 @@ class Following:
             news.cancel()
 
     async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool, insist: bool) -> None:
-        """Poll a source now. Raises Refused("source.suspended"), or the errors of `Sources.sync_now`."""
+        """Poll a source now. Raises Refused("source.suspended"), or the errors of `SourceRunners.sync_now`."""
         assert self._writer is not None
         known = self._writer.view.sources.get(source)
         if known is not None and known.suspension is not None:
@@ -203,10 +203,10 @@ class Following:
         if not await wait_event(self._has_begun, BEGIN_SECONDS):
             raise Unavailable("source.starting", "this manager has not started polling sources yet", hint="try again")
         await self._catch_up(self._writer)
-        await self._sources.sync_now(source, approve_prune=approve_prune, adopt=adopt, insist=insist)
+        await self._sources.sync_now(source, approve_prune=approve_prune, adopt=adopt, force=insist)
 
     def last_looks(self) -> Mapping[str, Instant]:
-        return self._sources.last_looks()
+        return self._sources.last_polls()
 
     async def stop_sources(self) -> None:
         self._is_over = True
@@ -288,7 +288,7 @@ def _managers(view: View) -> int:
 
 def _origin_on(
     node: NodeId, source: Source, options: UpOptions, writer: Writer, key: RootKey, contents: Contents | None
-) -> Origin:
+) -> SnapshotProvider:
     """Return the origin of a source. A directory is read only on the node that added it: other nodes may have stale copies."""
     if source.kind is SourceKind.DIRECTORY and source.node != node and (source.node or _managers(writer.view) > 1):
         return Nowhere(_elsewhere(source.location, node_name(writer.view, source.node) if source.node else ""))
@@ -318,7 +318,7 @@ class Nowhere:
         pass
 
 
-def origin_of(source: Source, options: UpOptions, key: RootKey, contents: Contents | None = None) -> Origin:
+def origin_of(source: Source, options: UpOptions, key: RootKey, contents: Contents | None = None) -> SnapshotProvider:
     if source.kind is SourceKind.GIT:
         location = GitLocation(
             url=source.location,
@@ -334,9 +334,9 @@ def origin_of(source: Source, options: UpOptions, key: RootKey, contents: Conten
             location,
             home=options.data_dir / MIRRORS / source.name,
             environment=variables_of(allowed, os.environ),
-            named=named,
+            allowed_variables=named,
             credentials=opened_credentials(source, key),
-            shelf=ContentShelf(contents.store) if contents is not None else None,
+            mount_store=ContentShelf(contents.store) if contents is not None else None,
         )
     from stackd.gitops.source_dir import DirectorySource  # lazy: git sources don't need watchdog
 

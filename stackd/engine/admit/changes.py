@@ -8,8 +8,8 @@ from stackd.base.texts import truncate_middle
 from stackd.engine.state.model import Service
 from stackd.engine.state.values import Change, ChangeAction
 from stackd.engine.state.view import View
-from stackd.spec.changes import changed_fields, told_change
-from stackd.spec.places import Place
+from stackd.spec.changes import changed_fields, summarize_change
+from stackd.spec.places import KeyPosition
 
 CHANGES_KEPT = 30
 """Maximum number of changes stored per revision. Longer lists are hard to read and enlarge every snapshot."""
@@ -20,7 +20,7 @@ _FILE_LENGTH = 200
 class Changes:
     """Collects the changes of one revision. `places` holds the source positions of the keys in its stack files."""
 
-    def __init__(self, places: Iterable[Place]) -> None:
+    def __init__(self, places: Iterable[KeyPosition]) -> None:
         self._places = {(place.service, place.key): place for place in places}
         self._found: list[Change] = []
 
@@ -42,14 +42,14 @@ class Changes:
         old, new = view.specs.get(before.spec), view.specs.get(after.spec)
         specs = changed_fields(old.spec, new.spec) if old is not None and new is not None else []
         for change in (*changed_fields(before.settings, after.settings), *specs):
-            self._add(after.name, ChangeAction.UPDATE, *told_change(*change))
+            self._add(after.name, ChangeAction.UPDATE, *summarize_change(*change))
 
     def _add(self, service: str, action: ChangeAction, key: str = "", before: str = "", after: str = "") -> None:
         place = self._place(service, key)
         file, line = (truncate_middle(place.file, _FILE_LENGTH), place.line) if place is not None else ("", 0)
         self._found.append(Change(service=service, action=action, key=key, before=before, after=after, file=file, line=line))
 
-    def _place(self, service: str, key: str) -> Place | None:
+    def _place(self, service: str, key: str) -> KeyPosition | None:
         """Return the source position of a key, or of its nearest parent if the key was removed from the file."""
         while (place := self._places.get((service, key))) is None and key:
             key = key.rpartition(".")[0]

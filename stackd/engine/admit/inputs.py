@@ -37,7 +37,7 @@ from stackd.engine.state.values import (
     VolumeHome,
     Wait,
 )
-from stackd.spec.places import Place
+from stackd.spec.places import KeyPosition
 from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, ExternalKind, NetworkSpec, ServiceSettings
 
 
@@ -74,7 +74,7 @@ class DeployRevision(Record):
     subject: str = ""
     base_version: int = 0
     role: UserRole = UserRole.ADMIN
-    places: tuple[Place, ...] = ()
+    places: tuple[KeyPosition, ...] = ()
     back_from: Annotated[str, since(2)] = ""
     left: Annotated[tuple[str, ...], since(4)] = ()
     reverts: Annotated[bool, since(4)] = False

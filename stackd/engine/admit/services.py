@@ -21,7 +21,7 @@ from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, Principal
 from stackd.engine.state.view import View
-from stackd.spec.changes import changed_fields, changes_in_words
+from stackd.spec.changes import changed_fields, summarize_changes
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import REPLICAS_MAX, ServiceSettings, TaskSpec
 
@@ -102,7 +102,7 @@ def _what_changed(view: View, before: Service, after: Service) -> str:
     changes = [*changed_fields(before.settings, after.settings), *specs]
     if [field for field, _, _ in changes] == ["replicas"]:
         return f"scaled from {before.settings.replicas} to {after.settings.replicas}"
-    return changes_in_words(changes) or "redeployed without changes"
+    return summarize_changes(changes) or "redeployed without changes"
 
 
 def drop_service(draft: Draft, dirty: Dirty, service: Service, why: str) -> None:

@@ -18,7 +18,7 @@ from stackd.engine.state.resources import NOTHING, Generic, beyond, claim, minus
 from stackd.engine.state.status import NodeStatus
 from stackd.spec.mounts import LOCAL_DRIVER, contents_of
 from stackd.spec.stack import MountType, PublishMode, Resources, TaskSpec
-from stackd.spec.templating import listens_where_told
+from stackd.spec.templating import uses_task_port
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class Demand:
             ports=listeners(spec),
             shared_ports=shared_listeners(spec),
             maps_ports=any(port.published != port.target for port in spec.ports),
-            listens_where_told=listens_where_told(spec),
+            listens_where_told=uses_task_port(spec),
             constraints=spec.placement.constraints,
             executor=spec.executor,
             plugins=_plugins(spec, network_drivers),

@@ -22,7 +22,7 @@ from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.spec.mounts import stays_on_its_node
+from stackd.spec.mounts import is_node_local
 from stackd.spec.stack import Mount, MountType, TaskSpec
 
 _OF_ONE_TASK = (".Task.ID", ".Task.Name")
@@ -37,7 +37,7 @@ def kept_volumes(spec: TaskSpec) -> tuple[str, ...]:
 def _stays(mount: Mount) -> bool:
     if mount.type is not MountType.VOLUME or not mount.source or any(word in mount.source for word in _OF_ONE_TASK):
         return False
-    return stays_on_its_node(mount.driver, dict(mount.driver_options))
+    return is_node_local(mount.driver, dict(mount.driver_options))
 
 
 # Queries.

@@ -7,7 +7,7 @@ from functools import lru_cache
 from stackd.base.records import Pairs
 from stackd.engine.state.model import ENTRY_LABEL, Node, Service
 from stackd.engine.state.view import View
-from stackd.spec.labels import Labelled, routes_in
+from stackd.spec.labels import LabelRoutes, routes_in
 from stackd.spec.stack import Route
 
 USUAL_PORTS = 80, 443
@@ -34,7 +34,7 @@ def routes_of(view: View, service: Service) -> tuple[Route, ...]:
     return service.settings.routes or labelled(view, service).routes
 
 
-def labelled(view: View, service: Service) -> Labelled:
+def labelled(view: View, service: Service) -> LabelRoutes:
     """Parse the routing labels for other proxies, from the service's labels or else from its container labels."""
     found = _read(service.settings.labels)
     if found != _NOTHING:
@@ -43,9 +43,9 @@ def labelled(view: View, service: Service) -> Labelled:
     return _read(row.spec.container.labels) if row is not None else _NOTHING
 
 
-_NOTHING = Labelled()
+_NOTHING = LabelRoutes()
 
 
 @lru_cache(4096)
-def _read(labels: Pairs) -> Labelled:
+def _read(labels: Pairs) -> LabelRoutes:
     return routes_in(dict(labels)) if labels else _NOTHING

@@ -24,7 +24,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import Tags
 from stackd.manager.ingress.handlers import acme_of
 from stackd.manager.volumes.backups import VolumeBackups
-from stackd.spec.cron import schedule_of
+from stackd.spec.cron import parse_schedule
 from stackd.spec.stack import BackupSettings, Keep
 
 CLUSTER_SCHEDULE, CLUSTER_KEEP = "0 4 * * *", Keep(daily=7, weekly=4)
@@ -111,7 +111,7 @@ class StatusHandlers:
             return None
         known = self._view.cluster.backup if self._view.cluster is not None else None
         schedule = request.backup_schedule or (known.schedule if known is not None else CLUSTER_SCHEDULE)
-        schedule_of(schedule)
+        parse_schedule(schedule)
         target = self._backups.target(request.backup_to or (known.to if known is not None else ""))
         return BackupSettings(schedule=schedule, to=target.name, keep=CLUSTER_KEEP)
 

@@ -24,7 +24,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.deploy.staging import Prepared
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.changes import changed_fields
-from stackd.spec.hiding import without_values
+from stackd.spec.hiding import redact_values
 from stackd.spec.stack import CONTAINER
 
 STEPS_SHOWN = 500
@@ -163,7 +163,7 @@ def _changes(before: View, after: View, old: Service | None, new: Service | None
     old_spec = row.spec if (row := before.specs.get(old.spec)) else None
     new_spec = row.spec if (row := after.specs.get(new.spec)) else None
     if old_spec is not None and not values:
-        old_spec = without_values(old_spec, known=new_spec)
+        old_spec = redact_values(old_spec, known=new_spec)
     changes = (*changed_fields(old.settings, new.settings), *changed_fields(old_spec, new_spec))
     return [ChangeView(field=field, before=was, after=will) for field, was, will in changes]
 

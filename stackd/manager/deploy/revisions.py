@@ -18,7 +18,7 @@ from stackd.gitops.sync import reason_to_hold
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.revisions import revision_view
-from stackd.spec.changes import changed_fields, told_change
+from stackd.spec.changes import changed_fields, summarize_change
 from stackd.spec.mounts import contents_of
 
 SHORTEST_NAME = 4
@@ -170,7 +170,7 @@ def _changes(view: View, old: StackManifest | None, new: StackManifest | None) -
             yield RevisionChangeView(service=scoped, action="create" if name in after else "remove")
             continue
         for change in _changed(view, before[name], after[name]):
-            key, was, will = told_change(*change)
+            key, was, will = summarize_change(*change)
             yield RevisionChangeView(service=scoped, action="update", field=key, before=was, after=will)
     if old is not None and new is not None:
         for kind, one, other in (("configs", old.configs, new.configs), ("secrets", old.secrets, new.secrets)):

@@ -18,7 +18,7 @@ from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import FileKeeper
 from stackd.security.keys import Purpose
 from stackd.security.sops.file import EncryptedFile
-from stackd.spec.encrypted import parted
+from stackd.spec.encrypted import split_key
 from stackd.spec.files import MAX_SECRET_BYTES
 from stackd.spec.nodes import nearest
 from stackd.spec.stack import SecretSpec, StackSpec
@@ -52,7 +52,7 @@ class SecretFiles:
                 data = self._remembered(secret) if secret.encrypted else secret.data
                 secrets.append(msgspec.structs.replace(secret, data=data, encrypted=""))
             except StackdError as error:
-                place = error.position or Position(parted(secret.encrypted)[0])
+                place = error.position or Position(split_key(secret.encrypted)[0])
                 problems.append(Problem(error.code, error.message, place, error.hint))
         return msgspec.structs.replace(stack, secrets=tuple(secrets))
 
@@ -84,7 +84,7 @@ def identities(keys: Iterable[FileKey], keeper: FileKeeper) -> tuple[str, ...]:
 
 
 def _content(secret: SecretSpec, identities: Sequence[str]) -> bytes:
-    path, value = parted(secret.encrypted)
+    path, value = split_key(secret.encrypted)
     file = EncryptedFile(secret.data, path)
     key = file.data_key(identities)
     if key is None:

@@ -15,8 +15,8 @@ from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import Approval, Wait, WaitReason
 from stackd.engine.state.view import View
-from stackd.gitops.settings import Settings, StackRules
-from stackd.gitops.windows import opening
+from stackd.gitops.settings import SourceSettings, StackRules
+from stackd.gitops.windows import next_opening
 
 
 class Share(NamedTuple):
@@ -27,7 +27,9 @@ class Share(NamedTuple):
     waits: tuple[Wait, ...] = ()
 
 
-def share_of(view: View, source: str, label: str, settings: Settings, wanted: Share, now: Instant) -> Share | tuple[Wait, ...]:
+def share_of(
+    view: View, source: str, label: str, settings: SourceSettings, wanted: Share, now: Instant
+) -> Share | tuple[Wait, ...]:
     """Return the part of commit `label` that may be deployed now, or only the waits if nothing may be deployed."""
     latest = latest_of(view, source)
     owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
@@ -39,7 +41,7 @@ def share_of(view: View, source: str, label: str, settings: Settings, wanted: Sh
     waits = tuple(
         wait
         for name, file in sorted(changed.items())
-        if (wait := wait_of(name, settings.of(name, file), approval, now)) is not None
+        if (wait := wait_of(name, settings.rules_for(name, file), approval, now)) is not None
     )
     waiting = {wait.stack for wait in waits}
     if not waits:
@@ -54,7 +56,7 @@ def wait_of(stack: str, rules: StackRules, approval: Approval | None, now: Insta
     """Return the reason why a stack's changes must wait, or None. `approval` is the commit's approval, if any."""
     if rules.needs_approval and approval is None:
         return Wait(stack=stack, reason=WaitReason.APPROVAL)
-    opens = now if approval is not None and approval.at_once else opening(rules.windows, now)
+    opens = now if approval is not None and approval.at_once else next_opening(rules.windows, now)
     return None if opens == now else Wait(stack=stack, reason=WaitReason.WINDOW, until=opens or Instant(0))
 
 

@@ -9,7 +9,7 @@ from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource
 from stackd.engine.admit.sources import UNAPPROVED, WAITING, patience_for
 from stackd.engine.state.manifest import manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
-from stackd.gitops.runner import Deployed
+from stackd.gitops.runner import DeployResult
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import FileKeeper
 from stackd.manager.core.writer import Writer
@@ -18,7 +18,7 @@ from stackd.manager.deploy.sops import SecretFiles
 from stackd.manager.deploy.staging import Prepared, Preparing, deploy
 from stackd.manager.sources.approvals import Share, share_of
 from stackd.spec.mounts import contents_of
-from stackd.spec.places import Place, places_of
+from stackd.spec.places import KeyPosition, key_positions
 
 MOUNTS_CONTENTS = 4
 """Feature level at which managers start to store mounted content."""
@@ -59,17 +59,17 @@ class Proposals:
 
     async def deploy(
         self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], now: Instant, *, adopt: bool = False
-    ) -> Deployed:
+    ) -> DeployResult:
         if code := patience_for(self._writer.view.sources.get(source), snapshot.label):
             waits = (Wait(stack="", reason=WaitReason.APPROVAL),) if code == UNAPPROVED else ()
-            return Deployed(_waiting(code), waits)  # skip preparing a commit that must wait
+            return DeployResult(_waiting(code), waits)  # skip preparing a commit that must wait
         specs = self._files.opened(stack.spec for stack in snapshot.stacks)
         owners = [Owner(source=source, file=stack.file) for stack in snapshot.stacks]
         prepared = await self._tags.settled(self._preparing.prepare(zip(specs, owners, strict=True)))
         view = self._writer.view
         share = share_of(view, source, snapshot.label, snapshot.settings, Share(prepared.manifests, prune), now)
         if not isinstance(share, Share):
-            return Deployed(_waiting(WAITING), share)
+            return DeployResult(_waiting(WAITING), share)
         command = DeployRevision(
             label=snapshot.label,
             source=source,
@@ -84,7 +84,7 @@ class Proposals:
             reverts=snapshot.settings.reverts and self._level() >= KNOWS_REVERTS,
         )
         await self._secure(self._new_contents(prepared))
-        return Deployed(await deploy(self._writer, prepared, command), share.waits)
+        return DeployResult(await deploy(self._writer, prepared, command), share.waits)
 
     def _level(self) -> int:
         cluster = self._writer.view.cluster
@@ -99,12 +99,12 @@ class Proposals:
             return set()
         return {content for row in prepared.specs if row.digest not in view.specs for content in contents_of(row.spec)}
 
-    def _places(self, snapshot: SourceSnapshot, prepared: Prepared) -> Iterator[Place]:
+    def _places(self, snapshot: SourceSnapshot, prepared: Prepared) -> Iterator[KeyPosition]:
         """Yield the file positions of the stacks that differ from their stored manifests."""
         view = self._writer.view
         for stack, manifest in zip(snapshot.stacks, prepared.manifests, strict=True):
             if manifest_of(manifest).digest not in view.manifests:
-                yield from places_of(stack.spec, stack.sources.position, lambda name: view.service_named(name) is None)
+                yield from key_positions(stack.spec, stack.sources.position, lambda name: view.service_named(name) is None)
 
     def last_seen(self, source: str) -> str:
         status = self._writer.view.source_statuses.get(source)

@@ -25,8 +25,8 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.values import SealedCredentials, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.credentials import HOOK, NO_CREDENTIALS, Credentials, check_credentials
-from stackd.gitops.remote import Remote, checked_path, checked_ref, checked_remote
-from stackd.gitops.signatures import checked_signers
+from stackd.gitops.remote import Remote, validate_path, validate_ref, validate_remote
+from stackd.gitops.signatures import validate_signers
 from stackd.manager.core.interfaces import FileKeeper, SecretKeeper
 
 SHORTEST_INTERVAL = Duration(1 * SECOND)
@@ -91,19 +91,19 @@ class SourceDesk:
             hint = "pass --git URL, or for a directory run `stackd up DIR` on the node that has it"
             raise Refused("source.git.needed", "a git repository URL is required", hint=hint)
         base = before or Source(name=request.name, kind=SourceKind.GIT, location="")
-        remote = checked_remote(base.location if request.git is None else request.git, allow_local=not caller.address)
+        remote = validate_remote(base.location if request.git is None else request.git, allow_local=not caller.address)
         source = msgspec.structs.replace(
             base,
             kind=SourceKind.GIT,
             node="",
             location=remote.url,
-            ref=base.ref if request.ref is None else checked_ref(request.ref),
-            path=base.path if request.path is None else checked_path(request.path),
+            ref=base.ref if request.ref is None else validate_ref(request.ref),
+            path=base.path if request.path is None else validate_path(request.path),
             interval_ns=base.interval_ns if request.interval_ns is None else _checked_interval(request.interval_ns),
             allowed=None if request.default_allowed else base.allowed if request.allowed is None else request.allowed,
             credentials=self._credentials(request, before, remote),
             needs_approval=base.needs_approval if request.needs_approval is None else request.needs_approval,
-            signers=base.signers if request.signers is None else checked_signers(request.signers),
+            signers=base.signers if request.signers is None else validate_signers(request.signers),
             reverts=base.reverts if request.reverts is None else request.reverts,
         )
         await self._carry_out(PutSource(source=source, principal=caller.principal, new=request.new, with_credentials=True))

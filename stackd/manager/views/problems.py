@@ -19,7 +19,7 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState, RolloutState, WaitReason
 from stackd.engine.state.view import View
-from stackd.gitops.advice import advice_on_git
+from stackd.gitops.advice import hint_for_git_error
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.hints import advice_on, advice_on_node, told
 from stackd.manager.views.placement import change_for
@@ -277,7 +277,7 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         yield problem("suspended", KNOW, f"source {source.name} is suspended", why, then)
         return
     if source.error:
-        then = advice_on_git(source.name, source.error_code, source.error) or "fix the error in the source"
+        then = hint_for_git_error(source.name, source.error_code, source.error) or "fix the error in the source"
         if source.error_code.startswith("spec."):
             then = "fix the error in the source; run `stackd validate` to list all errors"
         what, effect = f"source {source.name} cannot be synced", "running services are not affected"

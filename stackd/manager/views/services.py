@@ -19,7 +19,7 @@ from stackd.manager.views.problems import Troubles, service_problem
 from stackd.manager.views.replica_counts import wanted_tasks
 from stackd.manager.views.tasks import port_view
 from stackd.spec.changes import as_json
-from stackd.spec.hiding import without_values
+from stackd.spec.hiding import redact_values
 from stackd.spec.stack import TaskSpec
 
 
@@ -89,4 +89,4 @@ def _ports(view: View, spec: TaskSpec, running: Iterable[Task]) -> Iterator[Port
 def spec_json(view: View, digest: SpecDigest, *, values: bool = True) -> Any:
     """Return a task spec as JSON values, with secrets as names and digests. Without `values`, hide passwords elsewhere too."""
     row = view.specs.get(digest)
-    return as_json(row.spec if values else without_values(row.spec)) if row else None
+    return as_json(row.spec if values else redact_values(row.spec)) if row else None

@@ -18,7 +18,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
-from stackd.spec.cron import next_after, schedule_of, zone_of
+from stackd.spec.cron import load_time_zone, next_after, parse_schedule
 from stackd.spec.stack import BackupSettings
 
 RETRY_NS = (5 * MINUTE, HOUR)
@@ -55,7 +55,7 @@ def due_at(copy: Volume, settings: BackupSettings) -> Instant | None:
 def next_due(settings: BackupSettings, since: Instant, backup: VolumeBackup | None) -> Instant | None:
     """Return when the next backup is due for data that has existed since `since`, or None if the schedule never fires."""
     last = max(since, backup.at) if backup is not None else since
-    due = next_after(schedule_of(settings.schedule), zone_of(settings.time_zone), last)
+    due = next_after(parse_schedule(settings.schedule), load_time_zone(settings.time_zone), last)
     if due is None or backup is None or backup.failed_at <= last:
         return due
     shortest, longest = RETRY_NS

@@ -6,23 +6,23 @@ from collections.abc import Iterator, Mapping
 
 from stackd.spec.document import ServiceDocument, StackDocument
 from stackd.spec.nodes import nearest
-from stackd.spec.placed import PlacedProblems
+from stackd.spec.placed import PathProblems
 
 
-def check_dependencies(document: StackDocument, problems: PlacedProblems) -> None:
+def check_dependencies(document: StackDocument, problems: PathProblems) -> None:
     services = document.services
     for service in services.values():
-        for name, said in service.depends_on.items():
-            if name not in services and (said is None or said.required):
-                _report_undefined(service, name, document, problems, is_short=said is None)
-    for circle in _circles(services):
-        path = f"services.{circle[0]}.depends_on"
-        message = f"dependency cycle between services: {' -> '.join((*circle, circle[0]))}"
+        for name, dependency in service.depends_on.items():
+            if name not in services and (dependency is None or dependency.required):
+                _report_undefined(service, name, document, problems, is_short=dependency is None)
+    for cycle in _find_cycles(services):
+        path = f"services.{cycle[0]}.depends_on"
+        message = f"dependency cycle between services: {' -> '.join((*cycle, cycle[0]))}"
         problems.key_error("spec.dependency.cycle", message, path, "remove one of these dependencies")
 
 
 def _report_undefined(
-    service: ServiceDocument, name: str, document: StackDocument, problems: PlacedProblems, *, is_short: bool
+    service: ServiceDocument, name: str, document: StackDocument, problems: PathProblems, *, is_short: bool
 ) -> None:
     """Report a dependency on an undefined service.
 
@@ -41,23 +41,23 @@ def _report_undefined(
         problems.key_error("spec.reference.undefined", message, f"{path}.{name}", hint)
 
 
-def _circles(services: Mapping[str, ServiceDocument]) -> Iterator[tuple[str, ...]]:
+def _find_cycles(services: Mapping[str, ServiceDocument]) -> Iterator[tuple[str, ...]]:
     """Yield disjoint dependency cycles, each starting with its alphabetically first service."""
-    left = {name: [other for other in service.depends_on if other in services] for name, service in services.items()}
-    while left := _without_free(left):
-        circle = _walk(min(left), left)
-        first = circle.index(min(circle))
-        yield (*circle[first:], *circle[:first])
-        left = {name: others for name, others in left.items() if name not in circle}
+    remaining = {name: [other for other in service.depends_on if other in services] for name, service in services.items()}
+    while remaining := _remove_acyclic(remaining):
+        cycle = _walk(min(remaining), remaining)
+        first = cycle.index(min(cycle))
+        yield (*cycle[first:], *cycle[:first])
+        remaining = {name: others for name, others in remaining.items() if name not in cycle}
 
 
-def _without_free(left: Mapping[str, list[str]]) -> dict[str, list[str]]:
+def _remove_acyclic(remaining: Mapping[str, list[str]]) -> dict[str, list[str]]:
     """Repeatedly remove services without dependencies. Only cycles and the services that depend on them remain."""
     dependents: dict[str, list[str]] = {}
-    counts = dict.fromkeys(left, 0)
-    for name, others in left.items():
+    counts = dict.fromkeys(remaining, 0)
+    for name, others in remaining.items():
         for other in others:
-            if other in left:
+            if other in remaining:
                 dependents.setdefault(other, []).append(name)
                 counts[name] += 1
     free = [name for name, count in counts.items() if not count]
@@ -66,14 +66,14 @@ def _without_free(left: Mapping[str, list[str]]) -> dict[str, list[str]]:
             counts[name] -= 1
             if not counts[name]:
                 free.append(name)
-    return {name: others for name, others in left.items() if counts[name]}
+    return {name: others for name, others in remaining.items() if counts[name]}
 
 
-def _walk(start: str, left: Mapping[str, list[str]]) -> list[str]:
+def _walk(start: str, remaining: Mapping[str, list[str]]) -> list[str]:
     """Follow dependencies from `start` until a service repeats, and return that cycle."""
-    way = [start]
+    chain = [start]
     while True:
-        following = next(other for other in left[way[-1]] if other in left)
-        if following in way:
-            return way[way.index(following) :]
-        way.append(following)
+        following = next(other for other in remaining[chain[-1]] if other in remaining)
+        if following in chain:
+            return chain[chain.index(following) :]
+        chain.append(following)

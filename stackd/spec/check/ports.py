@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 
 from stackd.spec.deploy import mode_of, settings_of
 from stackd.spec.document import Located, PortDocument, ServiceDocument
-from stackd.spec.placed import PlacedProblems
+from stackd.spec.placed import PathProblems
 from stackd.spec.stack import EVERY_IPV4, EndpointMode, PublishMode, ServiceMode, UpdateConfig, UpdateOrder
 
 
-def check_ports(services: Iterable[ServiceDocument], problems: PlacedProblems) -> None:
+def check_ports(services: Iterable[ServiceDocument], problems: PathProblems) -> None:
     checker = _Checker(problems)
     publishing = [service for service in services if service.ports]
     for service in sorted(publishing, key=lambda service: problems.place(service.path)):
@@ -22,7 +22,7 @@ def check_ports(services: Iterable[ServiceDocument], problems: PlacedProblems) -
 
 
 class _Checker:
-    def __init__(self, problems: PlacedProblems) -> None:
+    def __init__(self, problems: PathProblems) -> None:
         self._problems = problems
         self._taken: dict[tuple[int, str, str], _Listeners] = {}
 
@@ -31,48 +31,48 @@ class _Checker:
 
         Different services may publish the same host-mode port; their tasks then run on different nodes (semantics 27).
         """
-        for said in service.ports:
-            port = said.value
+        for located in service.ports:
+            port = located.value
             if not port.published:
                 continue
             earlier = self._earlier(service, port)
             if earlier is not None:
-                self._duplicate(service, said, earlier)
-            for address in {_ANYONE, _address(port)}:
-                self._taken.setdefault((port.published, _protocol(port), address), _Listeners()).add(service, said)
+                self._duplicate(service, located, earlier)
+            for address in {_ANY_ADDRESS, _address(port)}:
+                self._taken.setdefault((port.published, _protocol(port), address), _Listeners()).add(service, located)
 
     def _earlier(self, service: ServiceDocument, port: PortDocument) -> _Listener | None:
         """Return an earlier listener that conflicts with `port`. A port on all addresses conflicts with every address."""
         wanted = _address(port)
-        for address in (wanted, "") if wanted else (_ANYONE,):
+        for address in (wanted, "") if wanted else (_ANY_ADDRESS,):
             listeners = self._taken.get((port.published, _protocol(port), address))
-            found = listeners.excluding(service, port) if listeners else None
+            found = listeners.find_conflict(service, port) if listeners else None
             if found is not None:
                 return found
         return None
 
-    def _duplicate(self, service: ServiceDocument, said: Located[PortDocument], earlier: _Listener) -> None:
-        port = said.value
+    def _duplicate(self, service: ServiceDocument, located: Located[PortDocument], earlier: _Listener) -> None:
+        port = located.value
         owner = "this service" if earlier.service is service else f'the service "{earlier.service.name}"'
-        line = f" on line {self._problems.line(earlier.said)}"
-        message = f"{said.path}: port {port.published}/{_protocol(port)} is already published by {owner}{line}"
-        self._problems.error_at("spec.port.duplicate", message, said, "publish a different port")
+        line = f" on line {self._problems.line(earlier.port)}"
+        message = f"{located.path}: port {port.published}/{_protocol(port)} is already published by {owner}{line}"
+        self._problems.error_at("spec.port.duplicate", message, located, "publish a different port")
 
     def check_endpoint_mode(self, service: ServiceDocument) -> None:
         """Reject ingress-mode ports with `endpoint_mode: dnsrr`, which has no virtual IP to route them to (semantics 27)."""
         if service.deploy.endpoint_mode.lower() != EndpointMode.DNSRR:
             return
-        for said in service.ports:
-            if _is_ingress(said.value):
-                message = f"{said.path}: cannot publish a port in ingress mode with endpoint_mode: dnsrr"
+        for located in service.ports:
+            if _is_ingress(located.value):
+                message = f"{located.path}: cannot publish a port in ingress mode with endpoint_mode: dnsrr"
                 self._problems.error_at(
-                    "spec.port.dnsrr", message, said, "publish the port with mode: host, or use endpoint_mode: vip"
+                    "spec.port.dnsrr", message, located, "publish the port with mode: host, or use endpoint_mode: vip"
                 )
                 return
 
     def check_order(self, service: ServiceDocument) -> None:
         """Reject start-first updates for a global service with a fixed host-mode port, since no node has that port free."""
-        fixed = next((said for said in service.ports if said.value.published and not _is_ingress(said.value)), None)
+        fixed = next((located for located in service.ports if located.value.published and not _is_ingress(located.value)), None)
         if fixed is None or mode_of(service) is not ServiceMode.GLOBAL:
             return
         for path, update in _updates(service):
@@ -86,7 +86,7 @@ class _Checker:
         Only one task per node can use the port, so extra replicas and start-first updates would stay pending on a single node.
         Port 0 is assigned per task and never conflicts.
         """
-        fixed = next((said for said in service.ports if said.value.published and not _is_ingress(said.value)), None)
+        fixed = next((located for located in service.ports if located.value.published and not _is_ingress(located.value)), None)
         if fixed is None or mode_of(service) is not ServiceMode.REPLICATED:
             return
         replicas, port = settings_of(service).replicas, fixed.value.published
@@ -116,14 +116,14 @@ def _protocol(port: PortDocument) -> str:
     return port.protocol or "tcp"
 
 
-_ANYONE = "*"
+_ANY_ADDRESS = "*"
 """Pseudo-address that collects all listeners on a port. A new listener on all addresses conflicts with any of them."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Listener:
     service: ServiceDocument
-    said: Located[PortDocument]
+    port: Located[PortDocument]
 
 
 @dataclass(slots=True)
@@ -134,14 +134,14 @@ class _Listeners:
     ingress: _Listener | None = None
     of_service: dict[str, _Listener] = field(default_factory=dict)
 
-    def add(self, service: ServiceDocument, said: Located[PortDocument]) -> None:
-        listener = _Listener(service, said)
+    def add(self, service: ServiceDocument, located: Located[PortDocument]) -> None:
+        listener = _Listener(service, located)
         self.first = self.first or listener
-        if _is_ingress(said.value):
+        if _is_ingress(located.value):
             self.ingress = self.ingress or listener
         self.of_service.setdefault(service.name, listener)
 
-    def excluding(self, service: ServiceDocument, port: PortDocument) -> _Listener | None:
+    def find_conflict(self, service: ServiceDocument, port: PortDocument) -> _Listener | None:
         """Return a listener that conflicts with `port` of `service`, if any."""
         if _is_ingress(port):
             return self.first

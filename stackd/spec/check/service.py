@@ -12,26 +12,26 @@ from stackd.spec.constraints import Attribute
 from stackd.spec.deploy import GLOBAL_MODES, JOB_MODES, limits_of, mode_of, reservations_of, settings_of
 from stackd.spec.document import BuildDocument, HealthcheckDocument, Located, PlacementDocument, ServiceDocument
 from stackd.spec.nodes import shortened
-from stackd.spec.placed import PlacedProblems
+from stackd.spec.placed import PathProblems
 from stackd.spec.stack import SECRETS_FOLDER, ServiceMode, UpdateOrder
 
 
-def check_service(service: ServiceDocument, problems: PlacedProblems) -> None:
+def check_service(service: ServiceDocument, problems: PathProblems) -> None:
     checker = _Checker(service, problems)
     checker.check_image()
     checker.check_mode()
     checker.check_update()
-    checker.check_room()
+    checker.check_max_replicas_per_node()
     checker.check_resources()
     if service.healthcheck is not None:
         checker.check_healthcheck(service.healthcheck)
     checker.check_targets()
     checker.check_templates()
-    checker.check_words()
+    checker.check_command_arguments()
 
 
 class _Checker:
-    def __init__(self, service: ServiceDocument, problems: PlacedProblems) -> None:
+    def __init__(self, service: ServiceDocument, problems: PathProblems) -> None:
         self._service = service
         self._problems = problems
         self._path = service.path
@@ -65,26 +65,28 @@ class _Checker:
     def check_update(self) -> None:
         """Warn if an update would stop all replicas at once, which defeats the purpose of having several."""
         settings = settings_of(self._service)
-        said = self._service.deploy.update_config
-        if said is None or said.parallelism is None or settings.update.order is UpdateOrder.START_FIRST:
+        item = self._service.deploy.update_config
+        if item is None or item.parallelism is None or settings.update.order is UpdateOrder.START_FIRST:
             return
-        at_once = said.parallelism or settings.replicas
+        at_once = item.parallelism or settings.replicas
         if 1 < settings.replicas <= at_once and mode_of(self._service) not in JOB_MODES:
             path = f"{self._path}.deploy.update_config.parallelism"
             message = f"{path}: an update stops all {settings.replicas} tasks at once"
             hint = f"set parallelism to at most {settings.replicas - 1}, or use order: start-first"
             self._problems.warning("spec.update.outage", message, path, hint)
 
-    def check_room(self) -> None:
+    def check_max_replicas_per_node(self) -> None:
         """Warn if a service pinned to one node has no room there for its replicas or for a start-first update."""
         placement, settings = self._service.deploy.placement, settings_of(self._service)
-        room, path = placement.max_replicas_per_node, f"{self._path}.deploy"
-        if not room or mode_of(self._service) is not ServiceMode.REPLICATED or not _is_pinned(placement):
+        max_per_node, path = placement.max_replicas_per_node, f"{self._path}.deploy"
+        if not max_per_node or mode_of(self._service) is not ServiceMode.REPLICATED or not _is_pinned(placement):
             return
-        if settings.replicas > room:
-            message = f"{path}: the constraints match only one node, which can run {room} of the {settings.replicas} tasks"
+        if settings.replicas > max_per_node:
+            message = (
+                f"{path}: the constraints match only one node, which can run {max_per_node} of the {settings.replicas} tasks"
+            )
             self._problems.warning("spec.placement.room", message, f"{path}.replicas", "increase max_replicas_per_node")
-        elif settings.replicas == room and settings.update.order is UpdateOrder.START_FIRST:
+        elif settings.replicas == max_per_node and settings.update.order is UpdateOrder.START_FIRST:
             message = f"{path}: the constraints match only one node, which has no room for a new task during an update"
             hint = "use order: stop-first, or increase max_replicas_per_node"
             self._problems.warning("spec.placement.room", message, f"{path}.update_config.order", hint)
@@ -99,72 +101,72 @@ class _Checker:
             if limit and amount > limit:
                 message = f"{path}: the {name} reservation exceeds the limit"
                 self._problems.key_error("spec.resources.exceeded", message, path, "raise the limit or lower the reservation")
-        said = self._service.deploy.resources.limits
-        if said is not None and said.pids and self._service.pids_limit not in (0, said.pids):
+        item = self._service.deploy.resources.limits
+        if item is not None and item.pids and self._service.pids_limit not in (0, item.pids):
             message = f"{self._path}.pids_limit conflicts with {path}.limits.pids"
             self._problems.error("spec.resources.conflict", message, f"{self._path}.pids_limit", "remove one of them")
 
-    def check_healthcheck(self, said: HealthcheckDocument) -> None:
+    def check_healthcheck(self, item: HealthcheckDocument) -> None:
         """Check the health check. Docker Engine rejects durations below 1 ms, except 0 for the default (semantics 27)."""
         path = f"{self._path}.healthcheck"
-        if said.disable and said.test and said.test != ("NONE",):
+        if item.disable and item.test and item.test != ("NONE",):
             message = f"{path} sets both test and disable"
             self._problems.key_error("spec.healthcheck.bad", message, f"{path}.disable", "remove one of them")
         for name in ("interval", "timeout", "start_period", "start_interval"):
-            if 0 < (getattr(said, name) or 0) < MILLISECOND:
+            if 0 < (getattr(item, name) or 0) < MILLISECOND:
                 at = f"{path}.{name}"
                 self._problems.error("spec.value.range", f"{at} must be at least 1ms", at, "use 0s for the default")
 
     def check_targets(self) -> None:
         """Report mounts, configs and secrets that have the same target path in the container."""
         seen: dict[str, str] = {}
-        for said, target in self._placed():
+        for item, target in self._targets():
             if target in seen:
-                message = f"{said.path}: the target {target} is already used by {seen[target]}"
-                self._problems.error_at("spec.mount.duplicate", message, said, "use a different target")
-            seen.setdefault(target, said.path)
+                message = f"{item.path}: the target {target} is already used by {seen[target]}"
+                self._problems.error_at("spec.mount.duplicate", message, item, "use a different target")
+            seen.setdefault(target, item.path)
 
-    def _placed(self) -> list[tuple[Located[object], str]]:
+    def _targets(self) -> list[tuple[Located[object], str]]:
         service = self._service
-        named: list[tuple[Located[object], str]] = [(said, said.value.target) for said in service.volumes]
-        named += [(said, _beneath("/", said.value.target or said.value.source)) for said in service.configs]
-        named += [(said, _beneath(SECRETS_FOLDER, said.value.target or said.value.source)) for said in service.secrets]
-        placed = [(said, normal) for said, target in named if (normal := _normal(target))]
-        taken = {target for _, target in placed}
+        named: list[tuple[Located[object], str]] = [(item, item.value.target) for item in service.volumes]
+        named += [(item, _absolute_target("/", item.value.target or item.value.source)) for item in service.configs]
+        named += [(item, _absolute_target(SECRETS_FOLDER, item.value.target or item.value.source)) for item in service.secrets]
+        targets = [(item, normal) for item, target in named if (normal := _normal(target))]
+        taken = {target for _, target in targets}
         for index, text in enumerate(service.tmpfs):
             path = f"{self._path}.tmpfs.{index}"
             if (target := _normal(text.partition(":")[0])) in taken and target:
                 self._problems.error(
                     "spec.mount.duplicate", f"{path}: the target {target} is already in use", path, "use a different target"
                 )
-        return placed
+        return targets
 
     def check_templates(self) -> None:
         """Check the templates in environment values, the hostname and mounts (semantics 25)."""
         check_template(self._service.hostname, f"{self._path}.hostname", self._problems)
         for name, value in self._service.environment.items():
             check_template(value or "", f"{self._path}.environment.{name}", self._problems, files=True)
-        for said in self._service.volumes:
+        for item in self._service.volumes:
             try:
-                templating.check_setting(said.value.source)
-                templating.check_setting(said.value.target)
+                templating.check_setting(item.value.source)
+                templating.check_setting(item.value.target)
             except StackdError as error:
-                self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint)
+                self._problems.error_at(error.code, f"{item.path}: {error.message}", item, error.hint)
 
-    def check_words(self) -> None:
+    def check_command_arguments(self) -> None:
         """Warn about a command in list form whose arguments are probably split incorrectly."""
         test = self._service.healthcheck.test if self._service.healthcheck else ()
         commands = {"entrypoint": self._service.entrypoint, "healthcheck.test": test[1:] if test[:1] == ("CMD",) else ()}
         if not self._service.entrypoint:
             commands["command"] = self._service.command
-        for name, words in commands.items():
+        for name, args in commands.items():
             path = f"{self._path}.{name}"
-            if words and _LINE.fullmatch(words[0]):
-                message = f'{path}: "{shortened(words[0])}" is treated as a single argument, including its spaces'
+            if args and _LINE.fullmatch(args[0]):
+                message = f'{path}: "{shortened(args[0])}" is treated as a single argument, including its spaces'
                 hint = "make each argument a list item, or write the command as a string"
                 self._problems.warning("spec.command.word", message, path, hint)
-            elif _drops_words(words):
-                message = f'{path}: the shell runs only "{shortened(words[2])}" and ignores the remaining arguments'
+            elif _ignores_arguments(args):
+                message = f'{path}: the shell runs only "{shortened(args[2])}" and ignores the remaining arguments'
                 self._problems.warning(
                     "spec.command.word", message, path, "pass the whole command as a single argument after -c"
                 )
@@ -176,10 +178,10 @@ _LINE = re.compile(r"[\w./-]+\s+\S.*", re.DOTALL)
 _SHELLS = frozenset({"sh", "bash", "ash", "dash", "zsh"})
 
 
-def _drops_words(words: tuple[str, ...]) -> bool:
+def _ignores_arguments(args: tuple[str, ...]) -> bool:
     """Return True for `sh -c WORD ARG...`, where the shell only puts the extra arguments in $0, $1 and so on."""
-    is_shell = len(words) > 3 and words[0].rpartition("/")[2] in _SHELLS and words[1] == "-c"
-    return is_shell and re.fullmatch(r"[\w./-]+", words[2]) is not None
+    is_shell = len(args) > 3 and args[0].rpartition("/")[2] in _SHELLS and args[1] == "-c"
+    return is_shell and re.fullmatch(r"[\w./-]+", args[2]) is not None
 
 
 def _is_pinned(placement: PlacementDocument) -> bool:
@@ -188,7 +190,7 @@ def _is_pinned(placement: PlacementDocument) -> bool:
     return any(constraints.canonical(text).startswith(pinning) for text in placement.constraints)
 
 
-def _beneath(folder: str, target: str) -> str:
+def _absolute_target(folder: str, target: str) -> str:
     return target if target.startswith("/") else f"{folder}/{target}"
 
 

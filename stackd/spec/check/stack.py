@@ -14,10 +14,10 @@ from stackd.spec.check.template import check_template
 from stackd.spec.check.volumes import check_volumes
 from stackd.spec.document import FileObjectDocument, PoolDocument, StackDocument, VolumeDocument
 from stackd.spec.names import Named, name_of, scoped
-from stackd.spec.placed import PlacedProblems
+from stackd.spec.placed import PathProblems
 
 
-def check(document: StackDocument, stack: str, problems: PlacedProblems) -> None:
+def check(document: StackDocument, stack: str, problems: PathProblems) -> None:
     """Report conflicts within and between the services of the stack named `stack`."""
     if not document.services and not problems.form_is_wrong:
         _report_no_services(document, problems)
@@ -45,7 +45,7 @@ def check(document: StackDocument, stack: str, problems: PlacedProblems) -> None
             _check_template_driver(f"{section}.{key}", item, problems)
 
 
-def _report_no_services(document: StackDocument, problems: PlacedProblems) -> None:
+def _report_no_services(document: StackDocument, problems: PathProblems) -> None:
     message = "the stack has no services"
     hint = "add a service, such as services: {web: {image: nginx}}; to remove the stack, delete its file"
     if document.inactive:
@@ -54,14 +54,14 @@ def _report_no_services(document: StackDocument, problems: PlacedProblems) -> No
     problems.key_error("spec.services.missing", message, "services", hint)
 
 
-def _check_scoped_name(stack: str, service: str, problems: PlacedProblems) -> None:
+def _check_scoped_name(stack: str, service: str, problems: PathProblems) -> None:
     name = scoped(stack, service)
     if stack and len(name) > shorthand.MAX_NAME:
         message = f'the full service name "{name}" is longer than {shorthand.MAX_NAME} characters'
         problems.key_error("spec.name.bad", message, f"services.{service}", "use a shorter name")
 
 
-def _check_names(stack: str, section: str, items: Mapping[str, Named], problems: PlacedProblems) -> None:
+def _check_names(stack: str, section: str, items: Mapping[str, Named], problems: PathProblems) -> None:
     """Report two objects of the same kind that would have the same name in the cluster."""
     first: dict[str, str] = {}
     for key, item in items.items():
@@ -73,7 +73,7 @@ def _check_names(stack: str, section: str, items: Mapping[str, Named], problems:
             )
 
 
-def _check_pool(path: str, pool: PoolDocument, problems: PlacedProblems) -> None:
+def _check_pool(path: str, pool: PoolDocument, problems: PathProblems) -> None:
     """Check that an IPAM pool's gateway and IP range are inside its subnet (semantics 27)."""
     try:
         subnet = ipaddress.ip_network(pool.subnet, strict=False) if pool.subnet else None
@@ -97,14 +97,14 @@ def _is_within(inner: _Network, outer: _Network) -> bool:
     return inner.version == outer.version and inner.network_address in outer and inner.broadcast_address in outer
 
 
-def _check_volume(path: str, volume: VolumeDocument, problems: PlacedProblems) -> None:
+def _check_volume(path: str, volume: VolumeDocument, problems: PathProblems) -> None:
     """Check the templates in a volume's labels and driver options (semantics 25)."""
     for section, values in (("labels", volume.labels), ("driver_opts", volume.driver_opts)):
         for name, text in values.items():
             check_template(text, f"{path}.{section}.{name}", problems)
 
 
-def _check_template_driver(path: str, item: FileObjectDocument, problems: PlacedProblems) -> None:
+def _check_template_driver(path: str, item: FileObjectDocument, problems: PathProblems) -> None:
     if item.template_driver not in ("", templating.DRIVER):
         message = f'{path}: unknown template driver "{item.template_driver}"'
         at = f"{path}.template_driver"

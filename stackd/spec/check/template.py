@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from stackd.base.errors import StackdError
 from stackd.spec import templating
-from stackd.spec.placed import PlacedProblems
+from stackd.spec.placed import PathProblems
 
 
-def check_template(text: str, path: str, problems: PlacedProblems, *, files: bool = False) -> None:
+def check_template(text: str, path: str, problems: PathProblems, *, files: bool = False) -> None:
     """Report an error if the setting at `path` contains a template that cannot be rendered."""
     try:
         templating.check_setting(text, files=files)

@@ -6,27 +6,27 @@ import base64
 from collections.abc import Mapping
 
 from stackd.spec.contents import Contents
-from stackd.spec.docker.body import Body, labels, said
+from stackd.spec.docker.body import Body, labels, omit_empty
 from stackd.spec.docker.service import ServiceBodies
 from stackd.spec.document import FileObjectDocument, NetworkDocument, StackDocument
 from stackd.spec.names import name_of
-from stackd.spec.placed import PlacedProblems
+from stackd.spec.placed import PathProblems
 from stackd.spec.problems import Problems
 from stackd.spec.resolve.links import DEFAULT_NETWORK, networks_of
 from stackd.spec.resolve.stack import stack_name
 from stackd.spec.sourcemap import SourceMap
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 
 
 def docker_bodies(
-    document: StackDocument, around: Surroundings, sources: SourceMap, problems: Problems
+    document: StackDocument, around: LoadContext, sources: SourceMap, problems: Problems
 ) -> dict[str, list[Body]]:
     """Return the request bodies by kind (`networks`, `secrets`, `configs`, `services`), each list sorted by name.
 
     Errors are added to `problems`. External objects are assumed to exist. Configs and secrets use their names as IDs.
     """
     stack = stack_name(document, around, problems)
-    placed = PlacedProblems(problems, sources)
+    placed = PathProblems(problems, sources)
     contents = Contents(around.files, around.environment, placed, may_be_empty=True)
     services = ServiceBodies(document, stack, around, placed)
     bodies = {
@@ -47,9 +47,9 @@ def _own_networks(document: StackDocument) -> set[str]:
 
 def _network(stack: str, key: str, written: NetworkDocument | None) -> Body:
     network = written or NetworkDocument()
-    pools = [said(Subnet=pool.subnet, Gateway=pool.gateway, IPRange=pool.ip_range) for pool in network.ipam.config]
-    ipam = said(Driver=network.ipam.driver, Config=pools)
-    return said(
+    pools = [omit_empty(Subnet=pool.subnet, Gateway=pool.gateway, IPRange=pool.ip_range) for pool in network.ipam.config]
+    ipam = omit_empty(Driver=network.ipam.driver, Config=pools)
+    return omit_empty(
         Name=name_of(stack, key, network),
         Driver=network.driver or "overlay",
         Options=network.driver_opts or None,
@@ -68,10 +68,10 @@ def _file_objects(stack: str, section: str, items: Mapping[str, FileObjectDocume
 
 
 def _file_object(stack: str, key: str, item: FileObjectDocument, data: bytes) -> Body:
-    return said(
+    return omit_empty(
         Name=name_of(stack, key, item),
         Labels=labels(stack, item.labels),
         Data=base64.b64encode(data).decode(),
-        Driver=said(Name=item.driver, Options=item.driver_opts or None) if item.driver else None,
-        Templating=said(Name=item.template_driver) if item.template_driver else None,
+        Driver=omit_empty(Name=item.driver, Options=item.driver_opts or None) if item.driver else None,
+        Templating=omit_empty(Name=item.template_driver) if item.template_driver else None,
     )

@@ -14,7 +14,7 @@ IMAGE_LABEL = "com.docker.stack.image"
 """Label that holds a service's image as written in the stack file."""
 
 
-def said(**fields: Any) -> Body:
+def omit_empty(**fields: Any) -> Body:
     """Return the non-empty fields. The API treats a missing field as empty.
 
     An empty dict is kept, because the API distinguishes it from a missing object. Pass None to omit it.

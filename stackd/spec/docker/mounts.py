@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from stackd.spec.docker.body import Body, labels, said
+from stackd.spec.docker.body import Body, labels, omit_empty
 from stackd.spec.document import Located, MountDocument, StackDocument
 from stackd.spec.names import name_of
-from stackd.spec.placed import PlacedProblems
-from stackd.spec.resolve.links import Links
+from stackd.spec.placed import PathProblems
+from stackd.spec.resolve.links import ReferenceResolver
 from stackd.spec.stack import MountType
 
 
 class MountBodies:
     """Builds the Docker API mount objects for one stack."""
 
-    def __init__(self, document: StackDocument, stack: str, links: Links, problems: PlacedProblems) -> None:
+    def __init__(self, document: StackDocument, stack: str, links: ReferenceResolver, problems: PathProblems) -> None:
         self._document = document
         self._stack = stack
         self._links = links
@@ -22,7 +22,7 @@ class MountBodies:
     def body(self, said_mount: Located[MountDocument]) -> Body:
         mount = said_mount.value
         self._check_options(said_mount)
-        common = said(
+        common = omit_empty(
             Type=str(mount.type),
             Target=mount.target,
             Source=mount.source,
@@ -40,7 +40,7 @@ class MountBodies:
             case MountType.BIND | MountType.NPIPE:
                 return self._bind(said_mount)
             case MountType.TMPFS if mount.tmpfs is not None:
-                return {"TmpfsOptions": said(SizeBytes=mount.tmpfs.size, Mode=mount.tmpfs.mode)}
+                return {"TmpfsOptions": omit_empty(SizeBytes=mount.tmpfs.size, Mode=mount.tmpfs.mode)}
             case MountType.CLUSTER:
                 return {"ClusterOptions": {}, "Source": self._links.mount(said_mount).source}
             case _:
@@ -51,18 +51,18 @@ class MountBodies:
         source = self._links.host_path(said_mount) if mount.type == MountType.BIND else mount.source
         if mount.bind is None:
             return {"Source": source}
-        options = said(Propagation=mount.bind.propagation, CreateMountpoint=mount.bind.create_host_path)
+        options = omit_empty(Propagation=mount.bind.propagation, CreateMountpoint=mount.bind.create_host_path)
         return {"Source": source, "BindOptions": options}
 
     def _volume(self, said_mount: Located[MountDocument]) -> Body:
         mount = said_mount.value
-        options = said(NoCopy=mount.volume.nocopy, Subpath=mount.volume.subpath) if mount.volume else {}
+        options = omit_empty(NoCopy=mount.volume.nocopy, Subpath=mount.volume.subpath) if mount.volume else {}
         if not self._links.is_defined("volume", mount.source, self._document.volumes, said_mount):
             return {}
         volume = self._document.volumes[mount.source]
         if not volume.external:
             options["Labels"] = labels(self._stack, volume.labels)
-            driver = said(Name=volume.driver, Options=volume.driver_opts or None)
+            driver = omit_empty(Name=volume.driver, Options=volume.driver_opts or None)
             options |= {"DriverConfig": driver} if driver else {}
         return {"Source": name_of(self._stack, mount.source, volume), "VolumeOptions": options}
 

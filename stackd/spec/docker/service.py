@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from stackd.base.errors import StackdError
 from stackd.spec import shorthand
-from stackd.spec.docker.body import IMAGE_LABEL, Body, labels, said
+from stackd.spec.docker.body import IMAGE_LABEL, Body, labels, omit_empty
 from stackd.spec.docker.mounts import MountBodies
 from stackd.spec.document import (
     AmountsDocument,
@@ -21,33 +21,33 @@ from stackd.spec.document import (
     UpdateDocument,
 )
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of, scoped
-from stackd.spec.placed import PlacedProblems
+from stackd.spec.placed import PathProblems
 from stackd.spec.resolve.container import effective_capabilities, environment_of, hosts_of
-from stackd.spec.resolve.links import Links, networks_of
+from stackd.spec.resolve.links import ReferenceResolver, networks_of
 from stackd.spec.stack import ServiceMode
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 
 
 class ServiceBodies:
     """Builds the Docker API service specs for one stack."""
 
-    def __init__(self, document: StackDocument, stack: str, around: Surroundings, problems: PlacedProblems) -> None:
+    def __init__(self, document: StackDocument, stack: str, around: LoadContext, problems: PathProblems) -> None:
         self._document = document
         self._stack = stack
         self._problems = problems
-        self._links = Links(document, stack, around.files.directory, around.environment, problems)
+        self._links = ReferenceResolver(document, stack, around.files.directory, around.environment, problems)
         self._mounts = MountBodies(document, stack, self._links, problems)
 
     def body(self, service: ServiceDocument) -> Body:
         deploy = service.deploy
-        return said(
+        return omit_empty(
             Name=scoped(self._stack, service.name),
             Labels=labels(self._stack, {**deploy.labels, IMAGE_LABEL: service.image}),
             TaskTemplate=self._task(service),
             Mode=self._mode(service),
             UpdateConfig=_update(deploy.update_config),
             RollbackConfig=_update(deploy.rollback_config),
-            EndpointSpec=said(Mode=deploy.endpoint_mode.lower(), Ports=[_port(port.value) for port in service.ports]),
+            EndpointSpec=omit_empty(Mode=deploy.endpoint_mode.lower(), Ports=[_port(port.value) for port in service.ports]),
         )
 
     def _mode(self, service: ServiceDocument) -> Body:
@@ -74,27 +74,27 @@ class ServiceBodies:
         placement = service.deploy.placement
         preferences = [{"Spread": {"SpreadDescriptor": one.spread}} for one in placement.preferences]
         logging = service.logging
-        return said(
+        return omit_empty(
             ContainerSpec=self._container(service),
             Resources=self._resources(service),
             RestartPolicy=self._restart(service),
-            Placement=said(
+            Placement=omit_empty(
                 Constraints=list(placement.constraints), Preferences=preferences, MaxReplicas=placement.max_replicas_per_node
             ),
             Networks=[body for key, one in networks_of(service).items() if (body := self._network(service, key, one))],
-            LogDriver=None if logging is None else said(Name=logging.driver, Options=logging.options or None),
+            LogDriver=None if logging is None else omit_empty(Name=logging.driver, Options=logging.options or None),
         )
 
     def _container(self, service: ServiceDocument) -> Body:
         cap_add, cap_drop = effective_capabilities(service.cap_add, service.cap_drop)
         grace = service.stop_grace_period
-        container = said(
+        container = omit_empty(
             Image=self._image(service),
             Command=list(service.entrypoint),
             Args=list(service.command),
             Hostname=service.hostname,
             Hosts=list(hosts_of(service.extra_hosts)),
-            DNSConfig=said(Nameservers=list(service.dns), Search=list(service.dns_search), Options=list(service.dns_opt))
+            DNSConfig=omit_empty(Nameservers=list(service.dns), Search=list(service.dns_search), Options=list(service.dns_opt))
             or None,
             Healthcheck=self._healthcheck(service.healthcheck, service.path),
             Env=list(environment_of(service)),
@@ -134,7 +134,7 @@ class ServiceBodies:
             self._problems.key_error("spec.image.missing", f"{service.path} has no image", service.path)
             return ""
         self._check(shorthand.image, service.image, path)
-        return shorthand.understood(shorthand.image_with_tag, service.image, service.image)
+        return shorthand.parse_or_default(shorthand.image_with_tag, service.image, service.image)
 
     def _healthcheck(self, check: HealthcheckDocument | None, path: str) -> Body | None:
         if check is None:
@@ -144,7 +144,7 @@ class ServiceBodies:
                 message = f"{path}.healthcheck sets both test and disable"
                 self._problems.key_error("spec.healthcheck.bad", message, f"{path}.healthcheck.disable")
             return {"Test": ["NONE"]}
-        return said(
+        return omit_empty(
             Test=list(check.test),
             Interval=check.interval,
             Timeout=check.timeout,
@@ -160,7 +160,7 @@ class ServiceBodies:
         aliases = list(written.aliases) if written else []
         if found.network not in PREDEFINED_NETWORKS:
             aliases.append(service.name)
-        return said(Target=found.network, Aliases=aliases, DriverOpts=dict(found.driver_options) or None)
+        return omit_empty(Target=found.network, Aliases=aliases, DriverOpts=dict(found.driver_options) or None)
 
     def _references(self, kind: str, references: tuple[Located[ReferenceDocument], ...]) -> list[Body]:
         """Return the service's config or secret references, sorted by object name."""
@@ -211,7 +211,7 @@ class ServiceBodies:
         if service.pids_limit:
             limits = {"Pids": service.pids_limit, **(limits or {})}
         reserved = None if resources.reservations is None else _amounts(resources.reservations)
-        return said(Limits=limits, Reservations=reserved)
+        return omit_empty(Limits=limits, Reservations=reserved)
 
     def _check(self, parse: Callable[[str], object], text: str, path: str) -> None:
         """Report an error at `path` if `parse` rejects `text`."""
@@ -223,24 +223,26 @@ class ServiceBodies:
     def _restart(self, service: ServiceDocument) -> Body | None:
         policy = service.deploy.restart_policy
         if policy is not None:
-            body = said(Condition=policy.condition)
+            body = omit_empty(Condition=policy.condition)
             for name, value in (("Delay", policy.delay), ("MaxAttempts", policy.max_attempts), ("Window", policy.window)):
                 if value is not None:
                     body[name] = value
             return body
         self._check(shorthand.restart, service.restart, f"{service.path}.restart")
-        short = shorthand.understood(shorthand.restart, service.restart, None)
-        return None if short is None else said(Condition=str(short.condition), MaxAttempts=short.max_attempts)
+        short = shorthand.parse_or_default(shorthand.restart, service.restart, None)
+        return None if short is None else omit_empty(Condition=str(short.condition), MaxAttempts=short.max_attempts)
 
 
 def _port(port: PortDocument) -> Body:
-    return said(Protocol=str(port.protocol), TargetPort=port.target, PublishedPort=port.published, PublishMode=str(port.mode))
+    return omit_empty(
+        Protocol=str(port.protocol), TargetPort=port.target, PublishedPort=port.published, PublishMode=str(port.mode)
+    )
 
 
 def _update(update: UpdateDocument | None) -> Body | None:
     if update is None:
         return None
-    body = said(
+    body = omit_empty(
         Delay=update.delay,
         FailureAction=update.failure_action,
         Monitor=update.monitor,
@@ -257,9 +259,11 @@ def _number(value: float) -> float | int:
 
 def _amounts(amounts: AmountsDocument) -> Body:
     named = [one.discrete_resource_spec for one in amounts.generic_resources]
-    return said(
-        NanoCPUs=shorthand.understood(shorthand.nano_cpus, amounts.cpus, 0),
+    return omit_empty(
+        NanoCPUs=shorthand.parse_or_default(shorthand.nano_cpus, amounts.cpus, 0),
         MemoryBytes=amounts.memory,
         Pids=amounts.pids,
-        GenericResources=[{"DiscreteResourceSpec": said(Kind=one.kind, Value=one.value)} for one in named if one is not None],
+        GenericResources=[
+            {"DiscreteResourceSpec": omit_empty(Kind=one.kind, Value=one.value)} for one in named if one is not None
+        ],
     )

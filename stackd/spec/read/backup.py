@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.spec.cron import schedule_of, zone_of
+from stackd.spec.cron import load_time_zone, parse_schedule
 from stackd.spec.read import keys
 from stackd.spec.read.value import Value
 from stackd.spec.stack import BackupSettings, Keep
@@ -25,8 +25,8 @@ def read_backup(value: Value) -> BackupSettings | None:
     if before and stops:
         fields["hold"].meaning_error("spec.backup.hold", "`hold: stop` cannot be combined with `before`", "remove one of them")
     return BackupSettings(
-        schedule=fields.read("schedule", lambda field: field.sound_text(schedule_of), ""),
-        time_zone=fields.read("time_zone", lambda field: field.sound_text(zone_of), "") or "UTC",
+        schedule=fields.read("schedule", lambda field: field.sound_text(parse_schedule), ""),
+        time_zone=fields.read("time_zone", lambda field: field.sound_text(load_time_zone), "") or "UTC",
         to=fields.read("to", Value.filled_text, ""),
         keep=fields.read("keep", _keep, Keep()),
         before=before,

@@ -35,13 +35,13 @@ def _test(value: Value) -> tuple[str, ...]:
         if value.is_text() and not text:
             value.meaning_error("spec.value.form", f"{value.path} must not be empty")
         return ("CMD-SHELL", text)
-    words = value.texts()
-    if words and words[0] not in _TEST_FORMS:
+    args = value.texts()
+    if args and args[0] not in _TEST_FORMS:
         hint = f"start the list with one of {', '.join(_TEST_FORMS)}, or write a shell command as a string"
-        value.meaning_error("spec.healthcheck.bad", f'{value.path} cannot start with "{words[0]}"', hint)
-    if words and words[0] != "NONE" and len(words) == 1:
-        value.meaning_error("spec.healthcheck.bad", f"{value.path} has no command after {words[0]}")
-    return words
+        value.meaning_error("spec.healthcheck.bad", f'{value.path} cannot start with "{args[0]}"', hint)
+    if args and args[0] != "NONE" and len(args) == 1:
+        value.meaning_error("spec.healthcheck.bad", f"{value.path} has no command after {args[0]}")
+    return args
 
 
 def read_logging(value: Value) -> LoggingDocument:

@@ -105,7 +105,7 @@ def _reservations(value: Value) -> AmountsDocument:
 def _cpus(value: Value) -> str:
     """Validate a `cpus` value and return it as written."""
     text = written(value, shorthand.nano_cpus)
-    if 0 < shorthand.understood(shorthand.nano_cpus, text, 0) < _MIN_NANO_CPUS:
+    if 0 < shorthand.parse_or_default(shorthand.nano_cpus, text, 0) < _MIN_NANO_CPUS:
         value.meaning_error("spec.resources.too_small", f"{value.path} must be at least 0.001", "omit it for no limit")
     return text
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import re
 
-from stackd.spec.environment import literally
+from stackd.spec.environment import literal_value_warning
 from stackd.spec.nodes import Scalar, shortened
 from stackd.spec.read.value import Value
 
-_SECRETIVE = re.compile(
+_SECRET_NAME = re.compile(
     r"(?:^|_)(?:password|passwd|passphrase|pw|secret|token|apikey|api_key|private_key|secret_key|access_key)$", re.IGNORECASE
 )
 _ADDRESS_WITH_PASSWORD = re.compile(r"[a-z][a-z0-9+.-]*://[^\s:/@]*:[^\s/@]{4,}@", re.IGNORECASE)
-_LETTERS_AT_LEAST = 4
+_MIN_SECRET_LENGTH = 4
 """Minimum length of a suspected secret. Shorter values are usually flags or numbers."""
 
 
@@ -21,9 +21,9 @@ def read_environment(value: Value) -> dict[str, str | None]:
     for name, item in _named(value):
         if value.is_list():
             _warn_of_literal(name, item)
-        if not _is_written_out(item):
+        if not _is_literal(item):
             continue
-        if _SECRETIVE.search(name) and _is_plain_secret(item, name):
+        if _SECRET_NAME.search(name) and _is_plain_secret(item, name):
             message = f"{item.path}: {name} looks like a secret stored in plain text"
             item.warning(
                 "spec.environment.secret", message, f"use secrets: with {name}_FILE, or interpolate it from a variable"
@@ -40,7 +40,7 @@ def _warn_of_literal(name: str, item: Value) -> None:
     if name != name.strip():
         message = f'{item.path}: the variable name "{shortened(name)}" includes the space before the ='
         item.warning("spec.environment.literal", message, "remove the spaces around the =")
-    elif warning := literally(text):
+    elif warning := literal_value_warning(text):
         message, hint = warning
         item.warning("spec.environment.literal", f"{item.path}: {message.format(f'the value of {shortened(name)}')}", hint)
 
@@ -53,7 +53,7 @@ def _named(value: Value) -> list[tuple[str, Value]]:
     return [(item.text().partition("=")[0], item) for item in items if item.is_text()]
 
 
-def _is_written_out(item: Value) -> bool:
+def _is_literal(item: Value) -> bool:
     """Return True if the value is a literal string that was not interpolated."""
     return isinstance(item.node, Scalar) and item.is_text() and item.node.written == item.node.value
 
@@ -61,4 +61,4 @@ def _is_written_out(item: Value) -> bool:
 def _is_plain_secret(item: Value, name: str) -> bool:
     """Return True if the value is long enough to be a secret and is not a path or a template."""
     text = item.text().removeprefix(f"{name}=")
-    return len(text) >= _LETTERS_AT_LEAST and not text.startswith(("/", "{{"))
+    return len(text) >= _MIN_SECRET_LENGTH and not text.startswith(("/", "{{"))

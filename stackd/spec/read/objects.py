@@ -156,17 +156,17 @@ def _file_object(key: str, value: Value, known: Keys) -> FileObjectDocument:
 
 def _check_content(kind: str, value: Value, fields: Fields, found: FileObjectDocument) -> None:
     """Check that exactly one key specifies the content of a config or secret."""
-    said = [name for name in ("external", "driver", "file", "content", "environment") if name in fields]
-    if "external" in said and not found.external:
-        said.remove("external")
-    if not said:
+    present = [name for name in ("external", "driver", "file", "content", "environment") if name in fields]
+    if "external" in present and not found.external:
+        present.remove("external")
+    if not present:
         message = f"{value.path} does not specify the content of the {kind}"
         value.key_meaning_error("spec.file.unnamed", message, "add file: with the path of its content")
     if found.external:
-        _warn_beside_external(value, fields, said[1:])
-    elif len(said) > 1:
-        message = f"{value.path} cannot have both {said[0]} and {said[1]}"
-        fields[said[1]].key_error("spec.file.conflict", message, f"keep only one of {', '.join(said)}")
+        _warn_beside_external(value, fields, present[1:])
+    elif len(present) > 1:
+        message = f"{value.path} cannot have both {present[0]} and {present[1]}"
+        fields[present[1]].key_error("spec.file.conflict", message, f"keep only one of {', '.join(present)}")
 
 
 def _identity(kind: str, key: str, value: Value, fields: Fields) -> tuple[str, bool]:

@@ -134,7 +134,7 @@ def _service(name: str, value: Value, fields: Fields) -> ServiceDocument:
         volumes=fields.read("volumes", read_mounts, ()),
         working_dir=fields.read("working_dir", lambda field: field.sound_text(shorthand.absolute_path), ""),
         extension=fields.read(EXTENSION, read_service_extension, Extension()),
-        extras={name: said for name, said in fields.extras().items() if name != EXTENSION},
+        extras={name: entry for name, entry in fields.extras().items() if name != EXTENSION},
     )
 
 
@@ -157,16 +157,16 @@ def _warn_of_lookalike(value: Value) -> None:
         return
     from stackd.spec import lookalikes  # imported lazily: most files are ASCII
 
-    at = lookalikes.stray(text)
+    at = lookalikes.find_in_syntax(text)
     if at is not None:
         message = "the value contains a lookalike or invisible Unicode character"
-        value.warning("spec.text.lookalike", message, lookalikes.advice(text, at))
+        value.warning("spec.text.lookalike", message, lookalikes.hint_for(text, at))
 
 
 def _env_files(value: Value) -> tuple[Located[EnvFileDocument], ...]:
     items = value.distinct_items() if value.is_list() else [value]
     found = [Located(item.path, _env_file(item), item.node) for item in items]
-    return tuple(said for said in found if said.value.path)
+    return tuple(entry for entry in found if entry.value.path)
 
 
 def _env_file(value: Value) -> EnvFileDocument:

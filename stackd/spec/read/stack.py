@@ -59,7 +59,7 @@ def read_stack(root: Node, problems: Problems) -> WrittenStack:
         configs=fields.read("configs", read_configs, {}),
         includes=fields.read("include", _includes, ()),
         extension=fields.read(EXTENSION, read_stack_extension, Extension()),
-        extras={name: said for name, said in fields.extras().items() if name != EXTENSION},
+        extras={name: entry for name, entry in fields.extras().items() if name != EXTENSION},
     )
 
 
@@ -98,7 +98,7 @@ def _read_services(services: dict[str, Value]) -> Iterator[tuple[str, WrittenSer
 def _includes(value: Value) -> tuple[Located[Include], ...]:
     items = value.items() if value.is_list() else [value]
     found = [Located(item.path, _include(item), item.node) for item in items]
-    return tuple(said for said in found if said.value.paths)
+    return tuple(entry for entry in found if entry.value.paths)
 
 
 def _include(value: Value) -> Include:

@@ -23,10 +23,10 @@ T = TypeVar("T")
 _WHOLE_NUMBER = re.compile(r"[-+]?[0-9]{1,20}")
 _DECIMAL_NUMBER = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
 
-_NO_BLANK = re.compile(r"([A-Za-z_][\w.-]{0,60}):([^\s/]{1,60})")
+_MISSING_SPACE = re.compile(r"([A-Za-z_][\w.-]{0,60}):([^\s/]{1,60})")
 
 # Strings that the Docker CLI accepts as booleans, for values that were quoted or interpolated.
-_TRUTH = {**dict.fromkeys(("y", "yes", "true", "on"), True), **dict.fromkeys(("n", "no", "false", "off"), False)}
+_BOOLEANS = {**dict.fromkeys(("y", "yes", "true", "on"), True), **dict.fromkeys(("n", "no", "false", "off"), False)}
 
 MAX_LISTED = 12
 """Maximum number of valid keys to list in a hint. A service has about five times as many."""
@@ -121,7 +121,7 @@ class Value:
         """Report that the value has the wrong type."""
         if hint is None and self.is_empty():
             hint = "add a value, or remove the key"
-        elif hint is None and "mapping" in what and (found := _NO_BLANK.match(getattr(self.node, "written", ""))):
+        elif hint is None and "mapping" in what and (found := _MISSING_SPACE.match(getattr(self.node, "written", ""))):
             hint = f"add a space after the colon: {found[1]}: {found[2]}"
         self.error("spec.type", f"{self.name()} must be {what}, not {describe(self.node)}", hint)
 
@@ -193,7 +193,7 @@ class Value:
     def boolean(self) -> bool:
         value = self.node.value if isinstance(self.node, Scalar) else None
         if isinstance(value, str):
-            value = _TRUTH.get(value.lower())
+            value = _BOOLEANS.get(value.lower())
         if isinstance(value, bool):
             return value
         self.expected("true or false")
@@ -290,23 +290,23 @@ class Value:
         return Fields(known, extensions)
 
     def _refuse_key(self, name: str, value: Value, keys: Keys) -> None:
-        place = f"under {self.path}" if self.path else "at the top level"
+        location = f"under {self.path}" if self.path else "at the top level"
         hint: str | None
         if name == EXTENSION:
             hint = "move it to the top level, or into a service, network, volume, config or secret"
-            value.key_error("spec.key.unknown", f'the key "{name}" is not allowed {place}', hint)
+            value.key_error("spec.key.unknown", f'the key "{name}" is not allowed {location}', hint)
         elif name in keys.later:
             hint = keys.later[name] or "remove it, or move it under a key that starts with x-"
-            value.key_error("spec.key.unsupported", f'the key "{name}" {place} is not supported yet', hint)
+            value.key_error("spec.key.unsupported", f'the key "{name}" {location} is not supported yet', hint)
         else:
             near = (
-                _without_number(value)
-                or _of_service(value)
+                _line_number_hint(value)
+                or _misplaced_service_hint(value)
                 or keys.elsewhere.get(name)
                 or did_you_mean(name, [*sorted(keys.known), *sorted(keys.later)])
             )
-            hint = near or _listed(keys.known)
-            value.key_error("spec.key.unknown", f'unknown key "{shortened(name)}" {place}', hint)
+            hint = near or _valid_keys_hint(keys.known)
+            value.key_error("spec.key.unknown", f'unknown key "{shortened(name)}" {location}', hint)
 
     def is_list(self) -> bool:
         return isinstance(self.node, Sequence)
@@ -359,21 +359,21 @@ class Value:
         return self.distinct_texts() if self.is_list() else (self.text(),)
 
 
-def _without_number(value: Value) -> str | None:
+def _line_number_hint(value: Value) -> str | None:
     """Return a hint if the key starts with a pasted line number."""
     from stackd.spec import pasted  # imported lazily: only needed for errors
 
-    is_numbered = value.key is not None and pasted.numbered(value.key.written, value.key.line)
+    is_numbered = value.key is not None and pasted.has_line_number(value.key.written, value.key.line)
     return "copy the text without line numbers" if is_numbered else None
 
 
-def _of_service(value: Value) -> str | None:
+def _misplaced_service_hint(value: Value) -> str | None:
     """Return a hint if an unknown top-level key looks like a service."""
     is_service = "." not in value.path and isinstance(value.node, Mapping) and "image" in value.node.entries
     return "this looks like a service: indent it under services" if is_service else None
 
 
-def _listed(known: Iterable[str]) -> str | None:
+def _valid_keys_hint(known: Iterable[str]) -> str | None:
     """Return a hint that lists the valid keys, if there are few enough."""
     names = sorted(known)
     return f"valid keys: {', '.join(names)}" if 0 < len(names) <= MAX_LISTED else None

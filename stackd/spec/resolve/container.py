@@ -12,7 +12,7 @@ from stackd.base.records import pairs
 from stackd.base.time import Duration
 from stackd.spec import shorthand
 from stackd.spec.document import HealthcheckDocument, ServiceDocument, UlimitDocument
-from stackd.spec.shorthand import understood
+from stackd.spec.shorthand import parse_or_default
 from stackd.spec.stack import ContainerSpec, Device, FileRef, Healthcheck, LogDriver, Mount, MountType, Ulimit
 
 _DEFAULT = ContainerSpec(image="")
@@ -50,7 +50,7 @@ def container_of(
         devices=_devices(service.devices),
         sysctls=pairs(service.sysctls),
         ulimits=tuple(_ulimit(name, limit) for name, limit in sorted(service.ulimits.items())),
-        shm_size_bytes=understood(shorthand.byte_size, service.shm_size, 0),
+        shm_size_bytes=parse_or_default(shorthand.byte_size, service.shm_size, 0),
         oom_score_adj=service.oom_score_adj,
         hosts=hosts_of(service.extra_hosts),
         dns_servers=service.dns,
@@ -70,25 +70,25 @@ def environment_of(service: ServiceDocument) -> tuple[str, ...]:
     return tuple(sorted(name if value is None else f"{name}={value}" for name, value in items))
 
 
-def _healthcheck(said: HealthcheckDocument | None) -> Healthcheck | None:
-    if said is None:
+def _healthcheck(document: HealthcheckDocument | None) -> Healthcheck | None:
+    if document is None:
         return None
-    if said.disable:
+    if document.disable:
         return Healthcheck(test=("NONE",))
     return Healthcheck(
-        test=said.test,
-        interval_ns=said.interval or Duration(0),
-        timeout_ns=said.timeout or Duration(0),
-        start_period_ns=said.start_period or Duration(0),
-        retries=said.retries or 0,
-        start_interval_ns=said.start_interval or Duration(0),
+        test=document.test,
+        interval_ns=document.interval or Duration(0),
+        timeout_ns=document.timeout or Duration(0),
+        start_period_ns=document.start_period or Duration(0),
+        retries=document.retries or 0,
+        start_interval_ns=document.start_interval or Duration(0),
     )
 
 
 def _tmpfs(service: ServiceDocument) -> Iterable[Mount]:
     """Yield a mount for each entry of the service's `tmpfs` key."""
     for text in service.tmpfs:
-        folder = understood(shorthand.tmpfs, text, None)
+        folder = parse_or_default(shorthand.tmpfs, text, None)
         if folder is not None:
             yield Mount(type=MountType.TMPFS, target=folder.path, size_bytes=folder.size_bytes, tmpfs_mode=folder.mode)
 
@@ -103,12 +103,12 @@ def effective_capabilities(add: tuple[str, ...], drop: tuple[str, ...]) -> tuple
 
 
 def _devices(texts: tuple[str, ...]) -> tuple[Device, ...]:
-    devices = {device for text in texts if (device := understood(shorthand.device, text, None))}
+    devices = {device for text in texts if (device := parse_or_default(shorthand.device, text, None))}
     return tuple(sorted(devices, key=lambda device: (device.target, device.source, device.permissions)))
 
 
-def _ulimit(name: str, said: UlimitDocument) -> Ulimit:
-    return Ulimit(name=name, soft=said.single or said.soft, hard=said.single or said.hard)
+def _ulimit(name: str, document: UlimitDocument) -> Ulimit:
+    return Ulimit(name=name, soft=document.single or document.soft, hard=document.single or document.hard)
 
 
 def hosts_of(extra_hosts: tuple[str, ...]) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest
 from stackd.base.records import pairs
 from stackd.spec import mounts
-from stackd.spec.deploy import word
+from stackd.spec.deploy import enum_or_default
 from stackd.spec.document import (
     AttachmentDocument,
     BindDocument,
@@ -29,7 +29,7 @@ from stackd.spec.files import Packed
 from stackd.spec.hostpaths import host_path, is_relative
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of
 from stackd.spec.nodes import nearest
-from stackd.spec.placed import PlacedProblems
+from stackd.spec.placed import PathProblems
 from stackd.spec.stack import SECRETS_FOLDER, CredentialSpec, FileRef, Mount, MountType, NetworkAttachment
 
 DEFAULT_NETWORK = "default"
@@ -39,7 +39,7 @@ _GROUP = "group:"
 """Prefix of a cluster mount source that selects any volume in a group. Groups are not defined in the stack file."""
 
 
-class Links:
+class ReferenceResolver:
     """Resolves references to a stack's top-level objects, and records which objects are used."""
 
     def __init__(
@@ -48,7 +48,7 @@ class Links:
         stack: str,
         directory: str | None,
         environment: Mapping[str, str],
-        problems: PlacedProblems,
+        problems: PathProblems,
         pack: Callable[[str], Packed] | None = None,
     ) -> None:
         """Create the resolver. See `LoadContext` for `pack`."""
@@ -67,7 +67,7 @@ class Links:
         if key in names:
             return True
         self._problems.error_at(
-            "spec.reference.undefined", f'{said.path}: undefined {kind} "{key}"', said, _near(kind, key, names)
+            "spec.reference.undefined", f'{said.path}: undefined {kind} "{key}"', said, _undefined_hint(kind, key, names)
         )
         return False
 
@@ -86,7 +86,7 @@ class Links:
         network = self._document.networks.get(key)
         if network is None and key != DEFAULT_NETWORK:
             path = f"{service.path}.networks.{key}"
-            hint = _near("network", key, list(self._document.networks))
+            hint = _undefined_hint("network", key, list(self._document.networks))
             self._problems.key_error("spec.reference.undefined", f'{path}: undefined network "{key}"', path, hint)
             return None
         said = said or AttachmentDocument()
@@ -98,7 +98,7 @@ class Links:
 
     def mount(self, said: Located[MountDocument]) -> Mount:
         written = said.value
-        kind = word(MountType, written.type, MountType.VOLUME)
+        kind = enum_or_default(MountType, written.type, MountType.VOLUME)
         bind, volume, tmpfs = written.bind or BindDocument(), written.volume or VolumeOptionsDocument(), written.tmpfs
         tmpfs = tmpfs or TmpfsDocument()
         mount = Mount(
@@ -113,9 +113,9 @@ class Links:
             tmpfs_mode=tmpfs.mode,
             create_host_path=bind.create_host_path,
         )
-        return self._sourced(mount, said)
+        return self._resolve_source(mount, said)
 
-    def _sourced(self, mount: Mount, said: Located[MountDocument]) -> Mount:
+    def _resolve_source(self, mount: Mount, said: Located[MountDocument]) -> Mount:
         """Resolve the mount's source to a host path, packed content or cluster-wide volume name."""
         match mount.type:
             case MountType.BIND if self._pack is not None and is_relative(mount.source):
@@ -140,7 +140,7 @@ class Links:
         except StackdError as error:
             self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint)
             return mount
-        return brought(mount, mount.source, packed)
+        return with_packed_content(mount, mount.source, packed)
 
     def host_path(self, said: Located[MountDocument]) -> str:
         """Return the absolute path of a bind mount's source."""
@@ -216,16 +216,16 @@ class Links:
         self.used.add(("config", said.config))
         if said.config not in self._document.configs:
             message = f'{path}: undefined config "{said.config}"'
-            hint = _near("config", said.config, list(self._document.configs))
+            hint = _undefined_hint("config", said.config, list(self._document.configs))
             self._problems.error("spec.reference.undefined", message, f"{path}.config", hint)
         return CredentialSpec(config=name_of(self._stack, said.config, self._document.configs.get(said.config)))
 
 
-def brought(mount: Mount, path: str, packed: Packed) -> Mount:
+def with_packed_content(mount: Mount, path: str, packed: Packed) -> Mount:
     """Return `mount` pointing to packed content. `path` is its source, relative to the stack file's directory."""
     source = posixpath.normpath(path)
-    shown = source if source.startswith("..") else f"./{source}"
-    return msgspec.structs.replace(mount, source=shown, content=packed.digest, size_bytes=packed.size_bytes)
+    display_path = source if source.startswith("..") else f"./{source}"
+    return msgspec.structs.replace(mount, source=display_path, content=packed.digest, size_bytes=packed.size_bytes)
 
 
 def networks_of(service: ServiceDocument) -> Mapping[str, AttachmentDocument | None]:
@@ -238,6 +238,6 @@ def _target(text: str) -> str:
     return posixpath.normpath(text) if text else text
 
 
-def _near(kind: str, key: str, names: list[str]) -> str:
+def _undefined_hint(kind: str, key: str, names: list[str]) -> str:
     near = nearest(key, names)
     return f'did you mean "{near}"?' if near else f"define it at the top level, under {kind}s"

@@ -18,17 +18,17 @@ from stackd.base.records import pairs
 from stackd.spec import shorthand
 from stackd.spec.check.stack import check
 from stackd.spec.contents import Contents
-from stackd.spec.deploy import limits_of, placement_of, reservations_of, restart_of, settings_of, word
+from stackd.spec.deploy import enum_or_default, limits_of, placement_of, reservations_of, restart_of, settings_of
 from stackd.spec.digest import blob_digest
 from stackd.spec.document import FileObjectDocument, NetworkDocument, PortDocument, ServiceDocument, StackDocument
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of
-from stackd.spec.placed import PlacedProblems
+from stackd.spec.placed import PathProblems
 from stackd.spec.problems import Problems
 from stackd.spec.resolve.container import container_of, log_driver_of
-from stackd.spec.resolve.links import DEFAULT_NETWORK, Links
+from stackd.spec.resolve.links import DEFAULT_NETWORK, ReferenceResolver
 from stackd.spec.sourcemap import SourceMap
 from stackd.spec.stack import (
-    USUAL_DRAIN_TIME,
+    DEFAULT_DRAIN_TIME,
     ConfigSpec,
     External,
     ExternalKind,
@@ -41,7 +41,7 @@ from stackd.spec.stack import (
     StackSpec,
     TaskSpec,
 )
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 
 _GENERIC_NAMES = frozenset({"stack", "compose", "docker-compose"})
 """Generic file names. A stack with such a file name is named after its directory instead."""
@@ -55,21 +55,21 @@ class Resolved:
     side_files: frozenset[str]
 
 
-def resolve(document: StackDocument, around: Surroundings, sources: SourceMap, problems: Problems) -> Resolved:
+def resolve(document: StackDocument, around: LoadContext, sources: SourceMap, problems: Problems) -> Resolved:
     """Resolve `document` to a StackSpec. Errors are added to `problems`, and the result is valid only if there are none."""
     stack = stack_name(document, around, problems)
-    placed = PlacedProblems(problems, sources)
-    resolver = _Resolver(document, stack, around, placed)
+    path_problems = PathProblems(problems, sources)
+    resolver = _Resolver(document, stack, around, path_problems)
     spec = resolver.spec()
-    check(document, stack, placed)
+    check(document, stack, path_problems)
     return Resolved(spec, frozenset(resolver.contents.read_paths))
 
 
-def stack_name(document: StackDocument, around: Surroundings, problems: Problems) -> str:
+def stack_name(document: StackDocument, around: LoadContext, problems: Problems) -> str:
     """Return the stack name from the file's `name`, else from the caller, else from the file's path. "" after an error."""
     if document.name:
         return document.name  # already validated by the reader
-    name = around.name or _name_of_place(around)
+    name = around.name or _name_from_path(around)
     try:
         return shorthand.stack_name(name)
     except StackdError as error:
@@ -78,7 +78,7 @@ def stack_name(document: StackDocument, around: Surroundings, problems: Problems
         return ""
 
 
-def _name_of_place(around: Surroundings) -> str:
+def _name_from_path(around: LoadContext) -> str:
     folder, base = posixpath.split(around.file)
     stem = base.split(".")[0]
     if stem not in _GENERIC_NAMES:
@@ -90,13 +90,13 @@ def _name_of_place(around: Surroundings) -> str:
 class _Resolver:
     """Resolves one stack document."""
 
-    def __init__(self, document: StackDocument, stack: str, around: Surroundings, problems: PlacedProblems) -> None:
+    def __init__(self, document: StackDocument, stack: str, around: LoadContext, problems: PathProblems) -> None:
         self.contents = Contents(around.files, around.environment, problems)
         self._document = document
-        self._around = around
+        self._load_context = around
         self._stack = stack
         self._problems = problems
-        self._links = Links(document, stack, around.files.directory, around.environment, problems, around.pack)
+        self._references = ReferenceResolver(document, stack, around.files.directory, around.environment, problems, around.pack)
 
     def spec(self) -> StackSpec:
         configs = self._configs()
@@ -118,20 +118,20 @@ class _Resolver:
     # Services
 
     def _service(self, service: ServiceDocument, digests: Mapping[str, BlobDigest]) -> ServiceSpec:
-        mounts = [self._links.mount(said) for said in service.volumes]
-        container = container_of(service, mounts, self._links.configs(service, digests), self._links.secrets(service))
+        mounts = [self._references.mount(item) for item in service.volumes]
+        container = container_of(service, mounts, self._references.configs(service, digests), self._references.secrets(service))
         task = TaskSpec(
-            container=msgspec.structs.replace(container, credentials=self._links.credentials(service)),
+            container=msgspec.structs.replace(container, credentials=self._references.credentials(service)),
             limits=limits_of(service),
             reservations=reservations_of(service),
             restart=restart_of(service),
             placement=placement_of(service.deploy.placement),
-            ports=tuple(sorted((_port(said.value) for said in service.ports), key=_port_order)),
-            networks=self._links.attachments(service),
+            ports=tuple(sorted((_port(item.value) for item in service.ports), key=_port_order)),
+            networks=self._references.attachments(service),
             log=log_driver_of(service),
             executor=service.extension.executor,
             fence=bool(service.extension.fence),
-            drain_time_ns=USUAL_DRAIN_TIME if service.extension.drain_time is None else service.extension.drain_time,
+            drain_time_ns=DEFAULT_DRAIN_TIME if service.extension.drain_time is None else service.extension.drain_time,
         )
         return ServiceSpec(name=service.name, task=task, settings=settings_of(service))
 
@@ -159,14 +159,14 @@ class _Resolver:
                 template=item.template_driver,
                 driver=item.driver,
                 driver_options=pairs(item.driver_opts),
-                encrypted=self._around.shown(self.contents.encrypted[key]) if key in self.contents.encrypted else "",
+                encrypted=self._load_context.shown(self.contents.encrypted[key]) if key in self.contents.encrypted else "",
             )
             for key, item in _own(self._document.secrets)
         ]
 
     def _networks(self) -> tuple[NetworkSpec, ...]:
         """Return the non-external networks that services use. As in Swarm, unused networks are not created."""
-        used = [key for kind, key in self._links.used if kind == "network"]
+        used = [key for kind, key in self._references.used if kind == "network"]
         written = {key: self._document.networks.get(key, NetworkDocument()) for key in used}
         defined = {key: item for key, item in written.items() if key in self._document.networks or key == DEFAULT_NETWORK}
         own = [_network(name_of(self._stack, key, item), item) for key, item in defined.items() if not item.external]
@@ -182,7 +182,7 @@ class _Resolver:
         found: set[External] = set()
         for kind, section in sections:
             for key, item in section.items():
-                used = (str(kind), key) in self._links.used
+                used = (str(kind), key) in self._references.used
                 predefined = kind is ExternalKind.NETWORK and item.name in PREDEFINED_NETWORKS
                 if item.external and used and not predefined:
                     found.add(External(kind=kind, name=item.name))
@@ -197,7 +197,7 @@ class _Resolver:
         )
         for kind, keys in sections:
             for key in keys:
-                if (kind, key) not in self._links.used:
+                if (kind, key) not in self._references.used:
                     message = f'no service uses the {kind} "{key}"'
                     self._problems.key_warning("spec.reference.unused", message, f"{kind}s.{key}", "remove it")
 
@@ -207,27 +207,27 @@ def _own(section: Mapping[str, FileObjectDocument]) -> Iterable[tuple[str, FileO
     return ((key, item) for key, item in section.items() if not item.external)
 
 
-def _network(name: str, said: NetworkDocument) -> NetworkSpec:
+def _network(name: str, item: NetworkDocument) -> NetworkSpec:
     return NetworkSpec(
         name=name,
-        driver=said.driver or NetworkSpec(name="").driver,
-        driver_options=pairs(said.driver_opts),
-        internal=said.internal,
-        attachable=said.attachable,
-        ipv6=said.enable_ipv6,
-        ipam_driver=said.ipam.driver,
-        pools=tuple(Pool(subnet=pool.subnet, gateway=pool.gateway, ip_range=pool.ip_range) for pool in said.ipam.config),
-        labels=pairs(said.labels),
+        driver=item.driver or NetworkSpec(name="").driver,
+        driver_options=pairs(item.driver_opts),
+        internal=item.internal,
+        attachable=item.attachable,
+        ipv6=item.enable_ipv6,
+        ipam_driver=item.ipam.driver,
+        pools=tuple(Pool(subnet=pool.subnet, gateway=pool.gateway, ip_range=pool.ip_range) for pool in item.ipam.config),
+        labels=pairs(item.labels),
     )
 
 
-def _port(said: PortDocument) -> Port:
+def _port(item: PortDocument) -> Port:
     return Port(
-        target=said.target,
-        published=said.published,
-        protocol=said.protocol or "tcp",
-        mode=word(PublishMode, said.mode, PublishMode.INGRESS),
-        host_ip=said.host_ip,
+        target=item.target,
+        published=item.published,
+        protocol=item.protocol or "tcp",
+        mode=enum_or_default(PublishMode, item.mode, PublishMode.INGRESS),
+        host_ip=item.host_ip,
     )
 
 

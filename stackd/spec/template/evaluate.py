@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import assert_never
 
-from stackd.spec.template.functions import FUNCTIONS, Function, Value, is_true, kind_of, shown
+from stackd.spec.template.functions import FUNCTIONS, Function, Value, format_value, is_true, kind_of
 from stackd.spec.template.lex import TemplateError, Text
 from stackd.spec.template.parse import Block, Call, Constant, Group, Node, Operand, Output, Pipeline, Reference, Template
 
@@ -37,7 +37,7 @@ class _Run:
                 case Output(pipeline=pipeline):
                     value = self._pipeline(pipeline, dot)
                     if not pipeline.variables:
-                        self._put(shown(value))
+                        self._put(format_value(value))
                 case Block():
                     self._block(node, dot)
                 case unknown:

@@ -18,7 +18,7 @@ Value = str | int | float | bool | None | Sequence["Value"] | Mapping[str, "Valu
 Function = Callable[..., Value]
 
 
-def shown(value: Value) -> str:
+def format_value(value: Value) -> str:
     """Format a value like Go's `%v`."""
     match value:
         case None:
@@ -30,9 +30,9 @@ def shown(value: Value) -> str:
         case float():
             return f"{value:g}"
         case Mapping():
-            return "map[" + " ".join(f"{key}:{shown(value[key])}" for key in sorted(value)) + "]"
+            return "map[" + " ".join(f"{key}:{format_value(value[key])}" for key in sorted(value)) + "]"
         case _:
-            return "[" + " ".join(map(shown, value)) + "]"
+            return "[" + " ".join(map(format_value, value)) + "]"
 
 
 def kind_of(value: Value) -> str:
@@ -128,12 +128,12 @@ def _print(*values: Value) -> str:
     for number, value in enumerate(values):
         if number and not isinstance(value, str) and not isinstance(values[number - 1], str):
             parts.append(" ")
-        parts.append(shown(value))
+        parts.append(format_value(value))
     return "".join(parts)
 
 
 def _println(*values: Value) -> str:
-    return " ".join(map(shown, values)) + "\n"
+    return " ".join(map(format_value, values)) + "\n"
 
 
 _VERB = re.compile(r"%(?P<flags>[-+0 #]*)(?P<width>\d*)(?P<precision>\.\d+)?(?P<verb>.)", re.DOTALL)
@@ -168,7 +168,7 @@ def _one_verb(found: re.Match[str], value: Value) -> str:
     number = isinstance(value, int | float) and not isinstance(value, bool)
     match found["verb"]:
         case "v" | "s" | "t":
-            return (form + "s") % shown(value)
+            return (form + "s") % format_value(value)
         case "q" if isinstance(value, str):
             return (form + "s") % json.dumps(value, ensure_ascii=False)
         case "d" | "x" | "X" | "o" as verb if number and not isinstance(value, float):
@@ -182,7 +182,7 @@ def _one_verb(found: re.Match[str], value: Value) -> str:
 
 def _join(separator: Value, *values: Value) -> str:
     """Join values like Swarm's `join`, which takes the separator first."""
-    return shown(separator).join(map(shown, values))
+    return format_value(separator).join(map(format_value, values))
 
 
 FUNCTIONS: Mapping[str, Function] = {

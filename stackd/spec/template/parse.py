@@ -123,7 +123,7 @@ class _Parser:
                 case "define" | "template" | "block" | "break" | "continue" as word:
                     raise TemplateError(f"{{{{{word}}}}} is not supported")
                 case _:
-                    pipeline = _Words(piece, piece.tokens, self._functions, known).pipeline()
+                    pipeline = _PipelineParser(piece, piece.tokens, self._functions, known).pipeline()
                     known = (*known, *pipeline.variables)
                     nodes.append(Output(pipeline))
         return tuple(nodes), None
@@ -133,7 +133,7 @@ class _Parser:
         if self._depth > DEPTH_MAX:
             raise TemplateError("blocks are nested too deeply")
         kind = tokens[0].text
-        pipeline = _Words(action, tokens[1:], self._functions, known).pipeline(pair=kind == "range")
+        pipeline = _PipelineParser(action, tokens[1:], self._functions, known).pipeline(pair=kind == "range")
         known = (*known, *pipeline.variables)
         body, ending = self._nodes(known)
         otherwise: tuple[Node, ...] = ()
@@ -155,7 +155,7 @@ _ENDED = Action("end", ())
 """Placeholder for the `end` that a nested `else if` has consumed."""
 
 
-class _Words:
+class _PipelineParser:
     """Parses the tokens of one action into a pipeline."""
 
     def __init__(self, action: Action, tokens: tuple[Token, ...], functions: Collection[str], known: tuple[str, ...]) -> None:

@@ -12,8 +12,8 @@ import pytest
 from stackd.base.errors import StackdError
 from stackd.base.time import MILLISECOND, Duration
 from stackd.daemon.clock import SystemClock
-from stackd.gitops.git import Git
-from stackd.gitops.remote import Remote, checked_remote
+from stackd.gitops.git import GitMirror
+from stackd.gitops.remote import Remote, validate_remote
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.source_git import GitLocation, GitSource
@@ -34,7 +34,7 @@ def a_source(repository: Repository, **location: object) -> GitSource:
     return GitSource(where, home=repository.path.parent / "mirrors" / "infra", environment={})
 
 
-def looks(source: GitSource, *steps: Callable[[], object]) -> list[SourceSnapshot]:
+def poll_after_steps(source: GitSource, *steps: Callable[[], object]) -> list[SourceSnapshot]:
     """Return an initial snapshot of the source, and another one after each step."""
 
     async def main() -> list[SourceSnapshot]:
@@ -47,8 +47,8 @@ def looks(source: GitSource, *steps: Callable[[], object]) -> list[SourceSnapsho
     return asyncio.run(main())
 
 
-def look(source: GitSource) -> SourceSnapshot:
-    return looks(source)[0]
+def poll(source: GitSource) -> SourceSnapshot:
+    return poll_after_steps(source)[0]
 
 
 def test_git_source_warns_about_each_daemon_variable_that_is_not_allowed(repository: Repository) -> None:
@@ -56,13 +56,13 @@ def test_git_source_warns_about_each_daemon_variable_that_is_not_allowed(reposit
     repository.commit({".env": "OWN=1\n", "shop.yaml": labels})
     environment = {"TOKEN": "t0k3n", "REGION": "eu", "UNUSED": "1"}
     where = GitLocation(url=str(repository.path), allow_local=True)
-    source = GitSource(where, home=repository.path.parent / "mirror", environment=environment, named={"REGION"})
-    assert [warning.message for warning in look(source).warnings] == ["shop.yaml uses $TOKEN from the daemon's environment"]
+    source = GitSource(where, home=repository.path.parent / "mirror", environment=environment, allowed_variables={"REGION"})
+    assert [warning.message for warning in poll(source).warnings] == ["shop.yaml uses $TOKEN from the daemon's environment"]
 
 
 def code_of(source: GitSource) -> str:
     with pytest.raises(StackdError) as caught:
-        look(source)
+        poll(source)
     return caught.value.code
 
 
@@ -72,7 +72,7 @@ def image(snapshot: SourceSnapshot, stack: str) -> str:
 
 def test_git_snapshot_includes_commit_author_and_subject(repository: Repository) -> None:
     commit = repository.commit({"shop.yaml": a_stack_file("app:1"), "blog/stack.yaml": a_stack_file()}, "Open the shop")
-    snapshot = look(a_source(repository))
+    snapshot = poll(a_source(repository))
     assert (snapshot.label, snapshot.author, snapshot.subject) == (commit, "Ann <ann@example.com>", "Open the shop")
     assert snapshot.stack_names() == {"shop", "blog"}
     assert not snapshot.problems
@@ -86,19 +86,19 @@ def test_git_source_loads_a_stack_made_of_several_files(repository: Repository) 
             "parts/base.yml": "services: {app: {image: 'app:${TAG}'}}",
         }
     )
-    assert image(look(a_source(repository)), "shop") == "app:7"
+    assert image(poll(a_source(repository)), "shop") == "app:7"
 
 
 def test_git_source_does_not_check_out_files(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
-    look(a_source(repository))
+    poll(a_source(repository))
     assert not list((repository.path.parent / "mirrors").rglob("shop.yaml"))
 
 
 def test_git_source_reads_the_newest_commit_and_reuses_the_snapshot_if_the_ref_is_unchanged(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
     source = a_source(repository)
-    first, same, newest = looks(
+    first, same, newest = poll_after_steps(
         source,
         lambda: None,
         lambda: [repository.commit({"shop.yaml": a_stack_file(f"app:{number}")}) for number in (2, 3)],
@@ -119,13 +119,13 @@ def test_git_snapshot_lists_commits_skipped_between_polls(repository: Repository
         for subjects in (("2",), ("3", "4", "5")):
             push(*subjects)
             snapshot = await source.snapshot()
-            assert snapshot.overtaken is not None
-            found = await snapshot.overtaken(known)
+            assert snapshot.skipped_commits is not None
+            found = await snapshot.skipped_commits(known)
             assert [(one.commit, one.subject, one.newer) for one in found] == [
                 (commit, subject, snapshot.label) for commit, subject in zip(made[:-1], subjects[:-1], strict=True)
             ]
             known = snapshot.label
-        assert await snapshot.overtaken("0" * 40) == (), "a commit that is not an ancestor gives no skipped commits"
+        assert await snapshot.skipped_commits("0" * 40) == (), "a commit that is not an ancestor gives no skipped commits"
         repository.git("reset", "--quiet", "--hard", first)
         push("6", "7")
         assert image(await source.snapshot(), "shop") == "app:7", "the mirror has what it needs"
@@ -141,7 +141,7 @@ def test_git_source_follows_a_force_pushed_branch(repository: Repository) -> Non
         repository.git("reset", "--quiet", "--hard", base)
         repository.commit({"shop.yaml": a_stack_file("app:3")})
 
-    assert [image(snapshot, "shop") for snapshot in looks(a_source(repository), rewrite)] == ["app:2", "app:3"]
+    assert [image(snapshot, "shop") for snapshot in poll_after_steps(a_source(repository), rewrite)] == ["app:2", "app:3"]
 
 
 def test_git_source_ref_can_be_a_branch_tag_or_commit(repository: Repository) -> None:
@@ -151,7 +151,7 @@ def test_git_source_ref_can_be_a_branch_tag_or_commit(repository: Repository) ->
     repository.commit({"shop.yaml": a_stack_file("app:3")})
     repository.git("branch", "feature/x", first)
     images = {
-        ref: image(look(a_source(repository, ref=ref)), "shop") for ref in ("main", "v2", first, "feature/x", "refs/heads/main")
+        ref: image(poll(a_source(repository, ref=ref)), "shop") for ref in ("main", "v2", first, "feature/x", "refs/heads/main")
     }
     assert images == {"main": "app:3", "v2": "app:2", first: "app:1", "feature/x": "app:1", "refs/heads/main": "app:3"}
 
@@ -159,7 +159,7 @@ def test_git_source_ref_can_be_a_branch_tag_or_commit(repository: Repository) ->
 def test_git_source_fetches_an_annotated_tag_only_once(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
     repository.git("tag", "-a", "-m", "release", "v1")
-    first, second = looks(a_source(repository, ref="v1"), lambda: None)
+    first, second = poll_after_steps(a_source(repository, ref="v1"), lambda: None)
     assert second is first
 
 
@@ -172,7 +172,7 @@ def test_git_source_path_limits_stack_discovery_but_not_referenced_files(reposit
             "common/motd.txt": "hello",
         }
     )
-    snapshot = look(a_source(repository, path="deploy"))
+    snapshot = poll(a_source(repository, path="deploy"))
     assert not snapshot.problems
     assert snapshot.stack_names() == {"shop", "deploy"}
     assert next(stack for stack in snapshot.stacks if stack.spec.name == "shop").spec.configs[0].data == b"hello"
@@ -186,27 +186,27 @@ def test_git_source_follows_symlinks_only_within_the_commit(repository: Reposito
     (repository.path / "loop").symlink_to("loop")
     config = "configs: [motd]\nconfigs:\n  motd:\n    file: "
     repository.commit({"good.yaml": a_stack_file(extra=f"    {config}alias/motd.txt\n")})
-    assert look(a_source(repository)).stack_names() == {"real", "linked", "good"}
+    assert poll(a_source(repository)).stack_names() == {"real", "linked", "good"}
     for path in ("passwd", "loop", "../outside", "/etc/passwd", "real/../../x"):
         repository.commit({"good.yaml": a_stack_file(extra=f"    {config}{path}\n")})
-        assert [problem.code for problem in look(a_source(repository)).problems] == ["spec.file.escapes"], path
+        assert [problem.code for problem in poll(a_source(repository)).problems] == ["spec.file.escapes"], path
 
 
 def test_git_source_rejects_a_writable_relative_bind_mount(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file(extra="    volumes: ['./data:/data']\n")})
-    assert [problem.code for problem in look(a_source(repository)).problems] == ["spec.mount.relative_in_git"]
+    assert [problem.code for problem in poll(a_source(repository)).problems] == ["spec.mount.relative_in_git"]
 
 
 def test_git_source_reports_the_line_that_references_a_missing_file(repository: Repository) -> None:
     repository.commit({"blog/stack.yaml": WITH_CONFIG})
-    problem = look(a_source(repository)).problems[0]
+    problem = poll(a_source(repository)).problems[0]
     assert problem.code == "spec.file.missing"
     assert str(problem.position).startswith("blog/stack.yaml:7:")
 
 
 def test_git_source_rejects_a_stack_file_over_the_size_limit(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file() + "#" * (2 << 20)})
-    assert [problem.code for problem in look(a_source(repository)).problems] == ["spec.file.too_large"]
+    assert [problem.code for problem in poll(a_source(repository)).problems] == ["spec.file.too_large"]
 
 
 def test_git_fetch_failure_is_an_error_and_never_an_empty_source(repository: Repository) -> None:
@@ -225,7 +225,7 @@ def test_git_source_resumes_syncing_after_an_outage(repository: Repository) -> N
 
     async def main() -> None:
         source, cluster = a_source(repository, interval_ns=Duration(20 * MILLISECOND)), MemoryCluster()
-        following = asyncio.create_task(SourceRunner("infra", source, cluster, SystemClock()).run())
+        sync_task = asyncio.create_task(SourceRunner("infra", source, cluster, SystemClock()).run())
         try:
             await until(lambda: cluster.stacks == {"shop"})
             repository.path.rename(away)
@@ -235,8 +235,8 @@ def test_git_source_resumes_syncing_after_an_outage(repository: Repository) -> N
             await asyncio.to_thread(repository.commit, {"blog.yaml": a_stack_file()})
             await until(lambda: cluster.stacks == {"shop", "blog"})
         finally:
-            following.cancel()
-            await asyncio.gather(following, return_exceptions=True)
+            sync_task.cancel()
+            await asyncio.gather(sync_task, return_exceptions=True)
 
     asyncio.run(main())
 
@@ -247,27 +247,27 @@ def test_deleting_the_source_branch_prunes_no_stacks(repository: Repository) -> 
 
     async def main() -> None:
         source, cluster = a_source(repository, ref="live", interval_ns=Duration(20 * MILLISECOND)), MemoryCluster()
-        following = asyncio.create_task(SourceRunner("infra", source, cluster, SystemClock()).run())
+        sync_task = asyncio.create_task(SourceRunner("infra", source, cluster, SystemClock()).run())
         try:
             await until(lambda: cluster.stacks == {"shop"})
             await asyncio.to_thread(repository.git, "branch", "-D", "live")
             await until(lambda: cluster.reports[-1].error_code == "source.ref.missing")
             assert cluster.stacks == {"shop"}
         finally:
-            following.cancel()
-            await asyncio.gather(following, return_exceptions=True)
+            sync_task.cancel()
+            await asyncio.gather(sync_task, return_exceptions=True)
 
     asyncio.run(main())
 
 
 def test_git_mirror_is_reused_after_restart_and_stale_locks_are_removed(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
-    look(a_source(repository))
+    poll(a_source(repository))
     mirror = repository.path.parent / "mirrors" / "infra" / "mirror.git"
     (mirror / "shallow.lock").touch()
     (mirror / "refs" / "stackd" / "tip.lock").touch()
     repository.commit({"shop.yaml": a_stack_file("app:2")})
-    assert image(look(a_source(repository)), "shop") == "app:2"
+    assert image(poll(a_source(repository)), "shop") == "app:2"
 
 
 def test_git_mirror_is_garbage_collected_periodically(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -275,18 +275,18 @@ def test_git_mirror_is_garbage_collected_periodically(repository: Repository, mo
     source = a_source(repository)
     steps = [lambda number=number: repository.commit({"shop.yaml": a_stack_file(f"app:{number}")}) for number in range(8)]
     steps[0]()
-    assert image(looks(source, *steps[1:])[-1], "shop") == "app:7"
+    assert image(poll_after_steps(source, *steps[1:])[-1], "shop") == "app:7"
     mirror = repository.path.parent / "mirrors" / "infra" / "mirror.git"
     assert len(list(mirror.rglob("*.pack"))) == 1
 
 
 def test_corrupt_git_mirror_is_recreated(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file("app:1")})
-    look(a_source(repository))
+    poll(a_source(repository))
     mirror = repository.path.parent / "mirrors" / "infra" / "mirror.git"
     (mirror / "HEAD").write_text("")
     (mirror / "config").write_text("[[[")
-    assert look(a_source(repository)).stack_names() == {"shop"}
+    assert poll(a_source(repository)).stack_names() == {"shop"}
 
 
 def test_git_source_ignores_hooks_and_ambient_git_configuration(
@@ -306,7 +306,7 @@ def test_git_source_ignores_hooks_and_ambient_git_configuration(
     hook.parent.mkdir(exist_ok=True)
     hook.write_text(f"#!/bin/sh\ntouch {trap}\n")
     hook.chmod(0o755)
-    assert look(a_source(repository)).stack_names() == {"shop"}
+    assert poll(a_source(repository)).stack_names() == {"shop"}
     assert not trap.exists()
 
 
@@ -315,14 +315,14 @@ def test_git_source_reads_a_local_repository_owned_by_another_user(repository: R
     repository.commit({"shop.yaml": a_stack_file()})
     for path in (repository.path, *repository.path.rglob("*")):
         os.chown(path, 65534, 65534)
-    assert look(a_source(repository)).stack_names() == {"shop"}
+    assert poll(a_source(repository)).stack_names() == {"shop"}
 
 
 def test_git_mirror_allows_only_the_protocol_of_its_remote(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file()})
 
     async def main() -> None:
-        git = Git(repository.path.parent / "mirror", Remote(str(repository.path), "https"))
+        git = GitMirror(repository.path.parent / "mirror", Remote(str(repository.path), "https"))
         await git.prepare()
         with pytest.raises(StackdError, match="transport 'file' not allowed"):
             await git.remote_refs("HEAD")
@@ -339,7 +339,7 @@ def a_slow_git(folder: Path) -> Path:
     return folder / "pids"
 
 
-def gone(pid: str) -> bool:
+def has_exited(pid: str) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] == "Z"
     except (FileNotFoundError, ProcessLookupError):
@@ -349,15 +349,15 @@ def gone(pid: str) -> bool:
 def test_git_timeout_kills_git_and_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pids = a_slow_git(tmp_path / "bin")
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
-    remote = checked_remote("https://git.example/infra", allow_local=False)
+    remote = validate_remote("https://git.example/infra", allow_local=False)
 
     async def main() -> None:
-        git = Git(tmp_path / "mirror", remote, timeout_seconds=1)
+        git = GitMirror(tmp_path / "mirror", remote, timeout_seconds=1)
         while not pids.exists():  # on a busy machine, git may be killed before it writes its PIDs
             with pytest.raises(StackdError) as caught:
                 await git.prepare()
             assert caught.value.code == "source.git.timeout"
-        await until(lambda: all(gone(pid) for pid in pids.read_text().split()))
+        await until(lambda: all(has_exited(pid) for pid in pids.read_text().split()))
 
     asyncio.run(main())
 
@@ -368,7 +368,7 @@ def test_cancelling_git_during_startup_leaves_no_processes(turns: int, tmp_path:
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
 
     async def main() -> None:
-        git = Git(tmp_path / "mirror", checked_remote("https://git.example/infra", allow_local=False))
+        git = GitMirror(tmp_path / "mirror", validate_remote("https://git.example/infra", allow_local=False))
         running = asyncio.create_task(git.prepare())
         for _ in range(turns):
             await asyncio.sleep(0)
@@ -377,7 +377,7 @@ def test_cancelling_git_during_startup_leaves_no_processes(turns: int, tmp_path:
             await asyncio.gather(running, return_exceptions=True)
         assert running.cancelled()
         if pids.exists():
-            await until(lambda: all(gone(pid) for pid in pids.read_text().split()))
+            await until(lambda: all(has_exited(pid) for pid in pids.read_text().split()))
 
     asyncio.run(main())
 
@@ -387,19 +387,19 @@ def test_cancelling_git_kills_it_and_its_children(tmp_path: Path, monkeypatch: p
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
 
     async def main() -> None:
-        git = Git(tmp_path / "mirror", checked_remote("https://git.example/infra", allow_local=False))
+        git = GitMirror(tmp_path / "mirror", validate_remote("https://git.example/infra", allow_local=False))
         running = asyncio.create_task(git.prepare())
         await until(pids.exists)
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
-        await until(lambda: all(gone(pid) for pid in pids.read_text().split()))
+        await until(lambda: all(has_exited(pid) for pid in pids.read_text().split()))
 
     asyncio.run(main())
 
 
 def test_git_mirror_reports_that_git_is_not_installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    git = Git(tmp_path / "mirror", checked_remote("https://git.example/infra", allow_local=False))
+    git = GitMirror(tmp_path / "mirror", validate_remote("https://git.example/infra", allow_local=False))
     with pytest.raises(StackdError) as caught:
         asyncio.run(git.prepare())
     assert caught.value.code == "source.git.missing"

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.git import Git
-from stackd.gitops.remote import checked_remote
+from stackd.gitops.git import GitMirror
+from stackd.gitops.remote import validate_remote
 from tests.support.builders.sources import Repository, a_stack_file
 from tests.support.pki.certificates import Authority
 
@@ -52,7 +52,7 @@ def url(tmp_path: Path, authority: Authority) -> Iterator[str]:
 
 def refs(url: str, home: Path) -> dict[str, str]:
     async def main() -> dict[str, str]:
-        git = Git(home, checked_remote(url, allow_local=False))
+        git = GitMirror(home, validate_remote(url, allow_local=False))
         await git.prepare()
         return await git.remote_refs("refs/heads/main")
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.signatures import checked_signers
+from stackd.gitops.signatures import validate_signers
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.source_git import GitLocation, GitSource
 from tests.support.builders.sources import Repository, a_stack_file
@@ -20,13 +20,13 @@ FIXTURES = Path(__file__).parents[2] / "fixtures" / "signed"
 """Directory with a repository whose only commit has a PGP signature, and the public key."""
 
 
-def look(url: Path, signers: str, mirror: Path) -> SourceSnapshot:
-    where = GitLocation(url=str(url), allow_local=True, signers=checked_signers(signers))
+def poll(url: Path, signers: str, mirror: Path) -> SourceSnapshot:
+    where = GitLocation(url=str(url), allow_local=True, signers=validate_signers(signers))
     return asyncio.run(GitSource(where, home=mirror, environment={}).snapshot())
 
 
 def refused(url: Path, signers: str, mirror: Path) -> str:
-    snapshot = look(url, signers, mirror)
+    snapshot = poll(url, signers, mirror)
     (problem,) = snapshot.problems
     assert (problem.code, snapshot.stacks, snapshot.author) == ("source.unsigned", (), "Ann <ann@example.com>")
     return problem.message
@@ -50,7 +50,7 @@ def test_commit_without_a_signature_from_an_allowed_signer_is_rejected(tmp_path:
     repository.git("config", "user.signingkey", str(tmp_path / "bob"))
     repository.git("commit", "--quiet", "--amend", "--no-edit", "-S")
     refused(repository.path, ann, mirror)
-    assert look(repository.path, f"# who may\n{ann}{bob}", mirror).stack_names() == {"shop"}
+    assert poll(repository.path, f"# who may\n{ann}{bob}", mirror).stack_names() == {"shop"}
     refused(repository.path, ann, mirror)
     repository.commit({"shop.yaml": a_stack_file("app:2")})
     refused(repository.path, bob, mirror)
@@ -63,17 +63,17 @@ def test_commit_signed_with_an_allowed_pgp_key_is_accepted(tmp_path: Path) -> No
         ["git", "clone", "--quiet", "--bare", "--branch=main", str(FIXTURES / "pgp.bundle"), str(repository)], check=True
     )
     ann = a_key(tmp_path, "ann")
-    assert look(repository, key, mirror).author == "Ann <ann@example.com>"
-    assert look(repository, ann + key, mirror).stack_names() == {"shop"}
+    assert poll(repository, key, mirror).author == "Ann <ann@example.com>"
+    assert poll(repository, ann + key, mirror).stack_names() == {"shop"}
     refused(repository, ann, mirror)
     damaged = key.replace("\n\n", "\n\nAAAA", 1)
     with pytest.raises(StackdError) as caught:
-        look(repository, damaged, mirror)
+        poll(repository, damaged, mirror)
     assert caught.value.code == "source.signers.unusable"
 
 
 @pytest.mark.parametrize("text", ["ann@example.com", "ssh-ed25519 AAAAC3Nza", "-----BEGIN OPENSSH PRIVATE KEY-----"])
 def test_signers_file_without_a_valid_signer_is_rejected(text: str) -> None:
     with pytest.raises(StackdError) as caught:
-        checked_signers(text)
+        validate_signers(text)
     assert caught.value.code == "source.signers.bad"

@@ -41,17 +41,19 @@ class Followed:
         await until(lambda: self.cluster.reports[-1].error_code == error_code)
 
 
-def follow(root: Path, scenario: Scenario, *, exclude: tuple[Path, ...] = (), sweep_seconds: float = 3600) -> MemoryCluster:
+def run_scenario(
+    root: Path, scenario: Scenario, *, exclude: tuple[Path, ...] = (), sweep_seconds: float = 3600
+) -> MemoryCluster:
     async def main() -> MemoryCluster:
         cluster = MemoryCluster()
         origin = DirectorySource(root, environment={}, key=b"k", exclude=exclude, sweep_seconds=sweep_seconds)
-        following = asyncio.create_task(SourceRunner("infra", origin, cluster, SystemClock()).run())
+        sync_task = asyncio.create_task(SourceRunner("infra", origin, cluster, SystemClock()).run())
         try:
             await until(lambda: bool(cluster.reports))
             await scenario(Followed(root, cluster))
         finally:
-            following.cancel()
-            await asyncio.gather(following, return_exceptions=True)
+            sync_task.cancel()
+            await asyncio.gather(sync_task, return_exceptions=True)
         return cluster
 
     before = threading.active_count()
@@ -68,99 +70,99 @@ def root(tmp_path: Path) -> Path:
 
 
 def test_directory_source_detects_an_in_place_save_before_the_periodic_poll(root: Path) -> None:
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         quickest = SWEEP_SECONDS
         for number in range(2, 6):  # take the fastest of several runs, since the machine may be busy
             began = time.monotonic()
             (root / "shop.yaml").write_text(a_stack_file(f"app:{number}"))
-            await followed.runs(f"app:{number}")
+            await watched.runs(f"app:{number}")
             quickest = min(quickest, time.monotonic() - began)
         assert quickest < SWEEP_SECONDS / 4
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_directory_source_detects_a_save_by_rename(root: Path) -> None:
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         for number in (2, 3):
             (root / ".shop.yaml.swp").write_text(a_stack_file(f"app:{number}"))
             (root / ".shop.yaml.swp").rename(root / "shop.yaml")
-            await followed.runs(f"app:{number}")
+            await watched.runs(f"app:{number}")
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_directory_source_does_not_prune_when_an_editor_saves_with_a_backup_file(root: Path) -> None:
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         (root / "shop.yaml").rename(root / "shop.yaml~")
         (root / "shop.yaml").write_text(a_stack_file("app:2"))
-        await followed.runs("app:2")
+        await watched.runs("app:2")
 
-    assert all(pruned == () for pruned in follow(root, scenario).pruned)
+    assert all(pruned == () for pruned in run_scenario(root, scenario).pruned)
 
 
 def test_directory_source_does_not_prune_a_briefly_missing_stack_file(root: Path) -> None:
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         (root / "shop.yaml").unlink()
         await asyncio.sleep(0.1)  # longer than the debounce time
         (root / "shop.yaml").write_text(a_stack_file("app:2"))
-        await followed.runs("app:2")
+        await watched.runs("app:2")
 
-    assert all(pruned == () for pruned in follow(root, scenario).pruned)
+    assert all(pruned == () for pruned in run_scenario(root, scenario).pruned)
 
 
 def test_deleting_a_stack_file_removes_its_stack(root: Path) -> None:
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         (root / "other.yaml").unlink()
-        await until(lambda: followed.cluster.stacks == {"shop"})
+        await until(lambda: watched.cluster.stacks == {"shop"})
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_directory_source_reports_an_error_and_changes_nothing_until_it_is_fixed(root: Path) -> None:
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         (root / "shop.yaml").write_text("services: [\n")
         (root / "other.yaml").unlink()
-        await until(lambda: bool(followed.cluster.reports[-1].error))
-        assert followed.cluster.stacks == {"shop", "other"}
+        await until(lambda: bool(watched.cluster.reports[-1].error))
+        assert watched.cluster.stacks == {"shop", "other"}
         (root / "shop.yaml").write_text(a_stack_file("app:2"))
-        await until(lambda: followed.cluster.stacks == {"shop"})
-        await followed.reports("")
+        await until(lambda: watched.cluster.stacks == {"shop"})
+        await watched.reports("")
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_directory_source_detects_a_stack_in_a_new_subdirectory(root: Path) -> None:
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         write(root, {"stacks/blog/stack.yaml": a_stack_file("blog:1")})
-        await followed.runs("blog:1", "blog")
+        await watched.runs("blog:1", "blog")
         write(root, {"stacks/blog/stack.yaml": a_stack_file("blog:2")})
-        await followed.runs("blog:2", "blog")
+        await watched.runs("blog:2", "blog")
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_changing_a_config_file_redeploys_its_stack(root: Path) -> None:
     write(root, {"blog/stack.yaml": WITH_CONFIG, "blog/motd.txt": "one"})
 
-    async def scenario(followed: Followed) -> None:
-        first = followed.cluster.deployed[-1].label
+    async def scenario(watched: Followed) -> None:
+        first = watched.cluster.deployed[-1].label
         write(root, {"blog/motd.txt": "two"})
-        await until(lambda: followed.cluster.deployed[-1].label != first)
+        await until(lambda: watched.cluster.deployed[-1].label != first)
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_changing_a_dotenv_or_included_file_redeploys_its_stack(root: Path) -> None:
     write(root, {"blog/stack.yaml": "include: [parts/web.yml]", "blog/parts/web.yml": a_stack_file("blog:${TAG:-1}")})
 
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         write(root, {"blog/.env": "TAG=2"})
-        await followed.runs("blog:2", "blog")
+        await watched.runs("blog:2", "blog")
         write(root, {"blog/parts/web.yml": a_stack_file("web:${TAG}")})
-        await followed.runs("web:2", "blog")
+        await watched.runs("web:2", "blog")
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_directory_source_watches_the_target_of_a_symlinked_stack_file(root: Path) -> None:
@@ -168,13 +170,13 @@ def test_directory_source_watches_the_target_of_a_symlinked_stack_file(root: Pat
     write(elsewhere, {"real.yaml": a_stack_file("linked:1"), "new.yaml": a_stack_file("linked:3")})
     (root / "linked.yaml").symlink_to(elsewhere / "real.yaml")
 
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         (elsewhere / "real.yaml").write_text(a_stack_file("linked:2"))
-        await followed.runs("linked:2", "linked")
+        await watched.runs("linked:2", "linked")
         (elsewhere / "new.yaml").rename(elsewhere / "real.yaml")
-        await followed.runs("linked:3", "linked")
+        await watched.runs("linked:3", "linked")
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_directory_source_watches_the_target_of_a_symlinked_directory(root: Path) -> None:
@@ -182,12 +184,12 @@ def test_directory_source_watches_the_target_of_a_symlinked_directory(root: Path
     write(elsewhere, {"stack.yaml": WITH_CONFIG, "motd.txt": "one"})
     (root / "blog").symlink_to(elsewhere)
 
-    async def scenario(followed: Followed) -> None:
-        first = followed.cluster.deployed[-1].label
+    async def scenario(watched: Followed) -> None:
+        first = watched.cluster.deployed[-1].label
         write(elsewhere, {"motd.txt": "two"})
-        await until(lambda: followed.cluster.deployed[-1].label != first)
+        await until(lambda: watched.cluster.deployed[-1].label != first)
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_directory_source_detects_a_swapped_root_symlink(tmp_path: Path) -> None:
@@ -196,14 +198,14 @@ def test_directory_source_detects_a_swapped_root_symlink(tmp_path: Path) -> None
     root = tmp_path / "current"
     root.symlink_to("release-1")
 
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         (tmp_path / "next").symlink_to("release-2")
         (tmp_path / "next").rename(root)
-        await followed.runs("app:2")
+        await watched.runs("app:2")
         write(tmp_path / "release-2", {"shop.yaml": a_stack_file("app:3")})
-        await followed.runs("app:3")
+        await watched.runs("app:3")
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_directory_source_detects_an_atomic_data_symlink_swap(tmp_path: Path) -> None:
@@ -212,35 +214,35 @@ def test_directory_source_detects_an_atomic_data_symlink_swap(tmp_path: Path) ->
     (root / "..data").symlink_to("..one")
     (root / "shop.yaml").symlink_to("..data/shop.yaml")
 
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         (root / "..next").symlink_to("..two")
         (root / "..next").rename(root / "..data")
-        await followed.runs("app:2")
+        await watched.runs("app:2")
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_deleted_source_directory_is_an_error_until_it_is_recreated(root: Path) -> None:
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         shutil.rmtree(root)
-        await followed.reports("source.unreadable")
-        assert followed.cluster.stacks == {"shop", "other"}
+        await watched.reports("source.unreadable")
+        assert watched.cluster.stacks == {"shop", "other"}
         write(root, {"shop.yaml": a_stack_file("app:2"), "other.yaml": a_stack_file("other:1")})
-        await followed.runs("app:2")
-        await followed.reports("")
+        await watched.runs("app:2")
+        await watched.reports("")
         write(root, {"shop.yaml": a_stack_file("app:3")})
-        await followed.runs("app:3")
+        await watched.runs("app:3")
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_source_directory_is_picked_up_once_it_is_created(tmp_path: Path) -> None:
-    async def scenario(followed: Followed) -> None:
-        assert followed.cluster.reports[-1].error_code == "source.unreadable"
+    async def scenario(watched: Followed) -> None:
+        assert watched.cluster.reports[-1].error_code == "source.unreadable"
         write(tmp_path / "fresh", {"shop.yaml": a_stack_file("app:1")})
-        await until(lambda: followed.cluster.stacks == {"shop"})
+        await until(lambda: watched.cluster.stacks == {"shop"})
 
-    follow(tmp_path / "fresh", scenario)
+    run_scenario(tmp_path / "fresh", scenario)
 
 
 @pytest.mark.needs("git")
@@ -252,39 +254,39 @@ def test_git_checkout_in_a_directory_source_is_detected_and_prunes_nothing(tmp_p
     repository.commit({f"{name}/stack.yaml": a_stack_file("app:2") for name in stacks})
     repository.git("checkout", "--quiet", "main")
 
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         for branch, image in (("next", "app:2"), ("main", "app:1")):
             await asyncio.to_thread(repository.git, "checkout", "--quiet", branch)
-            await until(lambda image=image: all(followed.image(name) == image for name in stacks))  # type: ignore[misc]
+            await until(lambda image=image: all(watched.image(name) == image for name in stacks))  # type: ignore[misc]
 
-    assert all(pruned == () for pruned in follow(tmp_path / "work", scenario).pruned)
+    assert all(pruned == () for pruned in run_scenario(tmp_path / "work", scenario).pruned)
 
 
 def test_directory_source_ignores_changes_in_hidden_and_excluded_directories(root: Path) -> None:
     write(root, {".git/index": "", "data/state": ""})
 
-    async def scenario(followed: Followed) -> None:
-        deployed, reported = len(followed.cluster.deployed), len(followed.cluster.reports)
+    async def scenario(watched: Followed) -> None:
+        deployed, reported = len(watched.cluster.deployed), len(watched.cluster.reports)
         for number in range(20):
             write(root, {".git/index": str(number), "data/stack.yaml": "no stack", "readme.md": str(number)})
         (root / "shop.yaml").write_text(a_stack_file("app:2"))
-        await followed.runs("app:2")
-        assert (len(followed.cluster.deployed), len(followed.cluster.reports)) == (deployed + 1, reported + 1)
+        await watched.runs("app:2")
+        assert (len(watched.cluster.deployed), len(watched.cluster.reports)) == (deployed + 1, reported + 1)
 
-    follow(root, scenario, exclude=(root / "data",))
+    run_scenario(root, scenario, exclude=(root / "data",))
 
 
 def test_touching_a_stack_file_does_not_redeploy(root: Path) -> None:
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         os.utime(root / "shop.yaml")
         (root / "other.yaml").write_text(a_stack_file("other:2"))
-        await followed.runs("other:2", "other")
+        await watched.runs("other:2", "other")
         (root / "shop.yaml").write_text(a_stack_file("app:1"))
         (root / "other.yaml").write_text(a_stack_file("other:3"))
-        await followed.runs("other:3", "other")
-        assert len(followed.cluster.deployed) == 3
+        await watched.runs("other:3", "other")
+        assert len(watched.cluster.deployed) == 3
 
-    follow(root, scenario)
+    run_scenario(root, scenario)
 
 
 def test_periodic_poll_detects_a_change_without_a_file_system_event(root: Path) -> None:
@@ -293,26 +295,26 @@ def test_periodic_poll_detects_a_change_without_a_file_system_event(root: Path) 
     (root.parent / "hop").symlink_to(elsewhere)
     (root / "linked.yaml").symlink_to(root.parent / "hop" / "real.yaml")
 
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         write(root.parent / "far" / "again", {"real.yaml": a_stack_file("linked:2")})
         (root.parent / "hop2").symlink_to(root.parent / "far" / "again")
         (root.parent / "hop2").rename(root.parent / "hop")
-        await followed.runs("linked:2", "linked")
+        await watched.runs("linked:2", "linked")
 
-    follow(root, scenario, sweep_seconds=0.2)
+    run_scenario(root, scenario, sweep_seconds=0.2)
 
 
 def test_directory_source_quickly_detects_a_change_in_one_of_200_stacks(tmp_path: Path) -> None:
     root = tmp_path / "many"
     write(root, {f"s{number:03d}/stack.yaml": a_stack_file("app:1") for number in range(200)})
 
-    async def scenario(followed: Followed) -> None:
+    async def scenario(watched: Followed) -> None:
         quickest = SWEEP_SECONDS
         for number in range(2, 5):
             began = time.monotonic()
             write(root, {"s100/stack.yaml": a_stack_file(f"app:{number}")})
-            await followed.runs(f"app:{number}", "s100")
+            await watched.runs(f"app:{number}", "s100")
             quickest = min(quickest, time.monotonic() - began)
         assert quickest < SWEEP_SECONDS / 4
 
-    follow(root, scenario)
+    run_scenario(root, scenario)

@@ -15,8 +15,8 @@ from stackd.base.errors import SpecErrors, StackdError
 from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.roles.sources import ContentShelf
-from stackd.gitops.git import MAX_BLOB_BYTES, BlobReader, Git
-from stackd.gitops.remote import checked_remote
+from stackd.gitops.git import MAX_BLOB_BYTES, BlobReader, GitMirror
+from stackd.gitops.remote import validate_remote
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.source_git import GitLocation, GitSource
 from stackd.gitops.worktree import worktree
@@ -227,7 +227,7 @@ def test_git_fetch_removes_the_partial_pack_of_a_killed_fetch(repository: Reposi
 def test_git_fetch_that_would_fill_the_disk_is_aborted_and_cleaned_up(
     repository: Repository, mirrors: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Git, "_max_pack_bytes", lambda _self: 1 << 20)
+    monkeypatch.setattr(GitMirror, "_max_pack_bytes", lambda _self: 1 << 20)
     for number in range(3):
         (repository.path / f"{number}.bin").write_bytes(os.urandom(1 << 20))
     repository.commit({"one.yaml": a_stack_file()})
@@ -257,7 +257,7 @@ def test_unsupported_git_version_is_reported(tmp_path: Path, monkeypatch: pytest
     script.write_text("#!/bin/sh\necho git version 2.20.1\n")
     script.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    git = Git(tmp_path / "mirror", checked_remote("https://git.example/infra", allow_local=False))
+    git = GitMirror(tmp_path / "mirror", validate_remote("https://git.example/infra", allow_local=False))
     with pytest.raises(StackdError, match="git version 2") as caught:
         asyncio.run(git.prepare())
     assert caught.value.code == "source.git.old"
@@ -274,11 +274,11 @@ def test_worktree_packs_a_mount_identically_to_its_commit(repository: Repository
     (repository.path / "shop/html/run").write_text("#!/bin/sh\n")
     (repository.path / "shop/html/run").chmod(0o755)
     repository.commit({})
-    shelf = ContentShelf(ContentStore(mirrors / "content"))
+    store = ContentShelf(ContentStore(mirrors / "content"))
     where = GitLocation(url=str(repository.path), allow_local=True)
-    snapshot = asyncio.run(GitSource(where, home=mirrors / "infra", environment={}, shelf=shelf).snapshot())
+    snapshot = asyncio.run(GitSource(where, home=mirrors / "infra", environment={}, mount_store=store).snapshot())
     (mount,) = snapshot.stacks[0].spec.services[0].task.container.mounts
-    assert shelf.has(mount.content)
-    packer = worktree(repository.path, shelf).files("shop").packer
+    assert store.has(mount.content)
+    packer = worktree(repository.path, store).files("shop").packer
     assert packer is not None
     assert packer.pack("html") == (mount.content, mount.size_bytes)

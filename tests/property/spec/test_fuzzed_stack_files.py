@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.fuzz.stack_files import Fault, check, fuzz
+from tests.fuzz.stack_files import FuzzFailure, check, fuzz
 from tests.support.stack_files.mutated_stacks import STACK, Case
 
 
@@ -25,7 +25,7 @@ def test_fuzzer_reports_a_crashed_subprocess_as_a_failure(monkeypatch: pytest.Mo
 
 def test_fuzzer_reports_a_problem_without_a_position_as_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.fuzz.stack_files.load_stack", _raise_without_place)
-    with pytest.raises(Fault, match="without a position"):
+    with pytest.raises(FuzzFailure, match="without a position"):
         check(Case({STACK: b"services: {}"}))
 
 

@@ -19,7 +19,7 @@ from stackd.spec.problems import Problems
 from stackd.spec.read.stack import read_stack
 from stackd.spec.schema import schema_text
 from tests.support.builders.spec import ENVIRONMENT, EVERY_KEY, FILE, FURTHER_KEYS, as_yaml, plain
-from tests.support.stack_files.schema_documents import JUNK, Documents, damaged
+from tests.support.stack_files.schema_documents import JUNK, Documents, corrupted
 
 SCHEMA: dict[str, Any] = json.loads(schema_text())
 ORACLE = Draft7Validator(SCHEMA)
@@ -30,7 +30,7 @@ FINER = frozenset({"spec.port.bad", "spec.external.conflict", "spec.route.bad"})
 external object.
 """
 
-FAULTS_OF_MEANING = frozenset({"spec.value.choice"})
+SEMANTIC_CODES = frozenset({"spec.value.choice"})
 """Errors that the schema detects but the readers treat as semantic, because the Docker CLI passes such values on unchecked."""
 
 TIMES = settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
@@ -45,7 +45,7 @@ def disagreement(document: Any) -> str:
     read_stack(root, problems)
     read = plain(root)
     if ORACLE.is_valid(read):
-        refused = (problems.form_is_wrong and not problems.codes & FINER) or problems.codes & FAULTS_OF_MEANING
+        refused = (problems.form_is_wrong and not problems.codes & FINER) or problems.codes & SEMANTIC_CODES
         return f"only the readers refuse: {sorted(problems.codes)}" if refused else ""
     seen = [f"{error.json_path}: {error.message}" for error in ORACLE.iter_errors(read)] if not problems.codes else []
     return f"only the schema refuses: {seen}" if seen else ""
@@ -53,10 +53,10 @@ def disagreement(document: Any) -> str:
 
 def test_readers_and_schema_agree_on_every_value_type_at_every_location() -> None:
     found = {}
-    for place in DOCUMENTS.places():
+    for location in DOCUMENTS.locations():
         for value in JUNK:
-            if said := disagreement(place.wrap(value)):
-                found[f"{place.path}: {value!r}"] = said
+            if difference := disagreement(location.wrap(value)):
+                found[f"{location.path}: {value!r}"] = difference
     assert found == {}
 
 
@@ -73,7 +73,7 @@ def test_readers_accept_documents_that_the_schema_allows(document: Any) -> None:
 
 
 @TIMES
-@given(allowed().flatmap(lambda document: damaged(document, 2)))
+@given(allowed().flatmap(lambda document: corrupted(document, 2)))
 def test_readers_and_schema_agree_on_slightly_corrupted_documents(document: Any) -> None:
     assert not disagreement(document)
 
@@ -81,7 +81,7 @@ def test_readers_and_schema_agree_on_slightly_corrupted_documents(document: Any)
 @st.composite
 def damaged_files(draw: st.DrawFn) -> Any:
     root = parse(draw(st.sampled_from([EVERY_KEY, FURTHER_KEYS])).encode(), FILE, Problems())
-    return draw(damaged(plain(root), draw(st.integers(1, 3))))
+    return draw(corrupted(plain(root), draw(st.integers(1, 3))))
 
 
 @TIMES

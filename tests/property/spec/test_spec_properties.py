@@ -14,7 +14,7 @@ from stackd.spec.files import DictFiles
 from stackd.spec.load import load_document, load_stack, parse
 from stackd.spec.problems import Problems
 from stackd.spec.render import render
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 from stackd.spec.yamltext import yaml_text
 from tests.support.builders.spec import (
     ENVIRONMENT,
@@ -27,7 +27,7 @@ from tests.support.builders.spec import (
     plain,
     problems_of,
 )
-from tests.support.stack_files.schema_documents import damaged
+from tests.support.stack_files.schema_documents import corrupted
 
 TIMES = settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 
@@ -142,7 +142,7 @@ def test_key_order_never_changes_a_spec_digest(texts: tuple[str, bytes]) -> None
 def documents(draw: st.DrawFn) -> Any:
     """Generate a file with every key, then replace some values and remove, rename or add some keys."""
     root = parse(draw(st.sampled_from([EVERY_KEY, FURTHER_KEYS])).encode(), FILE, Problems())
-    return draw(damaged(plain(root), draw(st.integers(1, 3))))
+    return draw(corrupted(plain(root), draw(st.integers(1, 3))))
 
 
 @TIMES
@@ -168,7 +168,7 @@ def in_long_form(document: StackDocument) -> str:
 @settings(TIMES, max_examples=100)
 @given(documents())
 def test_rendered_canonical_form_loads_to_the_same_spec(document: Any) -> None:
-    around = Surroundings(FILE, None, LongFormFiles(SIDE_FILES, directory="/srv/shop"), ENVIRONMENT)
+    around = LoadContext(FILE, None, LongFormFiles(SIDE_FILES, directory="/srv/shop"), ENVIRONMENT)
     try:
         written = load_document(as_yaml(document), around)
         meant = load(as_yaml(document)).spec

@@ -57,7 +57,7 @@ class Repository:
         async def overtaken(_known: str) -> tuple[PassedCommit, ...]:
             return self.between
 
-        return SourceSnapshot(label=label, author="Ann", subject=f"make {label}", overtaken=overtaken, **content)
+        return SourceSnapshot(label=label, author="Ann", subject=f"make {label}", skipped_commits=overtaken, **content)
 
     def converged(self) -> bool:
         return all(row.finished_at for row in self.manager.view.revisions.values())

@@ -12,11 +12,11 @@ from stackd.base.ids import RevisionId
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import Applied, Rejected, ReportSource
 from stackd.engine.state.values import Wait
-from stackd.gitops.runner import Deployed
+from stackd.gitops.runner import DeployResult
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_stack
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 
 
 def a_stack_file(image: str = "app:1", extra: str = "") -> str:
@@ -25,7 +25,7 @@ def a_stack_file(image: str = "app:1", extra: str = "") -> str:
 
 def a_loaded_stack(name: str) -> LoadedStack:
     text = a_stack_file().encode()
-    return load_stack(text, Surroundings(f"{name}.yaml", name, DictFiles({}), {}))
+    return load_stack(text, LoadContext(f"{name}.yaml", name, DictFiles({}), {}))
 
 
 def a_snapshot(*names: str, label: str = "one") -> SourceSnapshot:
@@ -66,14 +66,14 @@ class MemoryCluster:
 
     async def deploy(
         self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], now: Instant, *, adopt: bool = False
-    ) -> Deployed:
+    ) -> DeployResult:
         if self.refuse is not None:
-            return Deployed(self.refuse, self.waits)
+            return DeployResult(self.refuse, self.waits)
         self.deployed.append(snapshot)
         self.pruned.append(prune)
         self.files |= {stack.spec.name: stack.file for stack in snapshot.stacks}
         self.stacks = (self.stacks | snapshot.stack_names()) - set(prune)
-        return Deployed(Applied(changed=True, revision=RevisionId(f"r{len(self.deployed)}")), self.waits)
+        return DeployResult(Applied(changed=True, revision=RevisionId(f"r{len(self.deployed)}")), self.waits)
 
     def last_seen(self, source: str) -> str:
         return self.reports[-1].seen if self.reports else ""

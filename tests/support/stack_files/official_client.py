@@ -19,7 +19,7 @@ from stackd.spec.load import LoadedDocument, load_document, parse
 from stackd.spec.nodes import plain
 from stackd.spec.problems import Problems
 from stackd.spec.render import render
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 from stackd.spec.yamltext import yaml_text
 
 DIRECTORY = "/srv/stack"
@@ -53,7 +53,7 @@ DELIBERATE = (
 
 
 @dataclass(frozen=True)
-class Answer:
+class LoadResult:
     """The outcome of loading a file: a result, or error codes and messages."""
 
     result: Any = None
@@ -87,16 +87,16 @@ class StackFiles:
         return self._files.read(path)
 
 
-def our_config(folder: Path) -> Answer:
+def our_config(folder: Path) -> LoadResult:
     """Return the output of `stackd config`, parsed as YAML."""
     try:
         text = yaml_text(render(_loaded(folder).document, DIRECTORY, ENVIRONMENT))
     except SpecErrors as error:
         return _refused(error)
-    return Answer(read_yaml(text.encode()))
+    return LoadResult(read_yaml(text.encode()))
 
 
-def our_bodies(folder: Path) -> Answer:
+def our_bodies(folder: Path) -> LoadResult:
     """Return the output of `stackd config -o docker`."""
     try:
         loaded = _loaded(folder)
@@ -105,14 +105,14 @@ def our_bodies(folder: Path) -> Answer:
         problems.raise_errors()
     except SpecErrors as error:
         return _refused(error)
-    return Answer(json.loads(json.dumps(bodies)))
+    return LoadResult(json.loads(json.dumps(bodies)))
 
 
 def load_folder(folder: Path) -> LoadedDocument:
     """Load the directory's stack file as a document, even if it has errors."""
     text = (folder / "stack.yml").read_bytes()
     # `docker stack` does not read `.env`.
-    return load_document(text, Surroundings("stack.yml", STACK, StackFiles(folder), ENVIRONMENT, variable_files=()))
+    return load_document(text, LoadContext("stack.yml", STACK, StackFiles(folder), ENVIRONMENT, variable_files=()))
 
 
 def _loaded(folder: Path) -> LoadedDocument:
@@ -121,9 +121,9 @@ def _loaded(folder: Path) -> LoadedDocument:
     return loaded
 
 
-def _refused(error: SpecErrors) -> Answer:
+def _refused(error: SpecErrors) -> LoadResult:
     codes = frozenset(problem.code for problem in error.problems)
-    return Answer(codes=codes, messages=tuple(f"{problem.code}: {problem.message}" for problem in error.problems))
+    return LoadResult(codes=codes, messages=tuple(f"{problem.code}: {problem.message}" for problem in error.problems))
 
 
 def read_yaml(text: bytes) -> Any:

@@ -40,7 +40,7 @@ _KNOWN = frozenset(
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class SchemaLocation:
     """A location in a document: its schema, and a function that builds the smallest document with a given value there."""
 
     path: str
@@ -54,11 +54,11 @@ class Documents:
     def __init__(self, schema: Schema) -> None:
         self._root = schema
 
-    def places(self) -> list[Place]:
+    def locations(self) -> list[SchemaLocation]:
         """Return every location that the schema describes, outermost first."""
-        return list(self._places(Place("", self._root, lambda value: value)))
+        return list(self._places(SchemaLocation("", self._root, lambda value: value)))
 
-    def _places(self, at: Place) -> Iterator[Place]:
+    def _places(self, at: SchemaLocation) -> Iterator[SchemaLocation]:
         yield at
         for branch in self._branches(at.schema):
             for name, part in branch.get("properties", {}).items():
@@ -126,7 +126,7 @@ class Documents:
 
 
 @st.composite
-def damaged(draw: st.DrawFn, document: Any, changes: int) -> Any:
+def corrupted(draw: st.DrawFn, document: Any, changes: int) -> Any:
     """Corrupt a document in place by replacing values and removing, renaming or adding keys."""
     for _ in range(changes):
         where = document
@@ -153,12 +153,12 @@ def _change(draw: st.DrawFn, where: Any, name: Any) -> None:
         where[key] = where.pop(name) if kind == "rename" else junk
 
 
-def _below(at: Place, name: str, schema: Schema, beside: dict[str, Any]) -> Place:
-    return Place(f"{at.path}.{name}", schema, lambda value: at.wrap({**beside, name: value}))
+def _below(at: SchemaLocation, name: str, schema: Schema, beside: dict[str, Any]) -> SchemaLocation:
+    return SchemaLocation(f"{at.path}.{name}", schema, lambda value: at.wrap({**beside, name: value}))
 
 
-def _item(at: Place, schema: Schema) -> Place:
-    return Place(f"{at.path}[]", schema, lambda value: at.wrap([value]))
+def _item(at: SchemaLocation, schema: Schema) -> SchemaLocation:
+    return SchemaLocation(f"{at.path}[]", schema, lambda value: at.wrap([value]))
 
 
 def _types(branch: Schema) -> list[str]:

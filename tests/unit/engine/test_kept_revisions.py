@@ -13,7 +13,7 @@ from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Revision
 from stackd.engine.state.values import Change, ChangeAction
 from stackd.spec.digest import blob_digest
-from stackd.spec.places import Place
+from stackd.spec.places import KeyPosition
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
 from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
 
@@ -106,8 +106,8 @@ def test_identical_manifests_are_stored_once() -> None:
 def test_revision_changes_use_stack_file_keys_and_source_positions() -> None:
     cluster = ToyCluster()
     places = (
-        Place(service="shop_web", key="", file="shop.yaml", line=3),
-        Place(service="shop_web", key="image", file="shop.yaml", line=4),
+        KeyPosition(service="shop_web", key="", file="shop.yaml", line=3),
+        KeyPosition(service="shop_web", key="image", file="shop.yaml", line=4),
     )
     cluster.deploy(("web", a_spec("v1"), settings(1)), ("old", a_spec("v1"), settings(1)), label="c1", places=places)
     created = revision(cluster, "c1").changes

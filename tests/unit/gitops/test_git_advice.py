@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.gitops.advice import advice_on_git
+from stackd.gitops.advice import hint_for_git_error
 
 
 @pytest.mark.parametrize(
@@ -24,9 +24,9 @@ from stackd.gitops.advice import advice_on_git
     ],
 )
 def test_git_error_hint_matches_the_cause(words: str, step: str) -> None:
-    assert step in advice_on_git("ops", "source.git.failed", f"git ls-remote: {words}")
+    assert step in hint_for_git_error("ops", "source.git.failed", f"git ls-remote: {words}")
 
 
 def test_no_hint_for_an_unknown_or_non_git_error() -> None:
-    assert advice_on_git("ops", "source.git.failed", "git fetch: early EOF") == ""
-    assert advice_on_git("ops", "spec.file.missing", "shop.yaml:3:1: the file does not exist") == ""
+    assert hint_for_git_error("ops", "source.git.failed", "git fetch: early EOF") == ""
+    assert hint_for_git_error("ops", "spec.file.missing", "shop.yaml:3:1: the file does not exist") == ""

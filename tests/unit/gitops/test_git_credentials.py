@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.credentials import Credentials, Opened, check_credentials
-from stackd.gitops.remote import Remote, checked_remote
+from stackd.gitops.credentials import CredentialFiles, Credentials, check_credentials
+from stackd.gitops.remote import Remote, validate_remote
 from tests.support.pki.certificates import Authority
 
-SSH = checked_remote("git@git.test:ops.git", allow_local=False)
-HTTPS = checked_remote("https://git.test/ops.git", allow_local=False)
+SSH = validate_remote("git@git.test:ops.git", allow_local=False)
+HTTPS = validate_remote("https://git.test/ops.git", allow_local=False)
 HOSTS = "git.test ssh-ed25519 AAAA\n"
 
 
@@ -60,7 +60,7 @@ def test_credentials_repr_and_git_settings_do_not_contain_the_token(tmp_path: Pa
     given = Credentials(token="t0k3n", authority=root)
     check_credentials(given, HTTPS)
     assert repr(given) == "Credentials(token, CA certificate)"
-    opened = Opened(given, HTTPS)
+    opened = CredentialFiles(given, HTTPS)
     try:
         assert "t0k3n" not in opened.settings + opened.ssh
         assert '[credential "https://git.test"]' in opened.settings

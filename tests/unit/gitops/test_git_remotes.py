@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.remote import checked_path, checked_ref, checked_remote
+from stackd.gitops.remote import validate_path, validate_ref, validate_remote
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ from stackd.gitops.remote import checked_path, checked_ref, checked_remote
     ],
 )
 def test_common_remote_urls_yield_protocol_and_repository_name(url: str, protocol: str, name: str) -> None:
-    remote = checked_remote(url, allow_local=True)
+    remote = validate_remote(url, allow_local=True)
     assert (remote.protocol, remote.name) == (protocol, name)
 
 
@@ -45,43 +45,43 @@ def test_common_remote_urls_yield_protocol_and_repository_name(url: str, protoco
 )
 def test_unsafe_or_malformed_remote_url_is_rejected(url: str) -> None:
     with pytest.raises(StackdError) as caught:
-        checked_remote(url, allow_local=True)
+        validate_remote(url, allow_local=True)
     assert caught.value.code == "source.url.bad"
 
 
 @pytest.mark.parametrize("url", ["/srv/git/infra", "infra", "file:///srv/git/infra"])
 def test_local_repository_url_requires_allow_local(url: str) -> None:
     with pytest.raises(StackdError) as caught:
-        checked_remote(url, allow_local=False)
+        validate_remote(url, allow_local=False)
     assert caught.value.code == "source.url.bad"
 
 
 def test_password_in_remote_url_is_rejected_and_not_echoed() -> None:
     with pytest.raises(StackdError) as caught:
-        checked_remote("https://bot:hunter2@git.example/infra.git", allow_local=True)
+        validate_remote("https://bot:hunter2@git.example/infra.git", allow_local=True)
     assert caught.value.code == "source.url.secret"
     assert "hunter2" not in str(caught.value)
 
 
 @pytest.mark.parametrize("ref", ["", "main", "release/1.2", "v1.0", "refs/heads/main", "a" * 40])
 def test_valid_git_refs_are_accepted(ref: str) -> None:
-    assert checked_ref(ref) == ref
+    assert validate_ref(ref) == ref
 
 
 @pytest.mark.parametrize("ref", ["-f", "a..b", "a b", "a:b", "main^", "x.lock", "a\n", "/a", "a/", "*", "@{u}"])
 def test_malformed_git_ref_is_rejected(ref: str) -> None:
     with pytest.raises(StackdError) as caught:
-        checked_ref(ref)
+        validate_ref(ref)
     assert caught.value.code == "source.ref.bad"
 
 
 @pytest.mark.parametrize(("path", "normal"), [("", ""), (".", ""), ("deploy/", "deploy"), ("a/../b", "b"), ("./a/b", "a/b")])
 def test_repository_path_is_normalized(path: str, normal: str) -> None:
-    assert checked_path(path) == normal
+    assert validate_path(path) == normal
 
 
 @pytest.mark.parametrize("path", ["..", "/etc", "a/../../b"])
 def test_path_outside_the_repository_is_rejected(path: str) -> None:
     with pytest.raises(StackdError) as caught:
-        checked_path(path)
+        validate_path(path)
     assert caught.value.code == "source.path.bad"

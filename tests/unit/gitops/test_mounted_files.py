@@ -10,7 +10,7 @@ import pytest
 from stackd.base.errors import StackdError
 from stackd.gitops.git import LINK, MAX_BLOB_BYTES, SUBMODULE, TreeEntry
 from stackd.gitops.git_tree import GitTree
-from stackd.gitops.mounted import MOUNT_BYTES, MOUNT_FILES, Packing
+from stackd.gitops.mounted import MAX_MOUNT_BYTES, MAX_MOUNT_FILES, MountPacker
 from stackd.spec.files import Packed, PackedFile
 
 
@@ -41,7 +41,7 @@ class Blobs:
         return map(self.read, object_ids)
 
 
-class Shelf:
+class FakeMountStore:
     def __init__(self) -> None:
         self.kept: dict[str, list[PackedFile]] = {}
 
@@ -57,8 +57,8 @@ class Shelf:
 
 class Repository:
     def __init__(self) -> None:
-        self.shelf = Shelf()
-        self.packing = Packing(self.shelf)
+        self.shelf = FakeMountStore()
+        self.packing = MountPacker(self.shelf)
 
     def pack(self, files: dict[str, str | int], path: str = "./html") -> Packed:
         blobs = Blobs(files)
@@ -119,11 +119,11 @@ def test_packing_keeps_internal_and_absolute_symlinks_and_follows_others() -> No
         ({f"{HTML}/x": "version https://git-lfs.github.com/spec/v1\noid"}, "spec.file.placeholder", f"{HTML}/x"),
         ({f"{HTML}/film": MAX_BLOB_BYTES + 1}, "spec.mount.too_large", f"{HTML}/film"),
         (
-            {f"{HTML}/{n}": MAX_BLOB_BYTES for n in range(MOUNT_BYTES // MAX_BLOB_BYTES + 1)},
+            {f"{HTML}/{n}": MAX_BLOB_BYTES for n in range(MAX_MOUNT_BYTES // MAX_BLOB_BYTES + 1)},
             "spec.mount.too_large",
             "288MiB",
         ),
-        (dict.fromkeys((f"{HTML}/{n}" for n in range(MOUNT_FILES + 1)), ""), "spec.mount.too_large", "./html"),
+        (dict.fromkeys((f"{HTML}/{n}" for n in range(MAX_MOUNT_FILES + 1)), ""), "spec.mount.too_large", "./html"),
     ],
 )
 def test_packing_error_names_the_offending_path(files: dict[str, str | int], code: str, named: str) -> None:
@@ -140,10 +140,10 @@ def test_directory_is_repacked_only_if_changed_or_evicted() -> None:
     first = repository.pack({f"{HTML}/index.html": "hello"})
     packer = GitTree(blobs.entries, blobs, "stacks", repository.packing).files("shop").packer
     assert packer is not None
-    assert packer.gives("./html", first)
-    assert not packer.gives("./other", first)
+    assert packer.is_current("./html", first)
+    assert not packer.is_current("./other", first)
     blobs.contents.clear()
     assert packer.pack("./html") == first  # without reading anything
     repository.shelf.kept.clear()
-    assert not packer.gives("./html", first)
+    assert not packer.is_current("./html", first)
     assert repository.pack({f"{HTML}/index.html": "#!hello"}) != first

@@ -7,28 +7,28 @@ import pytest
 
 from stackd.gitops import snapshot
 from stackd.gitops.directory import DirectoryTree
-from stackd.gitops.snapshot import Reading, StackReader
+from stackd.gitops.snapshot import ReadResult, StackReader
 from stackd.spec.load import LoadedStack
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 from tests.support.builders.sources import a_stack_file, write
 
 WITH_CONFIG = a_stack_file(extra="    configs: [motd]\nconfigs:\n  motd:\n    file: ./motd.txt\n")
 
 
-def settle(root: Path) -> None:
+def backdate(root: Path) -> None:
     """Set the modification time of all files to the past."""
     for path in (root, *root.rglob("*")):
         os.utime(path, (1_700_000_000, 1_700_000_000), follow_symlinks=False)
 
 
-class Counted:
+class CountingReader:
     """A StackReader wrapper that records which stack files are parsed."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.parsed: list[str] = []
         original = snapshot.load_stack
 
-        def counting(text: bytes, around: Surroundings) -> LoadedStack:
+        def counting(text: bytes, around: LoadContext) -> LoadedStack:
             self.parsed.append(around.file)
             return original(text, around)
 
@@ -37,12 +37,12 @@ class Counted:
         monkeypatch.setattr("stackd.gitops.directory.RECENT_CHANGE_NS", -(10**18))
         self.reader = StackReader({})
 
-    def read(self, root: Path) -> Reading:
+    def read(self, root: Path) -> ReadResult:
         self.parsed.clear()
         return self.reader.read(DirectoryTree(root), "source")
 
 
-def read(root: Path, key: bytes = b"") -> Reading:
+def read(root: Path, key: bytes = b"") -> ReadResult:
     return StackReader({"TAG": "7"}, key=key).read(DirectoryTree(root), "source")
 
 
@@ -84,7 +84,7 @@ def test_broken_stack_file_symlink_is_an_error_not_a_deleted_stack(tmp_path: Pat
 
 def test_stack_reader_reparses_only_changed_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path, {f"s{number}.yaml": a_stack_file() for number in range(20)})
-    counted = Counted(monkeypatch)
+    counted = CountingReader(monkeypatch)
     counted.read(tmp_path)
     assert len(counted.parsed) == 20
     write(tmp_path, {"s7.yaml": a_stack_file("app:2")})
@@ -96,7 +96,7 @@ def test_stack_reader_reparses_only_changed_files(tmp_path: Path, monkeypatch: p
 
 def test_stack_is_reparsed_when_a_referenced_file_changes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path, {"a.yaml": a_stack_file(), "b/stack.yaml": WITH_CONFIG, "b/motd.txt": "hello"})
-    counted = Counted(monkeypatch)
+    counted = CountingReader(monkeypatch)
     before = counted.read(tmp_path)
     write(tmp_path, {"b/motd.txt": "goodbye"})
     after = counted.read(tmp_path)
@@ -106,7 +106,7 @@ def test_stack_is_reparsed_when_a_referenced_file_changes(tmp_path: Path, monkey
 
 def test_stack_is_reparsed_when_a_missing_referenced_file_appears(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path, {"b.yaml": WITH_CONFIG})
-    counted = Counted(monkeypatch)
+    counted = CountingReader(monkeypatch)
     assert [problem.code for problem in counted.read(tmp_path).problems] == ["spec.file.missing"]
     counted.read(tmp_path)
     assert counted.parsed == []
@@ -116,7 +116,7 @@ def test_stack_is_reparsed_when_a_missing_referenced_file_appears(tmp_path: Path
 
 def test_stack_uses_the_dotenv_file_in_its_own_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path, {"a/stack.yaml": a_stack_file("app:${TAG:-none}"), "b/stack.yaml": a_stack_file("app:${TAG:-none}")})
-    counted = Counted(monkeypatch)
+    counted = CountingReader(monkeypatch)
 
     def images() -> list[str]:
         return [stack.spec.services[0].task.container.image for stack in counted.read(tmp_path).stacks]
@@ -159,7 +159,7 @@ def test_recently_written_stack_file_is_reread_even_with_the_same_mtime(tmp_path
 
 def test_source_digest_depends_only_on_stack_content(tmp_path: Path) -> None:
     write(tmp_path, {"one/a.yaml": a_stack_file(), "two/a.yaml": a_stack_file(), "two/readme.md": "more"})
-    settle(tmp_path / "two")
+    backdate(tmp_path / "two")
     assert read(tmp_path / "one").digest == read(tmp_path / "two").digest
 
 

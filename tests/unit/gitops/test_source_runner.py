@@ -12,18 +12,18 @@ from stackd.daemon.clock import SystemClock
 from stackd.engine.admit.inputs import Rejected, Violation
 from stackd.engine.admit.sources import UNAPPROVED
 from stackd.engine.state.values import PassedCommit, Wait, WaitReason
-from stackd.gitops.runner import SourceRunner, Sources
+from stackd.gitops.runner import SourceRunner, SourceRunners
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.simulation.loop import VirtualClock, run
 from tests.support.builders.sources import MemoryCluster, a_snapshot, until
 
 
-class ScriptedOrigin:
+class ScriptedProvider:
     """A SnapshotProvider whose content the test sets. `touch` signals a possible change."""
 
     def __init__(self, content: SourceSnapshot | Exception) -> None:
         self.content = content
-        self.looks = 0
+        self.polls = 0
         self.closed = False
         self._hint = asyncio.Event()
 
@@ -32,7 +32,7 @@ class ScriptedOrigin:
         self._hint.set()
 
     async def snapshot(self) -> SourceSnapshot:
-        self.looks += 1
+        self.polls += 1
         if isinstance(self.content, Exception):
             raise self.content
         return self.content
@@ -45,34 +45,34 @@ class ScriptedOrigin:
         self.closed = True
 
 
-Scenario = Callable[[ScriptedOrigin, MemoryCluster, SourceRunner], Awaitable[None]]
+Scenario = Callable[[ScriptedProvider, MemoryCluster, SourceRunner], Awaitable[None]]
 
 
-def play(content: SourceSnapshot | Exception, scenario: Scenario) -> tuple[ScriptedOrigin, MemoryCluster]:
+def run_scenario(content: SourceSnapshot | Exception, scenario: Scenario) -> tuple[ScriptedProvider, MemoryCluster]:
     """Run the scenario in virtual time while a runner syncs `content`."""
 
-    async def main() -> tuple[ScriptedOrigin, MemoryCluster]:
-        origin, cluster = ScriptedOrigin(content), MemoryCluster()
-        runner = SourceRunner("infra", origin, cluster, VirtualClock())
-        following = asyncio.create_task(runner.run())
+    async def main() -> tuple[ScriptedProvider, MemoryCluster]:
+        provider, cluster = ScriptedProvider(content), MemoryCluster()
+        runner = SourceRunner("infra", provider, cluster, VirtualClock())
+        sync_task = asyncio.create_task(runner.run())
         try:
             await until(lambda: bool(cluster.reports))
-            await scenario(origin, cluster, runner)
+            await scenario(provider, cluster, runner)
         finally:
-            following.cancel()
-            await asyncio.gather(following, return_exceptions=True)
-        assert origin.closed
-        return origin, cluster
+            sync_task.cancel()
+            await asyncio.gather(sync_task, return_exceptions=True)
+        assert provider.closed
+        return provider, cluster
 
     return run(main())
 
 
-async def look_again(origin: ScriptedOrigin, content: SourceSnapshot | Exception | None = None) -> None:
+async def poll_again(provider: ScriptedProvider, content: SourceSnapshot | Exception | None = None) -> None:
     """Trigger a poll and wait until the next one starts, which means that the first has finished."""
     for _ in range(2):
-        before = origin.looks
-        origin.touch(content)
-        await until(lambda before=before: origin.looks > before)  # type: ignore[misc]
+        before = provider.polls
+        provider.touch(content)
+        await until(lambda before=before: provider.polls > before)  # type: ignore[misc]
 
 
 def broken() -> SourceSnapshot:
@@ -86,57 +86,57 @@ def broken() -> SourceSnapshot:
 
 
 def test_runner_deploys_a_source_and_reports_its_status() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         assert [snapshot.label for snapshot in cluster.deployed] == ["one"]
         report = cluster.reports[-1]
         assert (report.name, report.seen, report.revision, report.error) == ("infra", "one", "r1", "")
 
-    play(a_snapshot("a"), scenario)
+    run_scenario(a_snapshot("a"), scenario)
 
 
 def test_runner_reports_a_warning_and_still_deploys() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         assert len(cluster.deployed) == 1
         assert (cluster.reports[-1].error, cluster.reports[-1].warnings) == ("", ("no effect (join them)",))
-        await look_again(origin, a_snapshot("a"))
+        await poll_again(provider, a_snapshot("a"))
         assert cluster.reports[-1].warnings == ()
 
     warning = Problem("source.override.ignored", "no effect", hint="join them", severity="warning")
-    play(dataclasses.replace(a_snapshot("a"), warnings=(warning,)), scenario)
+    run_scenario(dataclasses.replace(a_snapshot("a"), warnings=(warning,)), scenario)
 
 
 def test_runner_does_not_redeploy_or_report_an_unchanged_source() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
-        await look_again(origin)
-        await look_again(origin, a_snapshot("a"))
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+        await poll_again(provider)
+        await poll_again(provider, a_snapshot("a"))
         assert (len(cluster.deployed), len(cluster.reports)) == (1, 1)
 
-    play(a_snapshot("a"), scenario)
+    run_scenario(a_snapshot("a"), scenario)
 
 
 def test_runner_error_for_a_git_source_includes_the_commit_id() -> None:
-    async def scenario(_origin: ScriptedOrigin, cluster: MemoryCluster, _runner: SourceRunner) -> None:
+    async def scenario(_origin: ScriptedProvider, cluster: MemoryCluster, _runner: SourceRunner) -> None:
         assert cluster.reports[0].error.endswith("(commit 1234567890ab)")
 
-    play(dataclasses.replace(broken(), label="1234567890abcdef", author="Ann <ann@example.com>"), scenario)
+    run_scenario(dataclasses.replace(broken(), label="1234567890abcdef", author="Ann <ann@example.com>"), scenario)
 
 
 def test_runner_reports_a_long_outage_once_then_deploys_the_newest_commit() -> None:
     away = StackdError("source.git.failed", "git ls-remote: no route to host")
 
-    class Looked(ScriptedOrigin):
+    class Looked(ScriptedProvider):
         async def changed(self) -> None:
             await asyncio.sleep(30)
 
     async def main() -> None:
-        origin, cluster = Looked(a_snapshot("a")), MemoryCluster()
-        following = asyncio.create_task(SourceRunner("infra", origin, cluster, VirtualClock()).run())
+        provider, cluster = Looked(a_snapshot("a")), MemoryCluster()
+        sync_task = asyncio.create_task(SourceRunner("infra", provider, cluster, VirtualClock()).run())
         for content, seconds in ((a_snapshot("a"), 60), (away, 3600), (a_snapshot("a", "b", label="two"), 60)):
-            origin.content = content
+            provider.content = content
             await asyncio.sleep(seconds)
-        following.cancel()
-        await asyncio.gather(following, return_exceptions=True)
-        assert origin.looks > 120
+        sync_task.cancel()
+        await asyncio.gather(sync_task, return_exceptions=True)
+        assert provider.polls > 120
         assert [(report.seen, report.error_code) for report in cluster.reports] == [
             ("one", ""),
             ("one", "source.git.failed"),
@@ -156,11 +156,11 @@ def test_runner_reports_skipped_rejected_and_waiting_commits() -> None:
         return between
 
     def commit(content: SourceSnapshot, label: str) -> SourceSnapshot:
-        return dataclasses.replace(content, label=label, author="Ann", subject=f"make {label}", overtaken=overtaken)
+        return dataclasses.replace(content, label=label, author="Ann", subject=f"make {label}", skipped_commits=overtaken)
 
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, _runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, _runner: SourceRunner) -> None:
         assert (cluster.reports[0].passed, asked) == ((), [])
-        await look_again(origin, commit(broken(), "three"))
+        await poll_again(provider, commit(broken(), "three"))
         assert asked == ["one"]
         *others, refused = cluster.reports[-1].passed
         assert tuple(others) == between
@@ -168,64 +168,64 @@ def test_runner_reports_skipped_rejected_and_waiting_commits() -> None:
         assert refused.error.startswith('web.yaml:3:5: unknown key "imaeg"')
 
         cluster.refuse, cluster.waits = Rejected(code=UNAPPROVED, message=""), (Wait(stack="", reason=WaitReason.APPROVAL),)
-        await look_again(origin, commit(a_snapshot("a"), "four"))
+        await poll_again(provider, commit(a_snapshot("a"), "four"))
         assert [(one.commit, one.error) for one in cluster.reports[-1].passed] == [("two", ""), ("four", "")]
         reports = len(cluster.reports)
-        await look_again(origin)
+        await poll_again(provider)
         assert len(cluster.reports) == reports, "an unchanged status is reported only once"
         assert asked == ["one", "three"]
 
-    play(commit(a_snapshot("a"), "one"), scenario)
+    run_scenario(commit(a_snapshot("a"), "one"), scenario)
 
 
 def test_runner_updates_the_poll_time_even_if_nothing_changed() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
-        first = runner.looked_at
-        await look_again(origin)
-        assert runner.looked_at > first > 0
-        assert Sources([runner]).last_looks() == {"infra": runner.looked_at}
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+        first = runner.polled_at
+        await poll_again(provider)
+        assert runner.polled_at > first > 0
+        assert SourceRunners([runner]).last_polls() == {"infra": runner.polled_at}
         assert len(cluster.reports) == 1
 
-    play(a_snapshot("a"), scenario)
+    run_scenario(a_snapshot("a"), scenario)
 
 
 def test_runner_deploys_nothing_on_error_and_reports_error_and_recovery_once() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
-        await look_again(origin, broken())
-        await look_again(origin, broken())
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+        await poll_again(provider, broken())
+        await poll_again(provider, broken())
         assert len(cluster.reports) == 2
         assert cluster.reports[1].error_code == "spec.key.unknown"
         assert cluster.reports[1].error == ('web.yaml:3:5: unknown key "imaeg" (and 1 more) (did you mean "image"?)')
-        await look_again(origin, a_snapshot("a"))
+        await poll_again(provider, a_snapshot("a"))
         assert (cluster.reports[2].error, cluster.reports[2].seen) == ("", "one")
         assert len(cluster.deployed) == 1
         assert cluster.stacks == {"a"}
 
-    play(a_snapshot("a"), scenario)
+    run_scenario(a_snapshot("a"), scenario)
 
 
 def test_runner_prunes_nothing_when_the_source_is_unreadable() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
-        await look_again(origin, StackdError("source.git.failed", "git fetch: no route to host"))
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+        await poll_again(provider, StackdError("source.git.failed", "git fetch: no route to host"))
         assert cluster.stacks == {"a", "b"}
         assert cluster.pruned == [()]
         assert (cluster.reports[-1].error_code, cluster.reports[-1].seen) == ("source.git.failed", "one")
 
-    play(a_snapshot("a", "b"), scenario)
+    run_scenario(a_snapshot("a", "b"), scenario)
 
 
 def test_runner_prunes_a_stack_removed_from_the_source() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
-        await look_again(origin, a_snapshot("a", label="two"))
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+        await poll_again(provider, a_snapshot("a", label="two"))
         assert cluster.stacks == {"a"}
         assert cluster.pruned == [(), ("b",)]
 
-    play(a_snapshot("a", "b"), scenario)
+    run_scenario(a_snapshot("a", "b"), scenario)
 
 
 def test_runner_reports_a_held_prune_and_applies_it_after_approval() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
-        await look_again(origin, a_snapshot(label="two"))
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
+        await poll_again(provider, a_snapshot(label="two"))
         assert cluster.stacks == {"a", "b"}
         assert cluster.reports[-1].held_prune == ("a", "b")
         await runner.sync_now()
@@ -234,95 +234,97 @@ def test_runner_reports_a_held_prune_and_applies_it_after_approval() -> None:
         assert cluster.stacks == set()
         assert cluster.reports[-1].held_prune == ()
 
-    play(a_snapshot("a", "b"), scenario)
+    run_scenario(a_snapshot("a", "b"), scenario)
 
 
 def test_runner_redeploys_a_manually_removed_stack() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         cluster.stacks.discard("a")
-        await look_again(origin)
+        await poll_again(provider)
         assert cluster.stacks == {"a", "b"}
 
-    play(a_snapshot("a", "b"), scenario)
+    run_scenario(a_snapshot("a", "b"), scenario)
 
 
 def test_runner_reports_a_rejected_deploy_and_retries_it() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         cluster.refuse = Rejected(code="deploy.owner", message="somebody else owns it")
-        await look_again(origin, a_snapshot("a", "b", label="two"))
+        await poll_again(provider, a_snapshot("a", "b", label="two"))
         assert cluster.reports[-1].error_code == "deploy.owner"
         with pytest.raises(Refused):
             await runner.sync_now()
         cluster.refuse = None
-        await look_again(origin)
+        await poll_again(provider)
         assert (cluster.reports[-1].error, cluster.stacks) == ("", {"a", "b"})
 
-    play(a_snapshot("a"), scenario)
+    run_scenario(a_snapshot("a"), scenario)
 
 
 def test_runner_reports_a_policy_violation_with_its_file_position() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         found = Violation(code="policy.path", message="a_web is too much", hint="ask", stack="a", key="services.web.image")
         cluster.refuse = Rejected(code=found.code, message=found.message, hint=found.hint, violations=(found, found))
-        await look_again(origin, a_snapshot("a", "b", label="two"))
+        await poll_again(provider, a_snapshot("a", "b", label="two"))
         assert cluster.reports[-1].error_code == "policy.path"
         assert cluster.reports[-1].error == "a.yaml:3:12: a_web is too much (and 1 more) (ask)"
         with pytest.raises(Refused):
             await runner.sync_now()
 
-    play(a_snapshot("a"), scenario)
+    run_scenario(a_snapshot("a"), scenario)
 
 
 def test_sync_now_redeploys_an_unchanged_snapshot() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await runner.sync_now()
         assert [snapshot.label for snapshot in cluster.deployed] == ["one", "one"]
 
-    play(a_snapshot("a"), scenario)
+    run_scenario(a_snapshot("a"), scenario)
 
 
 def test_runner_survives_an_unexpected_exception_while_reading() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         assert cluster.reports[-1].error_code == "source.failed"
-        await look_again(origin, a_snapshot("a"))
+        await poll_again(provider, a_snapshot("a"))
         assert cluster.stacks == {"a"}
 
-    play(ValueError("a bug"), scenario)
+    run_scenario(ValueError("a bug"), scenario)
 
 
 def test_source_runners_sync_all_sources_until_stopped() -> None:
     async def main() -> None:
-        origins, cluster = [ScriptedOrigin(a_snapshot("a")), ScriptedOrigin(a_snapshot("b"))], MemoryCluster()
-        sources = Sources([SourceRunner(f"s{number}", origin, cluster, SystemClock()) for number, origin in enumerate(origins)])
+        providers, cluster = [ScriptedProvider(a_snapshot("a")), ScriptedProvider(a_snapshot("b"))], MemoryCluster()
+        sources = SourceRunners(
+            [SourceRunner(f"s{number}", provider, cluster, SystemClock()) for number, provider in enumerate(providers)]
+        )
         running = asyncio.create_task(sources.run())
         await until(lambda: len(cluster.reports) == 2)
         await sources.sync_now("s1", approve_prune=False)
         await sources.sync_now("", approve_prune=False)
-        assert [origin.looks for origin in origins] == [2, 3]
+        assert [provider.polls for provider in providers] == [2, 3]
         with pytest.raises(NotFound):
             await sources.sync_now("s2", approve_prune=False)
         await sources.stop()
-        assert all(origin.closed for origin in origins)
+        assert all(provider.closed for provider in providers)
         await running
 
     asyncio.run(main())
 
 
 def test_runner_polls_once_when_a_deploy_window_opens() -> None:
-    async def scenario(origin: ScriptedOrigin, cluster: MemoryCluster, runner: SourceRunner) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         opens = after(VirtualClock().now(), MINUTE)
         cluster.waits = (Wait(stack="a", reason=WaitReason.WINDOW, until=opens),)
-        await look_again(origin, a_snapshot("a", label="two"))
+        await poll_again(provider, a_snapshot("a", label="two"))
         assert cluster.reports[-1].waits == cluster.waits
         cluster.refuse = Rejected(code="deploy.owner", message="it belongs to somebody else")
         await asyncio.sleep(60)
         assert cluster.reports[-1].error
         assert VirtualClock().now() >= opens
-        looks = origin.looks
+        polls = provider.polls
         await asyncio.sleep(3600)
-        assert origin.looks == looks, "a failed deploy is retried at the usual interval"
+        assert provider.polls == polls, "a failed deploy is retried at the usual interval"
         cluster.refuse, cluster.waits = None, ()
-        await look_again(origin)
+        await poll_again(provider)
         assert ([one.label for one in cluster.deployed], cluster.reports[-1].waits) == (["one", "two", "two"], ())
 
-    play(a_snapshot("a"), scenario)
+    run_scenario(a_snapshot("a"), scenario)

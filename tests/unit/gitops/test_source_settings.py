@@ -12,7 +12,7 @@ from jsonschema import Draft7Validator
 from stackd.base.errors import SpecErrors
 from stackd.gitops.directory import DirectoryTree
 from stackd.gitops.settings import NO_SETTINGS, StackRules, read_settings
-from stackd.gitops.snapshot import Reading, StackReader
+from stackd.gitops.snapshot import ReadResult, StackReader
 from stackd.spec.schema import schema_text
 from tests.support.builders.sources import a_stack_file, write
 
@@ -38,17 +38,17 @@ def test_published_settings_schema_equals_the_bundled_one() -> None:
 
 def test_most_specific_source_setting_wins() -> None:
     settings = read_settings(SETTINGS.encode())
-    shop = settings.of("shop", "prod/shop/stack.yaml")
+    shop = settings.rules_for("shop", "prod/shop/stack.yaml")
     assert (shop.needs_approval, shop.notify, len(shop.windows), shop.prunes) == (True, ("ops_chat", "on_call"), 1, True)
-    assert settings.of("search", "prod/tools/search/stack.yaml").windows == ()
-    assert settings.of("blog", "blog.yaml") == StackRules(notify=("ops_chat",), prunes=False)
-    assert settings.of("blog", "production/blog.yaml").windows == (), "folders match whole path components"
+    assert settings.rules_for("search", "prod/tools/search/stack.yaml").windows == ()
+    assert settings.rules_for("blog", "blog.yaml") == StackRules(notify=("ops_chat",), prunes=False)
+    assert settings.rules_for("blog", "production/blog.yaml").windows == (), "folders match whole path components"
 
 
 def test_empty_source_settings_give_the_default_rules() -> None:
     assert read_settings(b"# nothing yet\n") is NO_SETTINGS
-    assert read_settings(b"{}").of("shop", "shop.yaml") == StackRules()
-    assert NO_SETTINGS.of("shop", "shop.yaml") == StackRules()
+    assert read_settings(b"{}").rules_for("shop", "shop.yaml") == StackRules()
+    assert NO_SETTINGS.rules_for("shop", "shop.yaml") == StackRules()
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_all_source_settings_errors_are_reported_at_once() -> None:
     assert [problem.position.line for problem in raised.value.problems if problem.position] == [1, 3, 3, 4]
 
 
-def read(root: Path, reader: StackReader | None = None) -> Reading:
+def read(root: Path, reader: StackReader | None = None) -> ReadResult:
     return (reader or StackReader({})).read(DirectoryTree(root), "source")
 
 
@@ -97,7 +97,7 @@ def test_settings_file_is_loaded_and_not_treated_as_a_stack(tmp_path: Path) -> N
     write(tmp_path, {".stackd.yaml": "approval: manual"})
     found = read(tmp_path)
     assert [stack.spec.name for stack in found.stacks] == ["shop"]
-    assert found.settings.of("shop", "shop.yaml").needs_approval
+    assert found.settings.rules_for("shop", "shop.yaml").needs_approval
     assert found.digest != plain.digest, "the settings are part of the source digest"
 
 

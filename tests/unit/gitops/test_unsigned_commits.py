@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.signatures import UNSIGNED, unsigned
+from stackd.gitops.signatures import UNSIGNED, unsigned_problem
 
 
 @pytest.mark.parametrize(
@@ -16,5 +16,5 @@ from stackd.gitops.signatures import UNSIGNED, unsigned
     ],
 )
 def test_unsigned_commit_message_includes_the_reason_from_git(said: str, why: str) -> None:
-    problem = unsigned("8c0d2e1f9a7b4c5d", StackdError("source.git.failed", said))
+    problem = unsigned_problem("8c0d2e1f9a7b4c5d", StackdError("source.git.failed", said))
     assert (problem.code, problem.message) == (UNSIGNED, f"commit 8c0d2e1f9a7b is not signed by an allowed signer: {why}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.spec.changes import change_words, file_key
+from stackd.spec.changes import file_key, format_change
 
 
 @pytest.mark.parametrize(
@@ -59,4 +59,4 @@ def test_spec_field_maps_to_its_stack_file_key(field: str, key: str) -> None:
 def test_changed_values_are_formatted_in_stack_file_notation(
     field: str, before: str, after: str, words: tuple[str, str]
 ) -> None:
-    assert change_words(field, before, after) == words
+    assert format_change(field, before, after) == words

@@ -8,14 +8,14 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Instant
-from stackd.spec.cron import next_after, schedule_of, zone_of
+from stackd.spec.cron import load_time_zone, next_after, parse_schedule
 
 
 def following(text: str, after: str, zone: str = "UTC") -> str:
     at = Instant(round(datetime.fromisoformat(after).timestamp()) * SECOND)
-    found = next_after(schedule_of(text), zone_of(zone), at)
+    found = next_after(parse_schedule(text), load_time_zone(zone), at)
     assert found is not None
-    return datetime.fromtimestamp(found / SECOND, zone_of(zone)).isoformat(timespec="minutes")
+    return datetime.fromtimestamp(found / SECOND, load_time_zone(zone)).isoformat(timespec="minutes")
 
 
 @pytest.mark.parametrize(
@@ -53,11 +53,11 @@ def test_cron_neither_skips_nor_repeats_a_run_on_daylight_saving_changes(after: 
 )
 def test_invalid_cron_expression_is_rejected(text: str) -> None:
     with pytest.raises(StackdError) as refused:
-        schedule_of(text)
+        parse_schedule(text)
     assert refused.value.code == "spec.schedule.bad"
 
 
 def test_unknown_time_zone_is_rejected_with_a_suggestion() -> None:
     with pytest.raises(StackdError) as refused:
-        zone_of("Europe/Berln")
+        load_time_zone("Europe/Berln")
     assert refused.value.hint == 'did you mean "Europe/Berlin"?'

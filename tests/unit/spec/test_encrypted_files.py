@@ -7,7 +7,7 @@ import pytest
 from stackd.base.errors import SpecErrors
 from stackd.spec.files import MAX_FILE_BYTES, MAX_SECRET_BYTES, DictFiles
 from stackd.spec.load import LoadedStack, load_stack
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 
 SEALED = b"password: ENC[AES256_GCM,data:eA==,iv:eA==,tag:eA==,type:str]\nsops:\n    mac: x\n"
 
@@ -15,7 +15,7 @@ SEALED = b"password: ENC[AES256_GCM,data:eA==,iv:eA==,tag:eA==,type:str]\nsops:\
 def loaded(top: str, service: str = "secrets: [db]", **files: bytes) -> LoadedStack:
     text = f"services: {{web: {{image: x, {service}}}}}\n{top}\n"
     side = DictFiles({name.replace("_", "."): data for name, data in files.items()})
-    return load_stack(text.encode(), Surroundings("shop/stack.yaml", "shop", side, {}))
+    return load_stack(text.encode(), LoadContext("shop/stack.yaml", "shop", side, {}))
 
 
 def test_sops_secret_stays_encrypted_and_records_its_file() -> None:
@@ -39,7 +39,7 @@ def test_hash_suffix_selects_one_key_of_a_sops_file() -> None:
 def test_existing_file_with_a_hash_in_its_name_takes_precedence() -> None:
     files = DictFiles({"db.yaml#1": b"x", "db.yaml": SEALED})
     text = b"services: {web: {image: x, secrets: [db]}}\nsecrets: {db: {file: 'db.yaml#1'}}\n"
-    (secret,) = load_stack(text, Surroundings("shop.yaml", "shop", files, {})).spec.secrets
+    (secret,) = load_stack(text, LoadContext("shop.yaml", "shop", files, {})).spec.secrets
     assert (secret.data, secret.encrypted) == (b"x", "")
 
 
@@ -86,7 +86,7 @@ def test_services_share_one_secret_for_a_sops_env_file() -> None:
   b: {image: x, env_file: a.env, secrets: [db]}
 secrets: {db: {file: a.env}}
 """
-    stack = load_stack(text, Surroundings("shop.yaml", "shop", DictFiles({"a.env": ENV}), {})).spec
+    stack = load_stack(text, LoadContext("shop.yaml", "shop", DictFiles({"a.env": ENV}), {})).spec
     assert [secret.name for secret in stack.secrets] == ["shop_db", "shop_env-a.env"]
     assert [len(service.task.container.secrets) for service in stack.services] == [1, 2]
 
@@ -102,5 +102,5 @@ def test_sops_env_file_without_variables_is_rejected() -> None:
 )
 def test_sops_file_is_rejected_as_a_stack_file(text: bytes, code: str) -> None:
     with pytest.raises(SpecErrors) as caught:
-        load_stack(text, Surroundings("shop.yaml", "shop", DictFiles({}), {}))
+        load_stack(text, LoadContext("shop.yaml", "shop", DictFiles({}), {}))
     assert [problem.code for problem in caught.value.problems] == [code]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.spec.places import places_of
+from stackd.spec.places import key_positions
 from tests.support.builders.spec import load
 
 TEXT = """\
@@ -19,11 +19,13 @@ services:
 
 def test_key_positions_cover_the_service_and_each_of_its_settings() -> None:
     stack = load(TEXT)
-    places = {(place.service, place.key): (place.file, place.line) for place in places_of(stack.spec, stack.sources.position)}
+    places = {
+        (place.service, place.key): (place.file, place.line) for place in key_positions(stack.spec, stack.sources.position)
+    }
     file = stack.file
     assert places[("shop_web", "")] == (file, 3)
     assert places[("shop_web", "image")] == (file, 4)
     assert places[("shop_web", "environment")] == (file, 5)
     assert places[("shop_web", "deploy.replicas")] == (file, 8)
-    (alone,) = places_of(stack.spec, stack.sources.position, lambda name: name == "shop_web")
+    (alone,) = key_positions(stack.spec, stack.sources.position, lambda name: name == "shop_web")
     assert (alone.key, alone.line) == ("", 3)

@@ -28,20 +28,20 @@ IN_EVERY_FORM = "old-compose-file"
 """The fixture with both errors and warnings, which is tested in every output format. The others are tested only as text."""
 
 ALL = sorted(path.stem for path in MISTAKES.iterdir() if path.is_dir() or path.suffix == ".yaml")
-TOLD = [(name, suffix) for name in ALL for suffix in FORMS if suffix == ".txt" or name == IN_EVERY_FORM]
+CASES = [(name, suffix) for name in ALL for suffix in FORMS if suffix == ".txt" or name == IN_EVERY_FORM]
 
 
-@pytest.mark.parametrize(("name", "suffix"), TOLD)
+@pytest.mark.parametrize(("name", "suffix"), CASES)
 def test_validate_output_matches_the_golden_file(name: str, suffix: str) -> None:
-    assert said(name, FORMS[suffix]) == (MISTAKES / f"{name}{suffix}").read_text()
+    assert validate_output(name, FORMS[suffix]) == (MISTAKES / f"{name}{suffix}").read_text()
 
 
 def test_every_golden_file_has_a_mistake_fixture() -> None:
-    known = {f"{name}{suffix}" for name, suffix in TOLD}
+    known = {f"{name}{suffix}" for name, suffix in CASES}
     assert {path.name for path in MISTAKES.iterdir() if path.suffix in FORMS} == known
 
 
-def said(name: str, form: str) -> str:
+def validate_output(name: str, form: str) -> str:
     """Return the output of `stackd validate` for a mistake fixture."""
     printed = io.StringIO()
     invocation = Invocation(now=lambda: Instant(0), environment={"HOME": "/home/ann"})
@@ -67,8 +67,8 @@ def _inside(folder: Path) -> Iterator[None]:
 
 
 def rewrite() -> None:
-    for name, suffix in TOLD:
-        (MISTAKES / f"{name}{suffix}").write_text(said(name, FORMS[suffix]))
+    for name, suffix in CASES:
+        (MISTAKES / f"{name}{suffix}").write_text(validate_output(name, FORMS[suffix]))
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_document, load_stack
 from stackd.spec.render import render
 from stackd.spec.stack import MountType, RestartCondition, ServiceSettings, ServiceSpec
-from stackd.spec.surroundings import FileText, Surroundings
+from stackd.spec.surroundings import FileText, LoadContext
 from tests.support.stack_files.official_client import DIRECTORY, ENVIRONMENT, differences, read_yaml
 
 MERGED = Path(__file__).parents[2] / "fixtures" / "merged"
@@ -26,7 +26,7 @@ def load(
     """Load a stack from `texts`, with later ones overriding earlier ones. `files` are next to the first one."""
     first, *others = [dedent(text).encode() for text in texts]
     side_files = DictFiles({path: dedent(text).encode() for path, text in files.items()}, directory="/srv/shop")
-    around = Surroundings("shop/stack.yaml", "shop", side_files, environment, profiles=frozenset(profiles))
+    around = LoadContext("shop/stack.yaml", "shop", side_files, environment, profiles=frozenset(profiles))
     return load_stack(first, around, [FileText(text, f"more/override{number}.yaml") for number, text in enumerate(others)])
 
 
@@ -53,7 +53,7 @@ def problem_of(*texts: str, **options: object) -> Problem:
 def test_override_file_is_merged_like_the_docker_cli_does() -> None:
     loaded = load_document(
         (MERGED / "base.yml").read_bytes(),
-        Surroundings("base.yml", None, DictFiles({}, directory=DIRECTORY), ENVIRONMENT),
+        LoadContext("base.yml", None, DictFiles({}, directory=DIRECTORY), ENVIRONMENT),
         [FileText((MERGED / "override.yml").read_bytes(), "override.yml")],
     )
     ours = read_yaml(render_text(render(loaded.document, DIRECTORY, ENVIRONMENT)))

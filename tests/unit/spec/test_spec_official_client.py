@@ -17,7 +17,7 @@ def folders_with(name: str) -> list[object]:
     return [pytest.param(folder, id=folder.name) for folder in FOLDERS if (folder / name).exists()]
 
 
-def meant(found: list[str], form: str) -> list[str]:
+def without_known_differences(found: list[str], form: str) -> list[str]:
     return [line for line in found if not any(part in line for part, where in DELIBERATE if where == form)]
 
 
@@ -25,7 +25,9 @@ def meant(found: list[str], form: str) -> list[str]:
 def test_config_output_matches_docker_stack_config(folder: Path) -> None:
     answer = our_config(folder)
     assert answer.messages == ()
-    assert meant(differences(answer.result, read_yaml((folder / "config.yml").read_bytes())), "config") == []
+    assert (
+        without_known_differences(differences(answer.result, read_yaml((folder / "config.yml").read_bytes())), "config") == []
+    )
 
 
 @pytest.mark.parametrize("folder", folders_with("specs.json"))
@@ -33,7 +35,7 @@ def test_api_requests_match_docker_stack_deploy(folder: Path) -> None:
     answer = our_bodies(folder)
     assert answer.messages == ()
     expected = json.loads((folder / "specs.json").read_text())
-    assert meant(differences(comparable(answer.result), comparable(expected)), "specs") == []
+    assert without_known_differences(differences(comparable(answer.result), comparable(expected)), "specs") == []
 
 
 @pytest.mark.parametrize("folder", folders_with("config.error"))
@@ -71,7 +73,10 @@ def test_service_setting_is_interpreted_like_the_docker_cli(row: dict[str, Any],
     config, bodies = our_config(folder), our_bodies(folder)
     assert config.accepted == (row["config"] is not None or row.get("newer", False)), config.messages
     if row["config"] is not None:
-        assert meant(differences(config.result["services"]["s"], row["config"]), "config") == []
+        assert without_known_differences(differences(config.result["services"]["s"], row["config"]), "config") == []
         assert bodies.accepted == (row["body"] is not None), bodies.messages
     if row["body"] is not None:
-        assert meant(differences(comparable(bodies.result["services"][0]), comparable(row["body"])), "specs") == []
+        assert (
+            without_known_differences(differences(comparable(bodies.result["services"][0]), comparable(row["body"])), "specs")
+            == []
+        )

@@ -11,7 +11,7 @@ from stackd.spec.dotenv import parse
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.problems import Problems
-from stackd.spec.surroundings import FileText, Surroundings
+from stackd.spec.surroundings import FileText, LoadContext
 
 OUTSIDE = {"HOME": "/home/ann", "SET": "outside"}
 
@@ -85,7 +85,7 @@ def load(
     files: Mapping[str, str], variable_files: tuple[FileText, ...] | None = None, environment: Mapping[str, str] = OUTSIDE
 ) -> LoadedStack:
     read = DictFiles({path: text.encode() for path, text in files.items()})
-    return load_stack(STACK.encode(), Surroundings("shop/stack.yaml", None, read, environment, variable_files))
+    return load_stack(STACK.encode(), LoadContext("shop/stack.yaml", None, read, environment, variable_files))
 
 
 def test_dotenv_supplies_variables_that_the_environment_lacks() -> None:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from stackd.takeover.answers import understood
-from stackd.takeover.compose import project_of
+from stackd.takeover.answers import decode_response
+from stackd.takeover.compose import import_project
 from stackd.takeover.containers import Engine
-from stackd.takeover.found import FoundStack
+from stackd.takeover.found import ImportedStack
 
 IMAGE = {"Id": "sha256:1", "Config": {"Env": ["PATH=/bin"], "Cmd": ["serve"], "Entrypoint": None, "WorkingDir": "/app"}}
 
@@ -26,10 +26,10 @@ def a_container(service: str, number: int = 1, *, running: bool = True, host: An
     }
 
 
-def found(*containers: dict[str, Any]) -> FoundStack:
+def found(*containers: dict[str, Any]) -> ImportedStack:
     own = {"com.docker.compose.project": "shop", "com.docker.compose.network": "default"}
-    told = {"containers": list(containers), "images": [IMAGE], "networks": {"shop_default": own, "bridge": None}}
-    return project_of(understood(told, Engine), "shop")
+    raw = {"containers": list(containers), "images": [IMAGE], "networks": {"shop_default": own, "bridge": None}}
+    return import_project(decode_response(raw, Engine), "shop")
 
 
 def test_imported_container_with_default_settings_has_only_an_image() -> None:

@@ -6,8 +6,8 @@ import pytest
 
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_document
-from stackd.spec.surroundings import Surroundings
-from stackd.takeover.ownfile import FixedError, moved
+from stackd.spec.surroundings import LoadContext
+from stackd.takeover.ownfile import RelocationError, relocate_compose_file
 
 FILE = """\
 name: shop
@@ -39,8 +39,8 @@ volumes: {data: }
 
 
 def move(text: str, directory: str = "/srv/shop", **environment: str) -> tuple[str, list[str]]:
-    around = Surroundings("compose.yaml", "shop", DictFiles({}, directory=directory), environment)
-    moved_text, notes = moved(text, load_document(text.encode(), around), "shop")
+    around = LoadContext("compose.yaml", "shop", DictFiles({}, directory=directory), environment)
+    moved_text, notes = relocate_compose_file(text, load_document(text.encode(), around), "shop")
     return moved_text, [note.subject for note in notes]
 
 
@@ -51,10 +51,10 @@ def test_relocation_makes_bind_paths_absolute_and_keeps_everything_else() -> Non
 
 
 def test_relocation_fails_for_a_relative_bind_path_from_a_variable() -> None:
-    with pytest.raises(FixedError, match=r"\./data on line 1"):
+    with pytest.raises(RelocationError, match=r"\./data on line 1"):
         move("services: {web: {image: a, volumes: ['${DATA}:/data']}}", DATA="./data")
 
 
 def test_relocation_fails_for_a_path_that_would_need_quoting() -> None:
-    with pytest.raises(FixedError, match=r"cannot make the path .* absolute"):
+    with pytest.raises(RelocationError, match=r"cannot make the path .* absolute"):
         move(FILE, directory="/srv/my: shop #1")

@@ -6,25 +6,29 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from stackd.takeover.answers import Swarm, understood
-from stackd.takeover.found import FoundStack
-from stackd.takeover.swarm import stacks_of
+from stackd.takeover.answers import Swarm, decode_response
+from stackd.takeover.found import ImportedStack
+from stackd.takeover.swarm import import_stacks
 
 DIGEST = "sha256:" + "ab" * 32
 
 
-def a_service(name: str, stack: str = "shop", *, image: str = "nginx:1", said: str = "", **container: Any) -> dict[str, Any]:
+def a_service(
+    name: str, stack: str = "shop", *, image: str = "nginx:1", declared: str = "", **container: Any
+) -> dict[str, Any]:
     """Return a service as `docker service inspect` shows it. `declared` is the image named in the original stack file."""
-    labels = {"com.docker.stack.namespace": stack, "com.docker.stack.image": said or image.partition("@")[0]} if stack else None
+    labels = (
+        {"com.docker.stack.namespace": stack, "com.docker.stack.image": declared or image.partition("@")[0]} if stack else None
+    )
     task = {"ContainerSpec": {"Image": image, "Env": None, **container}, "Placement": None}
     return {"ID": name, "Spec": {"Name": name, "Labels": labels, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": 1}}}}
 
 
-def found(*services: dict[str, Any], **more: Any) -> dict[str, FoundStack]:
-    return {stack.name: stack for stack in stacks_of(understood({"services": list(services), **more}, Swarm))}
+def found(*services: dict[str, Any], **more: Any) -> dict[str, ImportedStack]:
+    return {stack.name: stack for stack in import_stacks(decode_response({"services": list(services), **more}, Swarm))}
 
 
-def notes(stack: FoundStack) -> dict[str, str]:
+def notes(stack: ImportedStack) -> dict[str, str]:
     return {note.subject: note.message for note in stack.notes}
 
 
@@ -39,7 +43,7 @@ def test_import_keeps_the_image_tag_and_notes_the_digest() -> None:
 
 
 def test_import_uses_the_running_image_if_it_differs_from_the_stack_label() -> None:
-    stack = found(a_service("shop_web", image="nginx:2", said="nginx:1"))["shop"]
+    stack = found(a_service("shop_web", image="nginx:2", declared="nginx:1"))["shop"]
     assert stack.document["services"]["web"]["image"] == "nginx:2"
     assert "its stack file specified nginx:1" in notes(stack)["service shop_web"]
 
@@ -58,7 +62,7 @@ def test_import_notes_the_host_that_has_a_volume() -> None:
 
 def test_import_writes_a_secret_value_only_if_requested() -> None:
     use = {"SecretID": "1", "SecretName": "shop_pw", "File": {"Name": "pw", "UID": "0", "GID": "0", "Mode": 292}}
-    swarm = understood({"services": [a_service("shop_db", Secrets=[use])]}, Swarm)
+    swarm = decode_response({"services": [a_service("shop_db", Secrets=[use])]}, Swarm)
     for values, files, words in (
         (None, {}, "Docker's API does not expose its value"),
         ({}, {}, "no task on this host has its value; run the import on a host where its service runs"),
@@ -68,7 +72,7 @@ def test_import_writes_a_secret_value_only_if_requested() -> None:
             "its value is in secrets/pw, in plain text",
         ),
     ):
-        (stack,) = stacks_of(replace(swarm, values=values))
+        (stack,) = import_stacks(replace(swarm, values=values))
         assert (stack.files, notes(stack)["secret shop_pw"]) == (files, words)
         assert stack.document["secrets"]["pw"] == {"external": True, "name": "shop_pw"}
 

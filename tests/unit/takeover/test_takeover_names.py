@@ -2,27 +2,27 @@
 
 from __future__ import annotations
 
-from stackd.takeover.names import Keys, folder_of
+from stackd.takeover.names import KeyAllocator, folder_of
 
 
 def test_imported_object_with_the_stack_prefix_gets_a_short_key_and_no_name() -> None:
-    keys = Keys("shop", "shop")
-    assert (keys.key("shop_data"), keys.own_name("shop_data")) == ("data", None)
+    keys = KeyAllocator("shop", "shop")
+    assert (keys.key("shop_data"), keys.explicit_name("shop_data")) == ("data", None)
 
 
 def test_imported_objects_with_colliding_keys_get_unique_keys() -> None:
-    keys = Keys("shop", "shop")
+    keys = KeyAllocator("shop", "shop")
     assert [keys.key(name) for name in ("shop_front", "front", "shop_front")] == ["front", "front_2", "front"]
-    assert (keys.own_name("shop_front"), keys.own_name("front")) == (None, "front")
+    assert (keys.explicit_name("shop_front"), keys.explicit_name("front")) == (None, "front")
 
 
 def test_imported_names_cannot_escape_the_directory() -> None:
     assert folder_of("../../etc") == "etc"
     assert folder_of("..") == "stack"
-    assert Keys("shop", "shop").key("shop_../../.ssh/keys") == "ssh_keys"
+    assert KeyAllocator("shop", "shop").key("shop_../../.ssh/keys") == "ssh_keys"
 
 
 def test_renamed_imported_stack_keeps_its_object_names() -> None:
     folder = folder_of("Shop.EU")
     assert folder == "shop-eu"
-    assert Keys("Shop.EU", folder).own_name("Shop.EU_data") == "Shop.EU_data"
+    assert KeyAllocator("Shop.EU", folder).explicit_name("Shop.EU_data") == "Shop.EU_data"

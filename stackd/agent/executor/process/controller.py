@@ -36,7 +36,7 @@ from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant
 from stackd.spec.stack import ContainerSpec
-from stackd.spec.templating import listens_where_told
+from stackd.spec.templating import uses_task_port
 
 KILL_SECONDS = 15.0
 """Time to wait for a task to exit after SIGKILL. A task that takes longer is stuck in the kernel, and the stop is retried."""
@@ -87,7 +87,7 @@ class ProcessController:
             return Handle()
         node = self._host.describe()
         check_executor(self._context, "process")
-        told = 0 if self._host.isolated or not listens_where_told(self._context.spec) else self._host.free_port()
+        told = 0 if self._host.isolated or not uses_task_port(self._context.spec) else self._host.free_port()
         context = expanded(self._context, node, port=told)
         await check_host(context, self._host.hidden)
         rootless = runs_image(context.spec) and not self._host.isolated
@@ -273,7 +273,7 @@ class ProcessController:
     def _is_published(self) -> bool:
         """Return True if stackd forwards published ports to the task. Otherwise the task binds any host ports itself."""
         return bool(self._context.spec.ports) and (
-            self._has_own_network or (not self._host.isolated and listens_where_told(self._context.spec))
+            self._has_own_network or (not self._host.isolated and uses_task_port(self._context.spec))
         )
 
     def _targets(self) -> set[int]:

@@ -11,10 +11,10 @@ from stackd.spec.load import load_stack
 from stackd.spec.render import as_stack_file
 from stackd.spec.shorthand import image_with_tag, stack_name
 from stackd.spec.stack import CONTAINER, StackSpec
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 from stackd.spec.yamltext import yaml_text
-from stackd.takeover.answers import Network, Service, Swarm, understood
-from stackd.takeover.swarm import stacks_of
+from stackd.takeover.answers import Network, Service, Swarm, decode_response
+from stackd.takeover.swarm import import_stacks
 
 Body = dict[str, Any]
 
@@ -37,7 +37,7 @@ def stack_text(spec: Body) -> str:
     told = {"ID": name, "Spec": {**spec, "Labels": {**spec.get("Labels", {}), NAMESPACE_LABEL: name}}}
     joined = [one["Target"] for one in spec["TaskTemplate"].get("Networks", ())]
     networks = tuple(Network(id=one, name=one) for one in joined)
-    (found,) = stacks_of(Swarm(services=(understood(told, Service),), networks=networks))
+    (found,) = import_stacks(Swarm(services=(decode_response(told, Service),), networks=networks))
     for service in found.document["services"].values():
         service["x-stackd"] = {"executor": CONTAINER}  # use the image even on nodes without Docker Engine
     return yaml_text(as_stack_file({"name": name, **found.document}))
@@ -45,4 +45,4 @@ def stack_text(spec: Body) -> str:
 
 def stack_of(text: str, file: str) -> StackSpec:
     """Parse the text of a stack file into a StackSpec. Raises SpecErrors."""
-    return load_stack(text.encode(), Surroundings(file, None, DirectoryFiles(Path()), {}, variable_files=())).spec
+    return load_stack(text.encode(), LoadContext(file, None, DirectoryFiles(Path()), {}, variable_files=())).spec

@@ -134,13 +134,13 @@ def check_repository(url: str, source_options: dict[str, Any]) -> None:
     code.
     """
     from stackd.gitops.credentials import NO_CREDENTIALS, check_credentials
-    from stackd.gitops.remote import checked_path, checked_ref, checked_remote
-    from stackd.gitops.signatures import checked_signers
+    from stackd.gitops.remote import validate_path, validate_ref, validate_remote
+    from stackd.gitops.signatures import validate_signers
 
-    check_credentials(source_options.get("credentials", NO_CREDENTIALS), checked_remote(url, allow_local=True))
-    checked_ref(source_options.get("ref", ""))
-    checked_path(source_options.get("path", ""))
-    checked_signers(source_options.get("signers", ""))
+    check_credentials(source_options.get("credentials", NO_CREDENTIALS), validate_remote(url, allow_local=True))
+    validate_ref(source_options.get("ref", ""))
+    validate_path(source_options.get("path", ""))
+    validate_signers(source_options.get("signers", ""))
 
 
 def typed_url(url: str) -> str:

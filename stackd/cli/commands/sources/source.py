@@ -32,7 +32,7 @@ from stackd.cli.core.options import DurationType, example, host_option, output_o
 from stackd.cli.render.formats import list_document, table
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.sources import source_page, source_table
-from stackd.gitops.advice import advice_on_git
+from stackd.gitops.advice import hint_for_git_error
 from stackd.gitops.credentials import NO_CREDENTIALS
 
 _DETACH = click.option("--detach", is_flag=True, help="Don't wait for the first sync.")
@@ -236,7 +236,7 @@ def _put(invocation: Invocation, request: PutSourceRequest, *, detach: bool) -> 
             one = _named(daemon, request.name)
     _show(invocation, one)
     if trouble is not None:
-        hint = trouble.hint or advice_on_git(request.name, trouble.code, trouble.message)
+        hint = trouble.hint or hint_for_git_error(request.name, trouble.code, trouble.message)
         raise StackdError(
             trouble.code,
             f"source {request.name} was saved, but cannot be deployed yet: {trouble.message}",

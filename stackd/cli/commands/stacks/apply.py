@@ -46,7 +46,7 @@ from stackd.cli.stack_files import StackFile, read_stacks
 from stackd.cli.wait.progress import display_of, wait_for
 from stackd.cli.wait.revert import raise_if_reverted
 from stackd.cli.wait.verdict import Expectation, refusals_of, rollouts_of
-from stackd.spec.places import places_of
+from stackd.spec.places import key_positions
 
 
 @click.command(epilog=example("stackd apply -f stacks/shop/stack.yaml", "stackd apply -f stacks/ --timeout 5m --yes"))
@@ -104,7 +104,7 @@ def apply(
             base_version=plan.base_version if asked else 0,
             reverts=on_failure == "revert",
             as_written=bool(present) or resolve_image == "never",
-            places=tuple(place for file in files for place in places_of(file.spec, file.position)),
+            places=tuple(place for file in files for place in key_positions(file.spec, file.position)),
             homes=move.homes if move else (),
         )
         with offered(daemon, files if containers else ()), move.agreed() if move else nullcontext():

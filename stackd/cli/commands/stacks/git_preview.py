@@ -18,7 +18,7 @@ from stackd.api.rpc.method import Empty
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.stack_files import StackFile
 from stackd.spec.files import Packed, PackedFile
-from stackd.spec.resolve.links import brought
+from stackd.spec.resolve.links import with_packed_content
 from stackd.spec.stack import Mount, MountType, ServiceSpec, StackSpec
 
 
@@ -65,7 +65,7 @@ def _committed(file: StackFile) -> StackSpec:
         if not _is_beside(mount, top):
             return mount
         path = os.path.relpath(mount.source, folder)
-        return brought(mount, path, packer.pack(path))
+        return with_packed_content(mount, path, packer.pack(path))
 
     def service_of(service: ServiceSpec) -> ServiceSpec:
         mounts = tuple(map(mount_of, service.task.container.mounts))

@@ -11,10 +11,10 @@ from stackd.base.errors import SpecErrors, StackdError
 from stackd.gitops.directory import DirectoryFiles
 from stackd.spec.decoding import decoded
 from stackd.spec.load import load_document, load_stack
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 from stackd.takeover.containers import FILES, FOLDER, Engine
-from stackd.takeover.found import FoundStack, Note
-from stackd.takeover.ownfile import FixedError, moved
+from stackd.takeover.found import ImportedStack, Note
+from stackd.takeover.ownfile import RelocationError, relocate_compose_file
 
 _VARIABLES = "com.docker.compose.project.environment_file"
 """Container label in which Compose records the files given with --env-file."""
@@ -22,7 +22,7 @@ _VARIABLES = "com.docker.compose.project.environment_file"
 _DOTENV = ".env"
 
 
-def own_file(engine: Engine, stack: FoundStack, environment: Mapping[str, str]) -> FoundStack:
+def own_file(engine: Engine, stack: ImportedStack, environment: Mapping[str, str]) -> ImportedStack:
     """Return `stack` with the project's original Compose file instead of a generated one.
 
     If that file is missing or can't be relocated, return `stack` with a note that gives the reason.
@@ -30,7 +30,7 @@ def own_file(engine: Engine, stack: FoundStack, environment: Mapping[str, str]) 
     labels = next(one.config.labels for one in engine.containers if one.project == stack.origin)
     try:
         return _taken(labels, stack, environment)
-    except (FixedError, StackdError) as error:
+    except (RelocationError, StackdError) as error:
         why = error.problems[0].message if isinstance(error, SpecErrors) else str(getattr(error, "message", error))
         note = Note(
             "original Compose file", f"not copied, because {why}", "this file was generated from the running containers"
@@ -38,29 +38,29 @@ def own_file(engine: Engine, stack: FoundStack, environment: Mapping[str, str]) 
         return replace(stack, notes=(note, *stack.notes))
 
 
-def _taken(labels: Mapping[str, str], stack: FoundStack, environment: Mapping[str, str]) -> FoundStack:
+def _taken(labels: Mapping[str, str], stack: ImportedStack, environment: Mapping[str, str]) -> ImportedStack:
     files, folder = labels.get(FILES, "").split(","), Path(labels.get(FOLDER, ""))
     if len(files) != 1 or not files[0]:
-        raise FixedError(f"the project has {len(files)} files" if files[0] else "its location is unknown")
+        raise RelocationError(f"the project has {len(files)} files" if files[0] else "its location is unknown")
     if labels.get(_VARIABLES, str(folder / _DOTENV)) != str(folder / _DOTENV):
-        raise FixedError("its variables come from --env-file")
+        raise RelocationError("its variables come from --env-file")
     file = folder / files[0]
     if file.parent != folder:
-        raise FixedError(f"its paths are relative to {folder}")
+        raise RelocationError(f"its paths are relative to {folder}")
     side_files = DirectoryFiles(folder, confined=False)
     text = side_files.text(file.name)
-    around = Surroundings(str(file), stack.name, side_files, environment)
+    around = LoadContext(str(file), stack.name, side_files, environment)
     loaded = load_stack(text, around)
     if missing := sorted(stack.document["services"].keys() - {service.name for service in loaded.spec.services}):
-        raise FixedError(f"it does not define the running service {', '.join(missing)}")
-    changed, notes = moved(decoded(text, file.name), load_document(text, around), stack.name)
+        raise RelocationError(f"it does not define the running service {', '.join(missing)}")
+    changed, notes = relocate_compose_file(decoded(text, file.name), load_document(text, around), stack.name)
     copies = {path: _copy(side_files, path) for path in loaded.side_files if (folder / path).is_file()}
     return replace(stack, text=changed.encode(), files=copies, notes=(*notes, *_notes(copies)))
 
 
 def _copy(files: DirectoryFiles, path: str) -> bytes:
     if posixpath.isabs(path) or posixpath.normpath(path).startswith(".."):
-        raise FixedError(f"it refers to {path}, which is outside its directory")
+        raise RelocationError(f"it refers to {path}, which is outside its directory")
     return files.read(path)
 
 

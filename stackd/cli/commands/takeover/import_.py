@@ -18,8 +18,8 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, output_option
 from stackd.spec.docker.body import NAMESPACE_LABEL
 from stackd.takeover import answers, containers
-from stackd.takeover.compose import project_of
-from stackd.takeover.swarm import stacks_of
+from stackd.takeover.compose import import_project
+from stackd.takeover.swarm import import_stacks
 
 _TO = click.option(
     "--to",
@@ -67,7 +67,7 @@ def swarm(invocation: Invocation, stacks: tuple[str, ...], folder: Path, read_se
     answer = _swarm(docker)
     if read_secrets:
         answer = msgspec.structs.replace(answer, values=dict(_values(docker, answer, stacks)))
-    found = tuple(stacks_of(answer, stacks))
+    found = tuple(import_stacks(answer, stacks))
     if missing := sorted(set(stacks) - {stack.origin for stack in found}):
         raise NotFound(
             "cli.import.unknown", f"no stack {', '.join(missing)} in the swarm", hint="run `docker stack ls` to list stacks"
@@ -99,7 +99,7 @@ def compose(invocation: Invocation, project: str | None, folder: Path, from_cont
         raise NotFound(
             "cli.import.unknown", f"no containers found for project {project}", hint="run `docker compose ls` to list projects"
         )
-    found = (project_of(engine, name) for name in projects)
+    found = (import_project(engine, name) for name in projects)
     kept = (stack if from_containers else own_file(engine, stack, invocation.environment) for stack in found)
     write_stacks(invocation, tuple(kept), folder)
 
@@ -115,7 +115,7 @@ def _swarm(docker: Docker) -> answers.Swarm:
         "cluster": docker.record("info", "--format", "{{json .Swarm.Cluster}}"),
         "places": _places(docker, names["service"]),
     }
-    return answers.understood(told, answers.Swarm)
+    return answers.decode_response(told, answers.Swarm)
 
 
 def _values(docker: Docker, swarm: answers.Swarm, stacks: Collection[str]) -> Iterator[tuple[str, bytes]]:
@@ -156,4 +156,4 @@ def _engine(docker: Docker, project: str | None) -> containers.Engine:
         "images": docker.inspect("image", images),
         "networks": {network["Name"]: network["Labels"] for network in networks},
     }
-    return answers.understood(told, containers.Engine)
+    return answers.decode_response(told, containers.Engine)

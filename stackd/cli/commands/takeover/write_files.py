@@ -15,8 +15,8 @@ from stackd.cli.render.formats import list_document
 from stackd.cli.render.humanize import count
 from stackd.spec.render import as_stack_file
 from stackd.spec.yamltext import yaml_text
-from stackd.takeover.clear import examined
-from stackd.takeover.found import FoundStack, Note
+from stackd.takeover.clear import validate_imported_file
+from stackd.takeover.found import ImportedStack, Note
 
 STACK_FILE = "stack.yaml"
 
@@ -25,12 +25,12 @@ STACK_FILE = "stack.yaml"
 class _Written:
     """An imported stack with its notes, and the content of its files by path. The stack file comes first."""
 
-    stack: FoundStack
+    stack: ImportedStack
     files: dict[Path, bytes]
     notes: tuple[Note, ...]
 
 
-def write_stacks(invocation: Invocation, stacks: Sequence[FoundStack], folder: Path) -> None:
+def write_stacks(invocation: Invocation, stacks: Sequence[ImportedStack], folder: Path) -> None:
     """Write the imported stacks' files and print a report. If any of the files already exists, write nothing."""
     written = [_texts(stack, folder) for stack in stacks]
     for path in (path for one in written for path in one.files):
@@ -48,11 +48,11 @@ def write_stacks(invocation: Invocation, stacks: Sequence[FoundStack], folder: P
     click.echo(f"Next: stackd plan -f {folder}" if written else "There is nothing to import.", err=True)
 
 
-def _texts(stack: FoundStack, folder: Path) -> _Written:
+def _texts(stack: ImportedStack, folder: Path) -> _Written:
     file = folder / stack.name / STACK_FILE
     text = stack.text or yaml_text(as_stack_file(stack.document)).encode()
     files = {file: text, **{folder / stack.name / path: data for path, data in stack.files.items()}}
-    return _Written(stack, files, (*stack.notes, *examined(text, stack.name, str(file), stack.files)))
+    return _Written(stack, files, (*stack.notes, *validate_imported_file(text, stack.name, str(file), stack.files)))
 
 
 def _write_new(path: Path, data: bytes) -> None:

@@ -11,10 +11,10 @@ from stackd.base.errors import Position, Problem
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
 from stackd.engine.state.values import SYSTEM, PassedCommit
-from stackd.gitops.settings import NO_SETTINGS, Rules, Settings
+from stackd.gitops.settings import NO_SETTINGS, DeployRules, SourceSettings
 from stackd.manager.views import history
 from stackd.simulation.stacks import a_service, a_stack
-from stackd.spec.places import Place
+from stackd.spec.places import KeyPosition
 from stackd.spec.stack import ServiceSpec
 from tests.support.builders.commits import FaultyNode, Repository
 from tests.support.builders.engine import ToyCluster
@@ -35,7 +35,7 @@ def test_history_shows_each_revisions_author_changes_result_and_duration() -> No
         await manager.settle()
         await manager.apply(a_stack("shop", a_service(image="img:v1")))
         await manager.settle()
-        place = Place(service="shop_web", key="image", file="shop.yaml", line=4)
+        place = KeyPosition(service="shop_web", key="image", file="shop.yaml", line=4)
         stack = a_stack("shop", a_service(image="img:v2"))
         await manager.calls.call(APPLY, ApplyRequest(stacks=(stack,), files=("shop.yaml",), places=(place,)), ANN)
 
@@ -115,7 +115,7 @@ def test_history_includes_commits_that_were_not_deployed() -> None:
         assert (await manager.calls.call(STATUS, Empty(), ANN)).sources[0].awaits == "", "approving it would change nothing"
         await manager.submit(PutSource(source=source, principal=SYSTEM, with_credentials=True))
         repository.between = (PassedCommit(commit="cccc3333", author="Bob", subject="half of it", newer="dddd4444"),)
-        repository.settings = Settings(stacks={"shop": Rules(needs_approval=True)})
+        repository.settings = SourceSettings(stacks={"shop": DeployRules(needs_approval=True)})
         await repository.push("dddd4444", shop="v2")
         repository.between = ()
         assert [(one.commit, one.result) for one in await told(manager)][:2] == [

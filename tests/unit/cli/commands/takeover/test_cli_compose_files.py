@@ -7,21 +7,21 @@ from pathlib import Path
 import pytest
 
 from stackd.cli.commands.takeover.compose_file import own_file
-from stackd.takeover.answers import understood
-from stackd.takeover.compose import project_of
+from stackd.takeover.answers import decode_response
+from stackd.takeover.compose import import_project
 from stackd.takeover.containers import Engine
-from stackd.takeover.found import FoundStack
+from stackd.takeover.found import ImportedStack
 
 FILE = "services:\r\n  web:  # für alle\r\n    image: a\r\n    volumes: ['./html:/html']\r\n"
 
 
-def taken(folder: Path, files: str = "compose.yaml", environment: dict[str, str] | None = None, **labels: str) -> FoundStack:
+def taken(folder: Path, files: str = "compose.yaml", environment: dict[str, str] | None = None, **labels: str) -> ImportedStack:
     """Import the Compose project `shop` in `folder`, which has one running service, `web`."""
     own = {"project": "shop", "service": "web", "project.working_dir": str(folder), "project.config_files": files, **labels}
     config = {"Image": "a", "Labels": {f"com.docker.compose.{name}": value for name, value in own.items()}}
     container = {"Id": "1" * 64, "Name": "/shop-web-1", "Image": "i", "State": {"Running": True}, "Config": config}
-    engine = understood({"containers": [container]}, Engine)
-    return own_file(engine, project_of(engine, "shop"), environment or {})
+    engine = decode_response({"containers": [container]}, Engine)
+    return own_file(engine, import_project(engine, "shop"), environment or {})
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -14,7 +14,7 @@ from stackd.cli.commands.takeover.from_swarm import SwarmMove, SwarmReturn
 from stackd.cli.stack_files import StackFile
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
-from stackd.spec.surroundings import Surroundings
+from stackd.spec.surroundings import LoadContext
 from tests.support.fakes.control_service import MemoryDaemon
 
 FILE = """
@@ -60,7 +60,7 @@ class Nodes:
 
 
 def files(text: str = FILE) -> list[StackFile]:
-    return [StackFile("shop.yaml", load_stack(text.encode(), Surroundings("shop.yaml", "shop", DictFiles({}), {})))]
+    return [StackFile("shop.yaml", load_stack(text.encode(), LoadContext("shop.yaml", "shop", DictFiles({}), {})))]
 
 
 def test_swarm_migration_replaces_stateful_services_and_overlaps_stateless_ones() -> None:
