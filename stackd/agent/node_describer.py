@@ -19,7 +19,7 @@ from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.filters import FETCHES_FILES
-from stackd.engine.state.values import NodeDescription, NodeTrouble
+from stackd.engine.state.values import NodeCondition, NodeDescription
 
 log = logging.getLogger(__name__)
 
@@ -58,7 +58,7 @@ class NodeDescriber:
         self._health = Fitness()
 
     @property
-    def condition(self) -> NodeTrouble | None:
+    def condition(self) -> NodeCondition | None:
         """Return the condition that prevents this node from running tasks, or None if the node is healthy."""
         return self._health.trouble
 
@@ -94,7 +94,7 @@ class NodeDescriber:
             try:
                 self._store.check()
             except OSError as exc:
-                condition = NodeTrouble(reason=f"data directory is not writable ({exc.strerror})")
+                condition = NodeCondition(reason=f"data directory is not writable ({exc.strerror})")
         self._health.look(condition, asyncio.get_running_loop().time())
 
     async def monitor_health(self, on_change: Callable[[], None]) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.engine.state.values import NodeTrouble
+from stackd.engine.state.values import NodeCondition
 
 LASTING_SECONDS = 15.0
 """Time after which a problem counts as lasting. It equals the heartbeat timeout. A Docker Engine with many containers restarts
@@ -28,7 +28,7 @@ class Fitness:
     """The debounced health of a node. `condition` is the problem to report, or None if the node is healthy."""
 
     def __init__(self) -> None:
-        self.trouble: NodeTrouble | None = None
+        self.trouble: NodeCondition | None = None
         self._looked_at: float | None = None
         self._sick_seconds = 0.0
         """Total duration of the current problem. It accumulates across short recoveries, so a flapping dockerd counts as
@@ -38,7 +38,7 @@ class Fitness:
         self._recovered_at = float("-inf")
         self._rest_seconds = 0.0
 
-    def look(self, found: NodeTrouble | None, now: float) -> None:
+    def look(self, found: NodeCondition | None, now: float) -> None:
         """Record the result of a health probe. `now` is monotonic time, in seconds."""
         passed = now - self._looked_at if self._looked_at is not None else 0.0
         self._looked_at = now
@@ -47,7 +47,7 @@ class Fitness:
         elif self.trouble is not None:
             self._recover(self.trouble, now)
 
-    def _suffer(self, found: NodeTrouble, now: float, passed: float) -> None:
+    def _suffer(self, found: NodeCondition, now: float, passed: float) -> None:
         """Record a failed probe. All of `elapsed`, the time since the previous probe, counts as unhealthy."""
         if self.trouble is None:
             self._sick_seconds = 0.0
@@ -58,7 +58,7 @@ class Fitness:
         was_lasting = self.trouble is not None and self.trouble.lasting
         self.trouble = msgspec.structs.replace(found, lasting=was_lasting or self._sick_seconds >= LASTING_SECONDS)
 
-    def _recover(self, trouble: NodeTrouble, now: float) -> None:
+    def _recover(self, trouble: NodeCondition, now: float) -> None:
         if self._well_since is None:
             self._well_since = now
             if trouble.lasting:

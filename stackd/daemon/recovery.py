@@ -21,7 +21,7 @@ from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.listen_addresses import Addresses, chosen
 from stackd.daemon.state.data_dir import Home, NodeMode
 from stackd.daemon.state.identity import Identity
-from stackd.engine.state.model import Authority
+from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
@@ -98,7 +98,7 @@ def _fill(
     old_keys: NodeKeys,
     identity: Identity,
     addresses: Addresses | None,
-    authority: Authority | None,
+    authority: CertificateAuthority | None,
 ) -> None:
     """Write a manager's keys, identity, certificate and, last of all, its Raft log."""
     keys = old_keys.copy_to(home.key)

@@ -18,7 +18,7 @@ from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
 from stackd.engine.admit.inputs import Input, Reply, ReportTasks, Wake
-from stackd.engine.slots.turns import in_the_way
+from stackd.engine.slots.turns import update_blockers
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Store, Transaction, View
@@ -29,13 +29,13 @@ from stackd.engine.step import step
 EVENTS_MAX = 50_000
 """Maximum number of engine steps in a forecast, so that planning ends for any stack file."""
 
-LOOKS_MAX = 20_000_000
+SCANNED_TASKS_MAX = 20_000_000
 """Maximum number of task records that a forecast may scan, about one minute of work like EVENTS_MAX.
 
 Each step scans all tasks of the affected jobs, so the cost of a job is quadratic in its number of runs.
 """
 
-LOOKS_PER_REPORT = 20
+SCANNED_TASKS_PER_REPORT = 20
 """Estimated number of task records scanned per status report of a service that is not a job."""
 
 HORIZON = Duration(24 * HOUR)
@@ -43,7 +43,7 @@ HORIZON = Duration(24 * HOUR)
 
 
 @dataclass(frozen=True, slots=True)
-class Pace:
+class TaskTimings:
     """Assumed durations of task operations on a node, with images already pulled. `run_ns` is a guess for one run of a job."""
 
     prepare_ns: Duration = Duration(300 * MILLISECOND)
@@ -51,7 +51,7 @@ class Pace:
     stop_ns: Duration = Duration(300 * MILLISECOND)
     run_ns: Duration = Duration(5 * SECOND)
 
-    def of(self, operation: Step) -> Duration:
+    def duration_of(self, operation: Step) -> Duration:
         """Return the assumed duration of a task operation, or 0 if it has none."""
         taken = {Step.PREPARE: self.prepare_ns, Step.START: self.start_ns, Step.STOP: self.stop_ns, Step.WAIT: self.run_ns}
         return taken.get(operation, Duration(0))
@@ -63,7 +63,7 @@ STOPPED = "stopped"
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class ForecastEvent:
     """A user-visible task event in a forecast. `action` is "created", "running" or "stopped"."""
 
     after: Duration
@@ -84,7 +84,7 @@ class Forecast:
 
     replies: tuple[Reply, ...]
     view: View
-    moments: list[Moment] = field(default_factory=list)
+    moments: list[ForecastEvent] = field(default_factory=list)
     lowest: dict[ServiceId, int] = field(default_factory=dict)
     settled_after: dict[ServiceId, Duration] = field(default_factory=dict)
     waits: dict[ServiceId, str] = field(default_factory=dict)
@@ -103,7 +103,7 @@ class _CountedEntropy:
         return number & ((1 << k) - 1)
 
 
-_LEADS_TO = {
+_STATE_AFTER = {
     Step.ACCEPT: TaskState.PREPARING,
     Step.PREPARE: TaskState.READY,
     Step.START: TaskState.RUNNING,
@@ -113,17 +113,17 @@ _LEADS_TO = {
 """Task state that results from each agent operation. WAIT applies only to jobs, since other tasks keep running."""
 
 
-class _Run:
+class _ForecastRun:
     """A forecast in progress: the copy of the state, the queue of future events, and the results so far.
 
     `_expected` holds the next status that each task's node will report. A queued report that is no longer expected, because the
     task was stopped in the meantime, is skipped.
     """
 
-    def __init__(self, store: Store, start: Instant, pace: Pace) -> None:
+    def __init__(self, store: Store, start: Instant, timings: TaskTimings) -> None:
         self._store = store
         self._start = start
-        self._pace = pace
+        self._timings = timings
         self._entropy = _CountedEntropy()
         self._events: list[tuple[Instant, int, Wake | TaskStatus]] = []
         self._order = 0
@@ -131,7 +131,7 @@ class _Run:
         self._reasons: dict[str, str] = {}
         self._records: Counter[ServiceId] = Counter()
         self._running: Counter[ServiceId] = Counter()
-        self._looks = 0
+        self._scanned = 0
         self.result = Forecast(replies=(), view=store.view)
 
     def begin(self, inputs: Sequence[Input]) -> Forecast:
@@ -146,13 +146,13 @@ class _Run:
             self._records[task.service_id] += 1
             self._running[task.service_id] += self._store.view.status_of(task.id).state is TaskState.RUNNING
             self._expect_report(task, now)
-        _, *replies = self._decide((Wake(services=tuple(_under_way(self._store.view))), *inputs), now)
+        _, *replies = self._decide((Wake(services=tuple(_services_with_deadlines(self._store.view))), *inputs), now)
         self.result.replies = tuple(replies)
         for _ in range(EVENTS_MAX):
             if not self._events:
                 return self.result
             now = self._events[0][0]
-            if now - self._start > HORIZON or self._looks > LOOKS_MAX or abandoned():
+            if now - self._start > HORIZON or self._scanned > SCANNED_TASKS_MAX or abandoned():
                 break
             self._decide(self._take_due(now), now)
         self.result.complete = False
@@ -169,12 +169,12 @@ class _Run:
             elif self._expected.get(event.id) is event and (task := self._store.view.tasks.get(event.id)) is not None:
                 inputs.append(ReportTasks(node_id=task.node_id, statuses=(event,)))
                 services.add(task.service_id)
-        self._looks += sum(self._looks_at(service) for service in services)
+        self._scanned += sum(self._scan_cost(service) for service in services)
         return inputs
 
-    def _looks_at(self, service_id: ServiceId) -> int:
+    def _scan_cost(self, service_id: ServiceId) -> int:
         service = self._store.view.services.get(service_id)
-        return self._records[service_id] if service is not None and service.iteration else LOOKS_PER_REPORT
+        return self._records[service_id] if service is not None and service.iteration else SCANNED_TASKS_PER_REPORT
 
     def _decide(self, inputs: Sequence[Input], now: Instant) -> tuple[Reply, ...]:
         decision = step(self._store.view, inputs, now, self._entropy)
@@ -194,24 +194,24 @@ class _Run:
     def _apply(self, transaction: Transaction, now: Instant) -> None:
         """Apply a transaction, record its task events, and queue the status reports that the nodes would send."""
         view = self._store.view
-        noticed = list(_noticed(view, transaction))
+        task_events = list(_task_events(view, transaction))
         self._store.apply(self._store.index + 1, encode(transaction))
-        for task, action in noticed:
+        for task, action in task_events:
             passed = Duration(now - self._start)
-            self.result.moments.append(Moment(passed, task.service_id, task, action, self._reasons.get(task.id, "")))
+            self.result.moments.append(ForecastEvent(passed, task.service_id, task, action, self._reasons.get(task.id, "")))
             self.result.settled_after[task.service_id] = passed
-        self._count(noticed)
+        self._count(task_events)
         for row in transaction.puts:
-            if isinstance(row, Service) and not row.removing and (found := in_the_way(view, row)):
+            if isinstance(row, Service) and not row.removing and (found := update_blockers(view, row)):
                 self.result.waits.setdefault(row.id, found[0].why)
             task_id = row.id if isinstance(row, Task | TaskStatus) else None
             if task_id is not None and (present := view.tasks.get(task_id)) is not None:
                 self._expect_report(present, now)
 
-    def _count(self, noticed: Sequence[tuple[Task, str]]) -> None:
+    def _count(self, task_events: Sequence[tuple[Task, str]]) -> None:
         """Update each service's minimum number of running tasks. A log entry is atomic, so only the count after it matters."""
-        before = {task.service_id: self._running[task.service_id] for task, _ in noticed}
-        for task, action in noticed:
+        before = {task.service_id: self._running[task.service_id] for task, _ in task_events}
+        for task, action in task_events:
             self._records[task.service_id] += action == CREATED
             self._running[task.service_id] += (action == RUNNING) - (action == STOPPED)
         for service, count in before.items():
@@ -222,25 +222,25 @@ class _Run:
         view = self._store.view
         status, node = view.status_of(task.id), view.node_statuses.get(task.node_id)
         operation = next_step(status.state, task.desired)
-        answers = node is not None and node.state is NodeState.READY
+        is_ready = node is not None and node.state is NodeState.READY
         runs_on = operation is Step.WAIT and not task.iteration
-        if not answers or status.state < TaskState.ASSIGNED or operation not in _LEADS_TO or runs_on:
+        if not is_ready or status.state < TaskState.ASSIGNED or operation not in _STATE_AFTER or runs_on:
             self._expected.pop(task.id, None)
             return
-        state, expected = _LEADS_TO[operation], self._expected.get(task.id)
+        state, expected = _STATE_AFTER[operation], self._expected.get(task.id)
         if expected is None or expected.state is not state:
             report = self._expected[task.id] = msgspec.structs.replace(status, state=state, message="forecast")
-            self._push(after(now, self._pace.of(operation)), report)
+            self._push(after(now, self._timings.duration_of(operation)), report)
 
 
-def _under_way(view: View) -> Iterator[ServiceId]:
+def _services_with_deadlines(view: View) -> Iterator[ServiceId]:
     """Yield the services that may be waiting for a deadline. Reconciling them schedules their wake-ups again."""
     yield from (rollout.service_id for rollout in view.rollouts.values() if rollout.state in ACTIVE)
-    yield from {task.service_id: None for task in view.succeeding_tasks()}
+    yield from {task.service_id: None for task in view.replacement_tasks()}
     yield from (service.id for service in view.services.values() if service.settings.depends_on)
 
 
-def _noticed(before: View, transaction: Transaction) -> Iterator[tuple[Task, str]]:
+def _task_events(before: View, transaction: Transaction) -> Iterator[tuple[Task, str]]:
     """Yield the tasks that a transaction creates, starts or stops, each with the action."""
     tasks = {row.id: row for row in transaction.puts if isinstance(row, Task)}
     for row in transaction.puts:
@@ -262,7 +262,7 @@ def forecast(
     store: Store,
     inputs: Sequence[Input],
     now: Instant,
-    pace: Pace | None = None,
+    timings: TaskTimings | None = None,
     abandoned: Callable[[], bool] = lambda: False,
     *,
     ahead: bool = True,
@@ -272,5 +272,5 @@ def forecast(
     `store` is modified, so pass a fork of the live store. `abandoned` is called at every step, and the forecast stops early
     when it returns True.
     """
-    run = _Run(store, now, pace or Pace())
+    run = _ForecastRun(store, now, timings or TaskTimings())
     return run.run(inputs, abandoned) if ahead else run.begin(inputs)

@@ -24,23 +24,23 @@ from stackd.engine.admit import admit
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.admit.references import collect_objects
 from stackd.engine.admit.revert import revert_failed
-from stackd.engine.admit.revisions import follow_revisions, trim_revisions
-from stackd.engine.admit.turns import take_turn
-from stackd.engine.allocate.allocate import allocate, give_back
-from stackd.engine.allocate.doorways import settle_doorways
+from stackd.engine.admit.revisions import finish_revisions, trim_revisions
+from stackd.engine.admit.turns import apply_pending_version
+from stackd.engine.allocate.allocate import allocate, release_unused
+from stackd.engine.allocate.doorways import reconcile_proxy_endpoints
 from stackd.engine.schedule.assign import assign
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.slots import global_service, jobs, reap, replicated
-from stackd.engine.slots.advance import advance
-from stackd.engine.slots.dependencies import has_begun, is_held_back
+from stackd.engine.slots.advance import advance_slot
+from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
 from stackd.engine.slots.orphans import orphan_lost
-from stackd.engine.slots.rollout import account_failures
-from stackd.engine.slots.steady import watch
-from stackd.engine.slots.tasks import Slots
-from stackd.engine.slots.turns import has_to_wait, still_waits
-from stackd.engine.slots.update import describe, update
-from stackd.engine.slots.volumes import settle_volumes
-from stackd.engine.state.dirty import CONTENT, REVERTING, Dirty, key_of
+from stackd.engine.slots.rollout import count_failures
+from stackd.engine.slots.steady import schedule_stability_check
+from stackd.engine.slots.tasks import SlotSet
+from stackd.engine.slots.turns import is_update_blocked, still_waits
+from stackd.engine.slots.update import update, update_rollout_message
+from stackd.engine.slots.volumes import reconcile_volumes
+from stackd.engine.state.dirty import CONTENT, REVERTING, Dirty, slot_key
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
@@ -78,15 +78,15 @@ def step(state: Tables, inputs: Sequence[Input], now: Instant, entropy: Entropy)
 
 
 def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
-    dirty, contain = Dirty(), partial(_contain, draft)
+    dirty, run_stage = Dirty(), partial(_run_stage, draft)
     replies = tuple(admit(draft, dirty, one) for one in inputs)
-    if dirty.room:
+    if dirty.capacity_changed:
         dirty.mark_waiting(task.service_id for task in draft.waiting_tasks())
     if any(isinstance(one, FullPass) for one in inputs):
-        _thaw(draft)
+        _unfreeze(draft)
         dirty.mark([REVERTING])
     if REVERTING in dirty.services:
-        contain("revert", partial(revert_failed, draft, dirty))
+        run_stage("revert", partial(revert_failed, draft, dirty))
     guard = _Guard(draft)
     services = list(dirty.services)
     for service_id in services:  # the list grows: dependents are reconciled after their dependency
@@ -95,24 +95,24 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         else:
             guard(service_id, partial(_reconcile, draft, dirty, service_id))
             services += dirty.mark_dependents(draft, service_id)
-    contain("rebalance", partial(rebalance, draft, dirty, guard))
-    contain("allocate", partial(allocate, draft, dirty, guard))
-    contain("doorways", partial(settle_doorways, draft, dirty))
-    contain("assign", partial(assign, draft, dirty, guard))
+    run_stage("rebalance", partial(rebalance, draft, dirty, guard))
+    run_stage("allocate", partial(allocate, draft, dirty, guard))
+    run_stage("doorways", partial(reconcile_proxy_endpoints, draft, dirty))
+    run_stage("assign", partial(assign, draft, dirty, guard))
     _mark_changed(draft, dirty)
     for service_id in services:
-        guard(service_id, partial(_conclude, draft, dirty, service_id))
-    contain("revisions", partial(follow_revisions, draft, dirty))
+        guard(service_id, partial(_finalize_service, draft, dirty, service_id))
+    run_stage("revisions", partial(finish_revisions, draft, dirty))
     if dirty.garbage or CONTENT in dirty.services:
-        contain("objects", partial(collect_objects, draft))
-        contain("content", partial(reap.collect_content, draft))
-        contain("history", partial(trim_revisions, draft))
-    contain("networks", partial(give_back, draft))
-    transaction, rest = draft.transaction(), _rest_of(draft)
+        run_stage("objects", partial(collect_objects, draft))
+        run_stage("content", partial(reap.collect_content, draft))
+        run_stage("history", partial(trim_revisions, draft))
+    run_stage("networks", partial(release_unused, draft))
+    transaction, rest = draft.transaction(), _deferred_work(draft)
     if transaction is None and [rest] == list(inputs):
         rest = None  # otherwise the same decision would repeat forever
     return Decision(
-        transaction=transaction or _passed_time(draft, dirty),
+        transaction=transaction or _time_only_transaction(draft, dirty),
         replies=replies,
         wakeups=tuple((at, service_id) for service_id, at in draft.wakeups.items()),
         rest=rest,
@@ -120,12 +120,12 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     )
 
 
-def _passed_time(draft: Draft, dirty: Dirty) -> Transaction | None:
+def _time_only_transaction(draft: Draft, dirty: Dirty) -> Transaction | None:
     """Return an empty transaction that advances cluster time if tasks may have become stable (`stability`), otherwise None."""
-    return Transaction(now=draft.now) if dirty.steadied and draft.has_aged else None
+    return Transaction(now=draft.now) if dirty.stability_due and draft.time_advanced else None
 
 
-def _rest_of(draft: Draft) -> Wake | None:
+def _deferred_work(draft: Draft) -> Wake | None:
     if not draft.more and not draft.unfilled:
         return None
     return Wake(services=tuple(draft.more), unfilled=tuple(draft.unfilled))
@@ -137,23 +137,23 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     if service is None:
         return
     if service.next is not None and not service.removing:
-        service = take_turn(draft, dirty, service)
+        service = apply_pending_version(draft, dirty, service)
         if service.next is not None:
             dirty.waiting.add(service_id)
-    slots = Slots(draft, service, dirty.services[service_id])
-    settle_volumes(slots)
+    slots = SlotSet(draft, service, dirty.services[service_id])
+    reconcile_volumes(slots)
     if service.removing:
         reap.remove_all(slots)
         return
-    account_failures(slots)
+    count_failures(slots)
     present = draft.services.get(service_id) or service
     if present != service:
-        slots = Slots(draft, present, None)  # a failed update has rolled the service back
+        slots = SlotSet(draft, present, None)  # a failed update has rolled the service back
     for slot in draft.budgeted(service_id, slots):
-        advance(slots, slot)
+        advance_slot(slots, slot)
     orphan_lost(slots)
-    if not has_begun(draft, present):
-        if is_held_back(draft, present) or has_to_wait(draft, present):
+    if not has_started(draft, present):
+        if waits_for_dependencies(draft, present) or is_update_blocked(draft, present):
             dirty.waiting.add(service_id)
             return
         slots.widen()  # the service gets its first tasks, so all slots are needed
@@ -161,7 +161,7 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     update(slots)
 
 
-def _orchestrate(slots: Slots) -> None:
+def _orchestrate(slots: SlotSet) -> None:
     match slots.service.settings.mode:
         case ServiceMode.REPLICATED:
             replicated.reconcile(slots)
@@ -181,7 +181,7 @@ def _mark_changed(draft: Draft, dirty: Dirty) -> None:
         task = draft.tasks.get(key)
         if task is None or task.service_id not in dirty.services:
             continue
-        slot = key_of(task)
+        slot = slot_key(task)
         if task.desired > TaskState.COMPLETE or (task.service_id, *slot) not in draft.opened:
             dirty.mark_slot(task.service_id, slot)
     for key in draft.changed(Rollout):
@@ -190,21 +190,21 @@ def _mark_changed(draft: Draft, dirty: Dirty) -> None:
             dirty.mark([now.service_id])  # the rollout state affects how failures in all slots are judged
 
 
-def _conclude(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
+def _finalize_service(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     service = draft.services.get(service_id)
     if service is None:
         return
-    describe(draft, service)
-    scope = None if service_id in dirty.steadied else reap.with_leaving(draft, service, dirty.services[service_id])
-    slots = Slots(draft, service, scope)
-    watch(slots)
+    update_rollout_message(draft, service)
+    scope = None if service_id in dirty.stability_due else reap.with_removed_slots(draft, service, dirty.services[service_id])
+    slots = SlotSet(draft, service, scope)
+    schedule_stability_check(slots)
     reap.reap(slots)
     dirty.garbage = dirty.garbage or service_id not in draft.services
     if service_id in dirty.waiting and not still_waits(draft, service):
         draft.more[service_id] = None
 
 
-def _contain(draft: Draft, stage: str, work: Callable[[], None]) -> None:
+def _run_stage(draft: Draft, stage: str, work: Callable[[], None]) -> None:
     """Run a stage. If it raises, undo its writes, keep those of the other stages, and emit one event for the error."""
     savepoint = draft.savepoint()
     try:
@@ -216,7 +216,7 @@ def _contain(draft: Draft, stage: str, work: Callable[[], None]) -> None:
             draft.event(FAULT, stage, why)
 
 
-def _thaw(draft: Draft) -> None:
+def _unfreeze(draft: Draft) -> None:
     """Unfreeze all frozen services, because a new leader may run a version that can handle them."""
     for service in [row for row in draft.services.values() if row.frozen]:
         draft.put(msgspec.structs.replace(service, frozen=""))

@@ -16,8 +16,8 @@ from stackd.base.errors import Forbidden, NotFound, Problem, Refused, SpecErrors
 from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource, Violation
-from stackd.engine.admit.sources import PATIENCE, WAITING
-from stackd.engine.state.values import Outlets, PassedCommit, Wait
+from stackd.engine.admit.sources import DEFERRAL_CODES, WAITING
+from stackd.engine.state.values import NotificationSettings, SkippedCommit, Wait
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.sync import SyncDecision, decide, hidden_stacks
 
@@ -101,8 +101,8 @@ class SourceRunner:
         self._commit = ""
         self._deployed = ""
         self._waits: tuple[Wait, ...] = ()
-        self._notification_targets: Outlets | None = None
-        self._skipped_commits: tuple[PassedCommit, ...] = ()
+        self._notification_targets: NotificationSettings | None = None
+        self._skipped_commits: tuple[SkippedCommit, ...] = ()
         self._waiting = ""
         """Label of the snapshot whose whole deployment is waiting."""
         self._revision = RevisionId("")
@@ -170,7 +170,7 @@ class SourceRunner:
             await self._report(decision, error, passed)
             return error
 
-    async def _undeployed_commits(self, snapshot: SourceSnapshot, error: StackdError | None) -> tuple[PassedCommit, ...]:
+    async def _undeployed_commits(self, snapshot: SourceSnapshot, error: StackdError | None) -> tuple[SkippedCommit, ...]:
         """Return the commits that will not be deployed: those superseded by this one, and this one if it was rejected."""
         if snapshot.skipped_commits is None:
             return ()
@@ -186,7 +186,7 @@ class SourceRunner:
         why = _format_error(error, "") if error is not None and is_refused else ""
         return (
             *self._skipped_commits,
-            PassedCommit(commit=snapshot.label, author=snapshot.author, subject=snapshot.subject, error=why),
+            SkippedCommit(commit=snapshot.label, author=snapshot.author, subject=snapshot.subject, error=why),
         )
 
     async def _propose(self, snapshot: SourceSnapshot, *, force: bool, approve_prune: bool, adopt: bool) -> SyncDecision:
@@ -211,7 +211,7 @@ class SourceRunner:
         )
         if decision.deploy and (force or has_changes):
             reply, self._waits = await self._deployer.deploy(self.name, snapshot, decision.prune, now, adopt=adopt)
-            is_waiting = isinstance(reply, Rejected) and reply.code in PATIENCE
+            is_waiting = isinstance(reply, Rejected) and reply.code in DEFERRAL_CODES
             self._waiting = snapshot.label if is_waiting and self._waits else ""
             if isinstance(reply, Rejected) and is_waiting:
                 if reply.code != WAITING:
@@ -233,7 +233,7 @@ class SourceRunner:
             case other:
                 assert_never(other)
 
-    async def _report(self, decision: SyncDecision, error: StackdError | None, passed: tuple[PassedCommit, ...]) -> None:
+    async def _report(self, decision: SyncDecision, error: StackdError | None, passed: tuple[SkippedCommit, ...]) -> None:
         """Report the result of this poll to the cluster, unless it equals the last report."""
         report = ReportSource(
             name=self.name,

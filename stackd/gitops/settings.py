@@ -16,7 +16,7 @@ from typing import Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
-from stackd.engine.state.values import Outlets, Recipients
+from stackd.engine.state.values import NotificationSettings, Recipients
 from stackd.gitops.windows import DeployWindow, parse_days
 from stackd.spec import nodes
 from stackd.spec.files import Files
@@ -55,7 +55,7 @@ class StackRules:
 class SourceSettings:
     """The parsed content of `.stackd.yaml`.
 
-    A `prune_limit` of None uses the default limit. `forge` and `token` configure commit statuses, as in `Outlets`. `positions`
+    A `prune_limit` of None uses the default limit. `forge` and `token` configure commit statuses, as in `NotificationSettings`. `positions`
     locates each stack and directory named in the file, for warnings about unknown ones. With `reverts`, a failed commit is
     rolled back to the last commit that converged.
     """
@@ -69,16 +69,16 @@ class SourceSettings:
     positions: Mapping[str, Position] = field(default_factory=dict)
     reverts: bool = False
 
-    def notification_targets(self, stacks: Mapping[str, str]) -> Outlets:
+    def notification_targets(self, stacks: Mapping[str, str]) -> NotificationSettings:
         """Return the notification targets for the source and its stacks. `stacks` maps stack names to files."""
         if not any(rules.notify for rules in (self.top, *self.folders.values(), *self.stacks.values())):
-            return Outlets(forge=self.forge, token=self.token)
+            return NotificationSettings(forge=self.forge, token=self.token)
         default = self.top.notify or ()
         own = ((name, self.rules_for(name, file).notify) for name, file in sorted(stacks.items()))
         recipients = [
             Recipients(stack=name, secrets=notify) for name, notify in (("", default), *own) if name == "" or notify != default
         ]
-        return Outlets(
+        return NotificationSettings(
             recipients=tuple(recipients) if any(one.secrets for one in recipients) else (), forge=self.forge, token=self.token
         )
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
-from stackd.engine.state.values import PassedCommit
+from stackd.engine.state.values import SkippedCommit
 from stackd.gitops.discovery import StackFile, drop_used_override_warnings, filter_load_problems, find_stack_files
 from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
 from stackd.spec.files import Files, Packed
@@ -41,7 +41,7 @@ class SourceSnapshot:
     author: str = ""
     subject: str = ""
     settings: SourceSettings = NO_SETTINGS
-    skipped_commits: Callable[[str], Awaitable[tuple[PassedCommit, ...]]] | None = None
+    skipped_commits: Callable[[str], Awaitable[tuple[SkippedCommit, ...]]] | None = None
 
     def stack_names(self) -> frozenset[str]:
         return frozenset(stack.spec.name for stack in self.stacks)

@@ -16,7 +16,7 @@ from typing import Any
 
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.base.time import SECOND, Duration
-from stackd.engine.state.values import PassedCommit
+from stackd.engine.state.values import SkippedCommit
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
 from stackd.gitops.git import SUBMODULE, Commit, GitMirror, TreeEntry
 from stackd.gitops.git_tree import GitTree
@@ -146,10 +146,11 @@ class GitSource:
         return snapshot
 
     def _make_snapshot(self, commit: Commit, **found: Any) -> SourceSnapshot:
-        async def skipped_commits(known: str) -> tuple[PassedCommit, ...]:
+        async def skipped_commits(known: str) -> tuple[SkippedCommit, ...]:
             others = await self._git.commits_between(self._wanted, known, commit.id)
             return tuple(
-                PassedCommit(commit=one.id, author=one.author, subject=one.subject, newer=commit.id) for one in reversed(others)
+                SkippedCommit(commit=one.id, author=one.author, subject=one.subject, newer=commit.id)
+                for one in reversed(others)
             )
 
         return SourceSnapshot(

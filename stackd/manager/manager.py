@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import Duration, SteadyClock
-from stackd.engine.state.model import Authority, Certificate, Cluster, Node, Service
+from stackd.engine.state.model import Certificate, CertificateAuthority, Cluster, Node, Service
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store
 from stackd.engine.state.view import View
@@ -103,7 +103,7 @@ class Manager:
         certificates = NameCertificates(self._view, writer.submit, key, clock, claims)
         controllers = (
             Controller("roles", roles.look, (Node, NodeStatus), MEMBERS_SECONDS),
-            Controller("root-rotation", rotation.look, (Authority, Node, NodeStatus)),
+            Controller("root-rotation", rotation.look, (CertificateAuthority, Node, NodeStatus)),
             Controller("certificates", certificates.look, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
             Controller("notifications", Telling(writer, key, clock).look, NEWSWORTHY, LOOK_SECONDS),
             claims.controller,

@@ -13,7 +13,7 @@ import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.base.records import Record
-from stackd.engine.state.model import Guest
+from stackd.engine.state.model import AttachedContainer
 
 
 class Member(Record):
@@ -113,7 +113,7 @@ class NodeNetworks(Record, tag="node-networks"):
     networks: tuple[NetworkIntent, ...] = ()
     dropped: tuple[NetworkId, ...] = ()
     peers: tuple[Peer, ...] | None = None
-    guests: tuple[Guest, ...] | None = None
+    guests: tuple[AttachedContainer, ...] | None = None
     key_round: int = 0
 
 

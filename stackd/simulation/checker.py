@@ -15,7 +15,7 @@ import msgspec
 from stackd.base.ids import ServiceId
 from stackd.engine.admit.inputs import Wake
 from stackd.engine.check import check_state, check_transition
-from stackd.engine.slots.places import BEYOND_ALL
+from stackd.engine.slots.places import END_OF_SLOTS
 from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.model import Event, Row, Service, Task
 from stackd.engine.state.status import Rollout, TaskStatus
@@ -207,7 +207,7 @@ def _is_more_than_words(view: View, row: Row) -> bool:
 
 def _without_words(row: Rollout) -> Rollout:
     """Return the rollout without its message and scan position."""
-    return msgspec.structs.replace(row, message="", cursor=BEYOND_ALL, sweep=False)
+    return msgspec.structs.replace(row, message="", cursor=END_OF_SLOTS, sweep=False)
 
 
 def _has_passed_by(before: Rollout, row: Rollout) -> bool:

@@ -20,11 +20,11 @@ from dataclasses import dataclass, field
 from stackd.api.control.revisions import RevisionView
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.engine.admit.inputs import ApproveSource, PutSource, Rejected
-from stackd.engine.admit.sources import PASSED_KEPT
+from stackd.engine.admit.sources import SKIPPED_COMMITS_MAX
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.store import Changes
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import SYSTEM, PassedCommit, RevisionState, SourceKind
+from stackd.engine.state.values import SYSTEM, RevisionState, SkippedCommit, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import SETTINGS_FILE
@@ -270,10 +270,10 @@ class CommitHistory:
             skipped_commits=self._overtaken,
         )
 
-    async def _overtaken(self, known: str) -> tuple[PassedCommit, ...]:
+    async def _overtaken(self, known: str) -> tuple[SkippedCommit, ...]:
         labels = [commit.label for commit in self.commits]
         between = self.commits[labels.index(known) + 1 : -1]
-        return tuple(PassedCommit(commit=one.label, subject=one.subject, newer=labels[-1]) for one in between)
+        return tuple(SkippedCommit(commit=one.label, subject=one.subject, newer=labels[-1]) for one in between)
 
     async def changed(self) -> None:
         await asyncio.Event().wait()
@@ -324,7 +324,7 @@ class CommitHistory:
     def _untold(self, shown: Sequence[RevisionView]) -> Iterator[str]:
         """Yield the commits that the revision history omits, or wrongly shows as skipped or refused."""
         told = {one.commit for one in shown}
-        for commit in self.commits[-PASSED_KEPT:]:
+        for commit in self.commits[-SKIPPED_COMMITS_MAX:]:
             if commit.label not in told:
                 yield f"{commit.label[:4]} ({commit.subject}) isn't in the history"
         for one in shown:

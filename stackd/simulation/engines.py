@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from stackd.base.ids import NodeId
 from stackd.engine.state.model import Task
-from stackd.engine.state.status import TROUBLE_LEVEL, NodeStatus
+from stackd.engine.state.status import NODE_CONDITION_LEVEL, NodeStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState
@@ -38,7 +38,7 @@ class Engines:
         now = asyncio.get_running_loop().time()
         if any(isinstance(row, NodeStatus) and row.state is NodeState.UNKNOWN for row in changes.puts):
             self._led_since = now
-        is_told = present.cluster is not None and present.cluster.feature_level >= TROUBLE_LEVEL
+        is_told = present.cluster is not None and present.cluster.feature_level >= NODE_CONDITION_LEVEL
         for node_id, host in self._hosts.items():
             if not is_told or not _has_others(present, node_id):
                 self._others_since[node_id] = now

@@ -19,9 +19,9 @@ from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault, Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import Clock, Instant
-from stackd.engine.slots.volumes import kept_volumes
+from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
+from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import Logins
 from stackd.net.desired_state import NetworkSight, NodeNetworks
 from stackd.simulation.host import Container, FakeHost, FencedSlot, behaviour_of
@@ -55,7 +55,7 @@ class FakeController:
             raise TaskFault("fake.image.missing", f"No such image: {image}")
         self._check_files()
         assignment = self._context.assignment
-        volumes = kept_volumes(self._context.spec) if assignment.slot else ()
+        volumes = persistent_volumes(self._context.spec) if assignment.slot else ()
         slot = assignment.name.removesuffix(f".{assignment.id}")
         return _handle(self._host.create(assignment.id, self._fenced(), slot, volumes))
 
@@ -186,8 +186,8 @@ class FakeExecutor:
             raise Unavailable("fake.engine.away", "the Docker Engine is unavailable")
         return self._host.description
 
-    async def trouble(self) -> NodeTrouble | None:
-        return None if self._host.engine_up else NodeTrouble(reason="no answer from its engine", unattended=True)
+    async def trouble(self) -> NodeCondition | None:
+        return None if self._host.engine_up else NodeCondition(reason="no answer from its engine", unattended=True)
 
     async def strangers(self) -> str:
         return ""

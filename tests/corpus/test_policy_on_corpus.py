@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from stackd.engine.state.policy import DATA_FOLDERS, Wish, refused, wishes_of
+from stackd.engine.state.policy import DATA_FOLDERS, HostAccess, denied_access, host_access_of
 from stackd.spec.load import LoadedDocument
 from stackd.spec.resolve.stack import resolve
 from tests.corpus.test_corpus import folders
@@ -16,14 +16,14 @@ from tests.support.stack_files.official_client import load_folder
 SOCKET = "/var/run/docker.sock"
 
 
-def requested_access(loaded: LoadedDocument) -> dict[str, list[Wish]]:
+def requested_access(loaded: LoadedDocument) -> dict[str, list[HostAccess]]:
     """Return the host access that each service requests, even if the file's images or referenced files are missing."""
     spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
-    return {service.name: list(wishes_of(service.task)) for service in spec.services}
+    return {service.name: list(host_access_of(service.task)) for service in spec.services}
 
 
-def passing(files: dict[Path, dict[str, list[Wish]]], *allowed: str) -> int:
-    return sum(not any(refused(requests, allowed) for requests in services.values()) for services in files.values())
+def passing(files: dict[Path, dict[str, list[HostAccess]]], *allowed: str) -> int:
+    return sum(not any(denied_access(requests, allowed) for requests in services.values()) for services in files.values())
 
 
 def test_default_host_policy_allows_most_corpus_files_and_locates_each_violation() -> None:
@@ -31,7 +31,7 @@ def test_default_host_policy_allows_most_corpus_files_and_locates_each_violation
     files = {folder: requested_access(one) for folder, one in loaded.items()}
     for folder, services in files.items():
         for name, requests in services.items():
-            for request in refused(requests, DATA_FOLDERS):
+            for request in denied_access(requests, DATA_FOLDERS):
                 position = loaded[folder].sources.position(f"services.{name}.{request.key}")
                 assert position is not None
                 print(f"{folder.name}/{position}: {name} {request.what}")

@@ -148,21 +148,21 @@ def _no_wakeups(right: Any) -> Any:
 
 
 BUGS = (
-    Bug("updates exceed their parallelism by one", "stackd.engine.slots.update:config_of", _one_more_at_once),
+    Bug("updates exceed their parallelism by one", "stackd.engine.slots.update:update_config_of", _one_more_at_once),
     Bug("the scheduler ignores port conflicts", "stackd.engine.schedule.filters:FILTERS", _without("schedule.port_in_use")),
     Bug("the scheduler uses unavailable nodes", "stackd.engine.schedule.filters:FILTERS", _without("schedule.not_ready")),
-    Bug("drained nodes keep their tasks", "stackd.engine.slots.slots:why_evicting", _but_for_drains),
+    Bug("drained nodes keep their tasks", "stackd.engine.slots.slots:node_eviction_reason", _but_for_drains),
     Bug("a new leader forgets the failures of an update", "stackd.engine.admit:_full_pass", _forgets_failures),
     Bug("restarts are not counted", "stackd.engine.slots.advance:attempts_after", _nothing),
     Bug("a replacement doesn't wait for the old task", "stackd.engine.slots.tasks:still_stopping", _nobody),
     Bug("a slot number is allocated twice", "stackd.engine.slots.replicated:free_numbers", _all_numbers),
     Bug("node changes trigger no reconciliation", "stackd.engine.state.dirty:Dirty.mark_node", _nothing),
     Bug("agent sessions are never closed", "stackd.manager.dispatcher.session:AgentSession.end", _nothing),
-    Bug("updates ignore depends_on", "stackd.engine.step:is_held_back", _never),
-    Bug("a fenced task is replaced without waiting", "stackd.engine.slots.fence:_out_of_reach_at", _at_once),
+    Bug("updates ignore depends_on", "stackd.engine.step:waits_for_dependencies", _never),
+    Bug("a fenced task is replaced without waiting", "stackd.engine.slots.fence:_unreachable_since", _at_once),
     Bug("a forward clock jump ends a fence", "stackd.manager.core.writer:is_fencing", _never),
     Bug("an agent restart renews the lease", "stackd.agent.tasks.lease:Lease.__init__", _begun_anew),
-    Bug("late reports move a task's state backwards", "stackd.engine.admit.nodes:may_move", _always),
+    Bug("late reports move a task's state backwards", "stackd.engine.admit.nodes:is_valid_transition", _always),
     Bug("a revision is marked converged immediately", "stackd.engine.admit.revisions:service_health", _as_if_healthy),
     Bug(
         "a failed proposal drops status reports",
@@ -175,7 +175,7 @@ BUGS = (
     Bug("a restarted agent doesn't inspect its tasks", "stackd.agent.tasks.runner:Worker.__init__", _knows_the_host),
     Bug(
         "the end of a job's last attempt is ignored",
-        "stackd.engine.slots.runs:_doubtful",
+        "stackd.engine.slots.runs:_undetermined_slots",
         _no_slots,
         found_by=("tests/property/engine/test_job_properties.py",),
     ),
@@ -187,11 +187,11 @@ BUGS = (
     ),
     Bug(
         "prepared tasks never release their resources",
-        "stackd.engine.slots.update:_Turn._make_room",
+        "stackd.engine.slots.update:_UpdatePass._preempt_prepared",
         _nothing,
         found_by=("tests/unit/engine/test_progress.py",),
     ),
-    Bug("an outdated spec counts as current", "stackd.engine.slots.slots:Wanted.is_clean", _always),
+    Bug("an outdated spec counts as current", "stackd.engine.slots.slots:DesiredSpec.is_up_to_date", _always),
     Bug(
         "a rolled-back revision counts as converged",
         "stackd.engine.admit.revisions:_was_rolled_back",

@@ -24,7 +24,7 @@ FILES = {
     "raft/identity.json": "stackd.raft.directory:_IdentityFile",
     "key": "stackd.security.keyfile:KeyFileContents",
     "node.json": "stackd.daemon.state.identity:Identity",
-    "tls/authority": "stackd.engine.state.model:Authority",
+    "tls/authority": "stackd.engine.state.model:CertificateAuthority",
     "sealed_secrets of the authority": "stackd.manager.auth.issuer:_Secrets",
     "agent/*.task": "stackd.agent.tasks.state_store:StoredTask",
     "process/tasks/*/record": "stackd.agent.executor.task_dir:TaskRecord",

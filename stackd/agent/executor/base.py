@@ -24,7 +24,7 @@ from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.values import Attachment, NodeDescription, NodeTrouble, PushedImage
+from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import Logins
 from stackd.net.desired_state import NetworkSight, NodeNetworks
 from stackd.spec.stack import CONTAINER, ContainerSpec, NetworkSpec, TaskSpec
@@ -259,7 +259,7 @@ class Executor(Protocol):
         """Return the host's platform, resources and features."""
         ...
 
-    async def trouble(self) -> NodeTrouble | None:
+    async def trouble(self) -> NodeCondition | None:
         """Return the condition that prevents this node from running tasks, or None. Takes at most a few seconds.
 
         While the Docker Engine is unavailable, operations raise TaskFault with Retry.LATER and `Controller.wait` keeps waiting,

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
-from stackd.engine.state.policy import HOST, Wish, lies_in, refused, wishes_of
+from stackd.engine.state.policy import HOST, HostAccess, denied_access, host_access_of, is_within
 
 
 async def check_host(context: TaskContext, hidden: Path) -> None:
@@ -28,11 +28,11 @@ async def check_host(context: TaskContext, hidden: Path) -> None:
 def _check(context: TaskContext, hidden: Path) -> None:
     folders = [os.path.realpath(entry) for entry in _outermost(context.assignment.allowed)]
     data = os.path.realpath(hidden)
-    for wish in wishes_of(context.spec):
+    for wish in host_access_of(context.spec):
         real = os.path.realpath(wish.path) if wish.path else ""
-        if ".." in wish.path.split("/") or refused([wish._replace(path=real)], folders):
+        if ".." in wish.path.split("/") or denied_access([wish._replace(path=real)], folders):
             raise _forbidden(wish, real)
-        if lies_in(real, data) or lies_in(data, real):
+        if is_within(real, data) or is_within(data, real):
             raise _forbidden(wish, real, f", which overlaps stackd's data directory {data}")
 
 
@@ -41,10 +41,10 @@ def _outermost(allowed: tuple[str, ...]) -> list[str]:
     symlink.
     """
     paths = [entry for entry in allowed if entry.startswith("/")]
-    return [path for path in paths if not any(path != other and lies_in(path, other) for other in paths)]
+    return [path for path in paths if not any(path != other and is_within(path, other) for other in paths)]
 
 
-def _forbidden(wish: Wish, real: str, why: str = "") -> TaskFault:
+def _forbidden(wish: HostAccess, real: str, why: str = "") -> TaskFault:
     leads = f", which resolves to {real}" if real != wish.path else ""
     message = f"the service {wish.what}{leads}{why}: its deployer is not allowed to use that"
     return TaskFault(

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import threading
 
-from stackd.engine.state.values import NodeTrouble
+from stackd.engine.state.values import NodeCondition
 
 
-def check_process_limit() -> NodeTrouble | None:
+def check_process_limit() -> NodeCondition | None:
     """Return an error condition if no more processes can be created, else None.
 
     The probe starts a thread, which counts against the same kernel limits and takes about 50 microseconds.
@@ -18,7 +18,7 @@ def check_process_limit() -> NodeTrouble | None:
     except RuntimeError as error:
         if not is_out_of_processes(error):
             raise
-        return NodeTrouble(reason="no more processes can be created on this node")
+        return NodeCondition(reason="no more processes can be created on this node")
     thread.join()
     return None
 

@@ -30,7 +30,7 @@ from stackd.base.texts import truncate_middle
 from stackd.base.time import Clock, Instant
 from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.taskstate import Step, TaskState, fault_state, is_terminal, may_move, next_step
+from stackd.engine.state.taskstate import Step, TaskState, fault_state, is_terminal, is_valid_transition, next_step
 from stackd.spec.stack import TaskSpec
 from stackd.util.retry import Backoff
 
@@ -405,7 +405,7 @@ class Worker:
         last_lines: tuple[str, ...] = (),
     ) -> None:
         """Advance the task to a later state."""
-        if not may_move(self.status.state, state):
+        if not is_valid_transition(self.status.state, state):
             raise AssertionError(
                 f"invalid transition of task {self.assignment.id} from {self.status.state.word} to {state.word}"
             )

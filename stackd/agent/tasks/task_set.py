@@ -25,7 +25,7 @@ from stackd.api.agent.messages import Assignment, Assignments
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Clock, Instant
-from stackd.engine.slots.volumes import kept_volumes
+from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage
@@ -102,7 +102,7 @@ class Workforce:
         return [
             worker
             for worker in self._workers.values()
-            if TaskState.PREPARING <= worker.status.state <= TaskState.RUNNING and volume in kept_volumes(worker.spec)
+            if TaskState.PREPARING <= worker.status.state <= TaskState.RUNNING and volume in persistent_volumes(worker.spec)
         ]
 
     @asynccontextmanager
@@ -287,7 +287,7 @@ class Workforce:
         return any((other.stack, other.service, other.slot) == slot for other in stopping)
 
     def _needs_withheld(self, spec: TaskSpec) -> bool:
-        return self._withheld.total() > 0 and any(self._withheld[volume] for volume in kept_volumes(spec))
+        return self._withheld.total() > 0 and any(self._withheld[volume] for volume in persistent_volumes(spec))
 
     def _hear(self, status: TaskStatus) -> None:
         self._moved.set()

@@ -16,7 +16,7 @@ from stackd.base.time import Duration, Instant
 from stackd.engine.state.policy import EVERYTHING
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import Attachment, NodeCertificate, NodeDescription, NodeTrouble, PushedImage
+from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogin
 from stackd.ingress.desired_state import NodeEntry
 from stackd.net.desired_state import NetworkSight, NodeNetworks
@@ -83,7 +83,7 @@ class Hello(Record, tag="hello"):
     description: NodeDescription
     version: str
     certificate: NodeCertificate | None = None
-    trouble: NodeTrouble | None = None
+    trouble: NodeCondition | None = None
     remark: str = ""
     at: Instant = Instant(0)
 
@@ -100,7 +100,7 @@ class Heartbeat(Record, tag="heartbeat"):
     description: NodeDescription | None = None
     number: int = 0
     certificate: NodeCertificate | None = None
-    trouble: NodeTrouble | None = None
+    trouble: NodeCondition | None = None
     remark: str = ""
     at: Instant = Instant(0)
 

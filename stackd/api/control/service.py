@@ -37,7 +37,7 @@ from stackd.api.views import (
     TaskView,
     VolumeView,
 )
-from stackd.engine.state.values import UserRole, VolumeHome
+from stackd.engine.state.values import UserRole, VolumeLocation
 from stackd.spec.places import KeyPosition
 from stackd.spec.stack import ExternalKind, NetworkSpec, StackSpec
 
@@ -63,7 +63,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     reverts: bool = False
     alone: bool = False
     as_written: bool = False
-    homes: tuple[VolumeHome, ...] = ()
+    homes: tuple[VolumeLocation, ...] = ()
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):

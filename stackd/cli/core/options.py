@@ -48,10 +48,10 @@ def example(*commands: str) -> str:
 
 def entries(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
     """Normalize the host paths given with `--allow` (a click callback)."""
-    from stackd.engine.state.policy import entry_of  # lazy import: the spec types would slow down `stackd version`
+    from stackd.engine.state.policy import normalize_entry  # lazy import: the spec types would slow down `stackd version`
 
     try:
-        return tuple(map(entry_of, values))
+        return tuple(map(normalize_entry, values))
     except ValueError as error:
         raise click.BadParameter(str(error)) from None
 

@@ -9,7 +9,7 @@ from stackd.api.views import ClusterInfoView, ClusterView
 from stackd.base.time import Instant
 from stackd.cli.render.formats import page
 from stackd.cli.render.humanize import about, ago, count, until
-from stackd.engine.state.policy import HOST, in_words
+from stackd.engine.state.policy import HOST, format_allowlist
 
 _STATES = {
     "idle": "not in a cluster; run `stackd cluster init` or `stackd cluster join`",
@@ -39,7 +39,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "History": f"{settings.history_limit} tasks per slot",
         "Rebalance": rebalance,
         "Subnets": f"/{settings.subnet_bits} of {', '.join(settings.address_pools)}",
-        "Host access": in_words(settings.allowed),
+        "Host access": format_allowlist(settings.allowed),
         "Host names": f"certificates from {settings.acme_directory}{_proved(settings)}" if settings.acme_email else "",
         "Backups": f"{settings.backup_schedule} to {settings.backup_to}" if settings.backup_to else "",
         "Secrets": "shared by all stacks" if HOST in settings.allowed else "isolated per source",
@@ -114,7 +114,7 @@ def allowed_page(allowed: tuple[str, ...]) -> str:
     """Format a notice about the host access that a new cluster allows to deployers and git sources."""
     return "\n".join(
         (
-            f"Host access for stacks from deployers and git sources: {in_words(allowed)}. Admins have full host access.",
+            f"Host access for stacks from deployers and git sources: {format_allowlist(allowed)}. Admins have full host access.",
             "To allow full host access for all stacks, run `stackd cluster update --allow-add host`.",
         )
     )

@@ -51,8 +51,8 @@ from stackd.daemon.roles.listen_addresses import Addresses, check_free, chosen
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.daemon.state.identity import Identity
-from stackd.engine.admit.inputs import FoundAuthority, UpdateCluster
-from stackd.engine.state.model import Authority
+from stackd.engine.admit.inputs import CreateAuthority, UpdateCluster
+from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.policy import DATA_FOLDERS, EVERYTHING
 from stackd.engine.state.values import Principal, PrincipalKind, Role
 from stackd.manager.auth.issuer import check_root, new_authority
@@ -267,7 +267,7 @@ class LocalNode:
         assert isinstance(role, ManagerRole)
         identity, manager, now = self._home.identity, role.manager, self._supervisor.clock.now()
         authority = self._authority(self._home.open_keys(self._supervisor.unlock_key), request)
-        accepted(await manager.writer.submit(FoundAuthority(authority=authority, principal=caller.principal)))
+        accepted(await manager.writer.submit(CreateAuthority(authority=authority, principal=caller.principal)))
         await role.member.add(identity.node_id, addresses.advertise.consensus)
         key = NodeKey.create()
         certificate = manager.issuer.issue_node(key.request(), identity.node_id, Role.MANAGER)
@@ -277,7 +277,7 @@ class LocalNode:
         self._home.enter(named, certificate, key, manager.issuer.roots, now)
         await self._take_up(self._leads)
 
-    def _authority(self, keys: NodeKeys, request: InitRequest) -> Authority:
+    def _authority(self, keys: NodeKeys, request: InitRequest) -> CertificateAuthority:
         return new_authority(
             keys.cluster.sealer(Purpose.AUTHORITY),
             self._home.identity.cluster_id,

@@ -16,7 +16,7 @@ from stackd.base.errors import StackdError
 from stackd.base.records import decoder, encode
 from stackd.base.time import Clock
 from stackd.daemon.state.credentials import DIRECTORY, Credentials, write_private
-from stackd.engine.state.model import Authority
+from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.store import Changes
 from stackd.manager.auth.issuer import Issuer, roots_of
 from stackd.manager.core.writer import Writer
@@ -26,7 +26,7 @@ from stackd.security.identity import NodeKey
 log = logging.getLogger(__name__)
 
 _NAME = "authority"
-_decode = decoder(Authority).decode
+_decode = decoder(CertificateAuthority).decode
 
 
 class AuthorityCopy:
@@ -43,26 +43,26 @@ class AuthorityCopy:
 
     def _notice(self, changes: Changes) -> None:
         for row in changes.puts:
-            if isinstance(row, Authority):
+            if isinstance(row, CertificateAuthority):
                 self.keep(row)
 
-    def keep(self, authority: Authority) -> None:
+    def keep(self, authority: CertificateAuthority) -> None:
         """Replace the copy. If the write fails, log the error and keep the old copy."""
         try:
             write_private(self._path, encode(authority))
         except OSError as error:
             log.error("failed to save the copy of the cluster CA: reason=%s", error)
 
-    def load(self) -> Authority | None:
+    def load(self) -> CertificateAuthority | None:
         """Return the saved CA record, or None if it is missing or unreadable."""
         try:
-            authority: Authority = _decode(self._path.read_bytes())
+            authority: CertificateAuthority = _decode(self._path.read_bytes())
         except (OSError, msgspec.DecodeError):
             return None
         return authority
 
 
-def renew_alone(credentials: Credentials, authority: Authority, sealer: Sealer, clock: Clock) -> None:
+def renew_alone(credentials: Credentials, authority: CertificateAuthority, sealer: Sealer, clock: Clock) -> None:
     """Sign a new certificate for this manager with the CA copy, keeping its role. `sealer` is the cluster key's sealer for
     `Purpose.AUTHORITY`. Raises signing errors, and StackdError("daemon.credentials.not_written").
     """

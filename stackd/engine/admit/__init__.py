@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import assert_never
 
 from stackd.base.levels import FEATURE_LEVEL, required_level
-from stackd.engine.admit.authority import finish_root_rotation, found_authority, rotate_root, rotate_token
-from stackd.engine.admit.backups import move_volumes, note_restored, report_backup, restart_users, set_backup_target
-from stackd.engine.admit.byhand import create_service, note_command
+from stackd.engine.admit.authority import create_authority, finish_root_rotation, rotate_root, rotate_token
+from stackd.engine.admit.backups import move_volumes, record_restore, report_backup, restart_volume_users, set_backup_target
+from stackd.engine.admit.byhand import create_service, record_task_action
 from stackd.engine.admit.certificates import put_certificates
 from stackd.engine.admit.cluster import add_file_key, put_user, raise_level, remove_user, update_cluster
 from stackd.engine.admit.contents import update_file
@@ -24,6 +24,7 @@ from stackd.engine.admit.inputs import (
     Applied,
     ApproveSource,
     AttachContainer,
+    CreateAuthority,
     CreateFile,
     CreateNetwork,
     CreateService,
@@ -31,18 +32,17 @@ from stackd.engine.admit.inputs import (
     DetachContainer,
     FinishRootRotation,
     ForceUpdate,
-    FoundAuthority,
     FullPass,
     Input,
     LeaveCluster,
     MoveVolumes,
-    NoteCommand,
-    NoteRestored,
     PauseService,
     PutCertificates,
     PutSource,
     PutUser,
     RaiseLevel,
+    RecordRestore,
+    RecordTaskAction,
     RegisterNode,
     Rejected,
     RelabelFile,
@@ -58,12 +58,12 @@ from stackd.engine.admit.inputs import (
     Reply,
     ReportBackup,
     ReportManagers,
-    ReportNews,
     ReportNode,
+    ReportNotifications,
     ReportSource,
     ReportTasks,
     ReportVolumes,
-    RestartUsers,
+    RestartVolumeUsers,
     RollbackService,
     RotateRoot,
     RotateToken,
@@ -81,16 +81,23 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.admit.membership import admit_node, leave_cluster, report_managers, update_node
 from stackd.engine.admit.nodekeys import renew_network_keys
-from stackd.engine.admit.nodes import lose_sight, register_node, remove_node, report_node, report_tasks
+from stackd.engine.admit.nodes import register_node, remove_node, report_node, report_tasks, reset_node_states
 from stackd.engine.admit.objects import create_file, create_network, relabel_file, remove_object
 from stackd.engine.admit.pausing import pause_service
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.registries import set_images, set_login
 from stackd.engine.admit.removal import remove_service, remove_stack
 from stackd.engine.admit.services import force_update, rollback_service, scale_service, set_spec
-from stackd.engine.admit.sources import approve_source, put_source, remove_source, report_news, report_source, suspend_source
+from stackd.engine.admit.sources import (
+    approve_source,
+    put_source,
+    remove_source,
+    report_notifications,
+    report_source,
+    suspend_source,
+)
 from stackd.engine.admit.volumes import release_volume, remove_volume, report_volumes
-from stackd.engine.slots.rollout import grant_time
+from stackd.engine.slots.rollout import reset_progress_deadlines
 from stackd.engine.state.dirty import UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Cluster
@@ -106,7 +113,7 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
     savepoint = draft.savepoint()
     try:
         if draft.level < FEATURE_LEVEL and not isinstance(given, OBSERVATIONS):
-            _check_readable(draft, given)
+            _check_feature_level(draft, given)
         return _dispatch(draft, dirty, given)
     except Refusal as refusal:
         draft.rollback(savepoint)
@@ -142,12 +149,12 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return set_backup_target(draft, given)
         case ReportBackup():
             return report_backup(draft, given)
-        case NoteRestored():
-            return note_restored(draft, given)
+        case RecordRestore():
+            return record_restore(draft, given)
         case MoveVolumes():
             return move_volumes(draft, dirty, given)
-        case RestartUsers():
-            return restart_users(draft, dirty, given)
+        case RestartVolumeUsers():
+            return restart_volume_users(draft, dirty, given)
         case RaiseLevel():
             return raise_level(draft, dirty, given)
         case StageContent():
@@ -164,8 +171,8 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return set_spec(draft, dirty, given)
         case CreateService():
             return create_service(draft, dirty, given)
-        case NoteCommand():
-            return note_command(draft, given)
+        case RecordTaskAction():
+            return record_task_action(draft, given)
         case RollbackService():
             return rollback_service(draft, dirty, given)
         case PauseService():
@@ -186,8 +193,8 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return leave_cluster(draft, dirty, given)
         case ReportManagers():
             return report_managers(draft, dirty, given)
-        case FoundAuthority():
-            return found_authority(draft, given)
+        case CreateAuthority():
+            return create_authority(draft, given)
         case RotateToken():
             return rotate_token(draft, given)
         case RotateRoot():
@@ -234,13 +241,13 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return approve_source(draft, given)
         case ReportSource():
             return report_source(draft, given)
-        case ReportNews():
-            return report_news(draft, given)
+        case ReportNotifications():
+            return report_notifications(draft, given)
         case other:
             assert_never(other)
 
 
-def _check_readable(draft: Draft, given: Input) -> None:
+def _check_feature_level(draft: Draft, given: Input) -> None:
     """Reject a command that uses a field above the cluster's feature level, because the field would be silently dropped."""
     need = required_level(given)
     if need.level > draft.level:
@@ -257,8 +264,8 @@ def _full_pass(draft: Draft, dirty: Dirty, given: FullPass) -> Applied:
     The cluster's first leader also creates the cluster record.
     """
     dirty.mark_all(draft)
-    lose_sight(draft)
-    grant_time(draft)
+    reset_node_states(draft)
+    reset_progress_deadlines(draft)
     if draft.cluster is not None:
         return Applied(changed=False)
     draft.put(Cluster(id=given.cluster_id or draft.new_id(), created_at=draft.now))

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.engine.admit.inputs import Applied, FinishRootRotation, FoundAuthority, RotateRoot, RotateToken
+from stackd.engine.admit.inputs import Applied, CreateAuthority, FinishRootRotation, RotateRoot, RotateToken
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Authority
+from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.view import View
 
 
-def found_authority(draft: Draft, given: FoundAuthority) -> Applied:
+def create_authority(draft: Draft, given: CreateAuthority) -> Applied:
     """Store the cluster's CA unless one exists, so that a second `cluster init` keeps the first CA."""
     if draft.authority is not None:
         return Applied(changed=False, version=draft.authority.version)
@@ -25,7 +25,7 @@ def found_authority(draft: Draft, given: FoundAuthority) -> Applied:
 
 
 def rotate_token(draft: Draft, given: RotateToken) -> Applied:
-    authority = _authority(draft, given.version)
+    authority = _authority_at_version(draft, given.version)
     changed = msgspec.structs.replace(authority, sealed_secrets=given.sealed_secrets, version=draft.next_version)
     draft.put(changed)
     draft.event("cluster.token", "cluster", f"{given.role} join token rotated", principal=given.principal)
@@ -34,7 +34,7 @@ def rotate_token(draft: Draft, given: RotateToken) -> Applied:
 
 def rotate_root(draft: Draft, given: RotateRoot) -> Applied:
     """Start a root CA rotation. If one is already in progress, the new root replaces its target."""
-    authority = _authority(draft, given.version)
+    authority = _authority_at_version(draft, given.version)
     rotation = msgspec.structs.replace(given.rotation, started_at=draft.now)
     draft.put(msgspec.structs.replace(authority, rotation=rotation, version=draft.next_version))
     draft.event("cluster.root", "cluster", "root certificate rotation started", principal=given.principal)
@@ -42,11 +42,11 @@ def rotate_root(draft: Draft, given: RotateRoot) -> Applied:
 
 
 def finish_root_rotation(draft: Draft, given: FinishRootRotation) -> Applied:
-    authority = _authority(draft, given.version)
+    authority = _authority_at_version(draft, given.version)
     rotation = authority.rotation
     if rotation is None:
         return Applied(changed=False, version=authority.version)
-    if behind := nodes_behind(draft):
+    if behind := nodes_with_old_root(draft):
         raise Refusal(
             "cluster.root.rotating",
             f"cannot finish the root rotation: {len(behind)} nodes still use a certificate of the old root",
@@ -66,7 +66,7 @@ def finish_root_rotation(draft: Draft, given: FinishRootRotation) -> Applied:
     return Applied(changed=True, version=draft.next_version)
 
 
-def nodes_behind(view: View) -> list[str]:
+def nodes_with_old_root(view: View) -> list[str]:
     """Return the sorted IDs of the nodes whose certificate was not issued by the newest root CA.
 
     These nodes block the end of a rotation even when they are down, because they trust only the old root (semantics 20).
@@ -83,13 +83,13 @@ def nodes_behind(view: View) -> list[str]:
     )
 
 
-def _authority(draft: Draft, seen: int) -> Authority:
+def _authority_at_version(draft: Draft, expected_version: int) -> CertificateAuthority:
     authority = draft.authority
     if authority is None:
         raise Refusal(
             "cluster.authority.missing", "the cluster has no certificate authority", "run `stackd cluster init` to create it"
         )
-    if authority.version != seen:
+    if authority.version != expected_version:
         raise Refusal(
             "cluster.authority.stale", "the certificate authority was changed by another request", "retry the command"
         )

@@ -6,13 +6,13 @@ import msgspec
 
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
-from stackd.engine.admit.inputs import Applied, MoveVolumes, NoteRestored, ReportBackup, RestartUsers, SetBackupTarget
+from stackd.engine.admit.inputs import Applied, MoveVolumes, RecordRestore, ReportBackup, RestartVolumeUsers, SetBackupTarget
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.tasks import Slots
-from stackd.engine.slots.volumes import kept_volumes
-from stackd.engine.state.dirty import Dirty, SlotKey, key_of
+from stackd.engine.slots.tasks import SlotSet
+from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
@@ -24,17 +24,17 @@ TARGETS_MAX = 64
 
 def set_backup_target(draft: Draft, given: SetBackupTarget) -> Applied:
     """Add, replace or remove the backup target with the given name."""
-    present = draft.cluster
-    if present is None:
+    cluster = draft.cluster
+    if cluster is None:
         raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")
-    others = tuple(one for one in present.backup_targets if one.name != given.name)
-    if given.target is None and len(others) == len(present.backup_targets):
+    others = tuple(one for one in cluster.backup_targets if one.name != given.name)
+    if given.target is None and len(others) == len(cluster.backup_targets):
         hint = "run `stackd backup target ls` to list the targets"
         raise Refusal("backup.target.unknown", f'no backup target named "{given.name}"', hint)
     if given.target is not None and len(others) >= TARGETS_MAX:
         raise Refusal("cluster.setting", f"a cluster can have at most {TARGETS_MAX} backup targets")
     added = () if given.target is None else (given.target,)
-    draft.put(msgspec.structs.replace(present, backup_targets=(*others, *added)))
+    draft.put(msgspec.structs.replace(cluster, backup_targets=(*others, *added)))
     text = f"backup target set to {added[0].location}" if added else "backup target removed"
     draft.event("backup.target", given.name, text, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
@@ -66,7 +66,7 @@ def report_backup(draft: Draft, given: ReportBackup) -> Applied:
     return Applied(changed=True, version=draft.next_version)
 
 
-def note_restored(draft: Draft, given: NoteRestored) -> Applied:
+def record_restore(draft: Draft, given: RecordRestore) -> Applied:
     """Record the volumes that a restore created on a node."""
     status = draft.node_statuses.get(given.node)
     hostname = status.description.hostname if status is not None else ""
@@ -92,17 +92,17 @@ def move_volumes(draft: Draft, dirty: Dirty, given: MoveVolumes) -> Applied:
                 f"the data of volume {name} is not on that node",
                 "run `stackd volume ls` to see which node has it",
             )
-        there = draft.volumes.get(f"{name}@{given.to}") or Volume(name=name, node_id=given.to, hostname=hostname)
-        since = there.since or draft.now
-        draft.put(msgspec.structs.replace(there, holders=copy.holders, since=since, backup=copy.backup))
+        target_copy = draft.volumes.get(f"{name}@{given.to}") or Volume(name=name, node_id=given.to, hostname=hostname)
+        since = target_copy.since or draft.now
+        draft.put(msgspec.structs.replace(target_copy, holders=copy.holders, since=since, backup=copy.backup))
         draft.put(msgspec.structs.replace(copy, holders=()))
         draft.event("volume.moved", name, f"volume moved from {copy.hostname} to {hostname}", principal=given.principal)
     _restart(draft, dirty, given.node, given.names, "the task's volume was moved to another node")
-    dirty.room = True  # retry pending tasks, such as those evicted from a drained node
+    dirty.capacity_changed = True  # retry pending tasks, such as those evicted from a drained node
     return Applied(changed=True, version=draft.next_version)
 
 
-def restart_users(draft: Draft, dirty: Dirty, given: RestartUsers) -> Applied:
+def restart_volume_users(draft: Draft, dirty: Dirty, given: RestartVolumeUsers) -> Applied:
     """Restart the tasks that use a volume on a node."""
     for service in _restart(draft, dirty, given.node, (given.name,), given.reason):
         draft.event("service.restarted", service.name, given.reason, stack=service.stack, principal=given.principal)
@@ -111,14 +111,14 @@ def restart_users(draft: Draft, dirty: Dirty, given: RestartUsers) -> Applied:
 
 def _restart(draft: Draft, dirty: Dirty, node: NodeId, volumes: tuple[str, ...], reason: str) -> list[Service]:
     """Replace the tasks on a node that use any of `volumes`, regardless of their restart policy. Return their services."""
-    concerned: dict[ServiceId, set[SlotKey]] = {}
+    affected: dict[ServiceId, set[SlotKey]] = {}
     restarted = []
     for task in draft.tasks_of_node(node):
         row = draft.specs.get(task.spec)
-        uses = row is not None and not set(volumes).isdisjoint(kept_volumes(row.spec))
+        uses = row is not None and not set(volumes).isdisjoint(persistent_volumes(row.spec))
         if uses and is_live(task) and not is_terminal(draft.status_of(task.id).state):
-            concerned.setdefault(task.service_id, set()).add(key_of(task))
-    for service_id in sorted(concerned):
+            affected.setdefault(task.service_id, set()).add(slot_key(task))
+    for service_id in sorted(affected):
         service = draft.services.get(service_id)
         if service is None or service.removing:
             continue
@@ -126,13 +126,13 @@ def _restart(draft: Draft, dirty: Dirty, node: NodeId, volumes: tuple[str, ...],
             raise Refusal(
                 "volume.rollout", f"service {service.name} is being updated", "try again when the update has finished"
             )
-        slots = Slots(draft, service, concerned[service_id])
+        slots = SlotSet(draft, service, affected[service_id])
         for slot in slots.in_scope():
             restarts: tuple[Instant, ...] = ()
             for task in list(slot.live):
                 slots.stop(task, reason)
                 restarts = task.restarts
-            slots.start(slots.make(slot.key, reason, held=True, restarts=restarts), reason)
+            slots.start(slots.create_task(slot.key, reason, held=True, restarts=restarts), reason)
         dirty.mark([service_id])
         restarted.append(service)
     return restarted

@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 from stackd.base.ids import ServiceId
-from stackd.engine.admit.founding import found_stack
-from stackd.engine.admit.inputs import Applied, CreateService, NoteCommand
-from stackd.engine.admit.policy import Rights
+from stackd.engine.admit.founding import ensure_stack
+from stackd.engine.admit.inputs import Applied, CreateService, RecordTaskAction
+from stackd.engine.admit.policy import HostAccessChecker
 from stackd.engine.admit.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned
 from stackd.engine.admit.services import existing_spec
 from stackd.engine.admit.stack_objects import check_networks
 from stackd.engine.slots.tasks import task_name
-from stackd.engine.state.dirty import JOBS, Dirty
+from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 
 
-def note_command(draft: Draft, given: NoteCommand) -> Applied:
+def record_task_action(draft: Draft, given: RecordTaskAction) -> Applied:
     task = draft.tasks.get(given.task)
     service = draft.services.get(task.service_id) if task is not None else None
     if task is None or service is None:
@@ -35,10 +35,10 @@ def create_service(draft: Draft, dirty: Dirty, given: CreateService) -> Applied:
     check_not_owned(draft, given.stack, override=given.override)
     spec = existing_spec(draft, given.spec)
     check_networks(draft, given.name, spec)
-    rights = Rights(draft, given.principal, given.role)
-    allowed = rights.granted(given.stack, given.name, spec, None)
+    rights = HostAccessChecker(draft, given.principal, given.role)
+    allowed = rights.grant(given.stack, given.name, spec, None)
     rights.check()
-    found_stack(draft, given.stack, given.principal)
+    ensure_stack(draft, given.stack, given.principal)
     service = Service(
         id=ServiceId(draft.new_id()),
         stack=given.stack,
@@ -49,7 +49,7 @@ def create_service(draft: Draft, dirty: Dirty, given: CreateService) -> Applied:
         updated_at=draft.now,
         version=draft.next_version,
         spec_version=draft.next_version,
-        iteration=int(given.settings.mode in JOBS),
+        iteration=int(given.settings.mode in JOB_MODES),
         allowed=allowed,
     )
     draft.put(service, "created manually")

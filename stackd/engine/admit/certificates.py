@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from stackd.engine.admit.inputs import Applied, PutCertificates
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Certificate, NameOrder, Service
+from stackd.engine.state.model import Certificate, CertificateOrder, Service
 from stackd.engine.state.view import View
 
 
@@ -22,7 +22,7 @@ def put_certificates(draft: Draft, given: PutCertificates) -> Applied:
     for order in given.orders:
         draft.put(order)
     for host in given.finished:
-        draft.delete(NameOrder, host)
+        draft.delete(CertificateOrder, host)
     for host in given.removed:
         draft.delete(Certificate, host)
     return Applied(changed=True, version=draft.next_version)

@@ -17,7 +17,7 @@ CHANGES_KEPT = 30
 _FILE_LENGTH = 200
 
 
-class Changes:
+class ChangeCollector:
     """Collects the changes of one revision. `places` holds the source positions of the keys in its stack files."""
 
     def __init__(self, places: Iterable[KeyPosition]) -> None:
@@ -45,11 +45,11 @@ class Changes:
             self._add(after.name, ChangeAction.UPDATE, *summarize_change(*change))
 
     def _add(self, service: str, action: ChangeAction, key: str = "", before: str = "", after: str = "") -> None:
-        place = self._place(service, key)
+        place = self._position_of(service, key)
         file, line = (truncate_middle(place.file, _FILE_LENGTH), place.line) if place is not None else ("", 0)
         self._found.append(Change(service=service, action=action, key=key, before=before, after=after, file=file, line=line))
 
-    def _place(self, service: str, key: str) -> KeyPosition | None:
+    def _position_of(self, service: str, key: str) -> KeyPosition | None:
         """Return the source position of a key, or of its nearest parent if the key was removed from the file."""
         while (place := self._places.get((service, key))) is None and key:
             key = key.rpartition(".")[0]

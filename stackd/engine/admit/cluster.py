@@ -10,12 +10,12 @@ import msgspec
 
 from stackd.base.time import DAY, HOUR, Duration, Instant
 from stackd.engine.admit.inputs import AddFileKey, Applied, PutUser, RaiseLevel, RemoveUser, UpdateCluster
-from stackd.engine.admit.policy import changed_list
+from stackd.engine.admit.policy import update_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Cluster, User
-from stackd.engine.state.policy import in_words
+from stackd.engine.state.policy import format_allowlist
 from stackd.engine.state.values import Acme
 
 HISTORY_MAX = 100
@@ -24,10 +24,10 @@ HISTORY_MAX = 100
 REBALANCE_MAX = 1_000
 """Maximum number of tasks that rebalancing may move at once."""
 
-LIFE_MIN = Duration(HOUR)
+CERTIFICATE_LIFETIME_MIN = Duration(HOUR)
 """Minimum certificate lifetime. Shorter-lived certificates would be renewed constantly (semantics 20)."""
 
-LIFE_MAX = Duration(3650 * DAY)
+CERTIFICATE_LIFETIME_MAX = Duration(3650 * DAY)
 
 FILE_KEYS_MAX = 16
 """Maximum number of age keys for encrypted files. Every key is tried on every file, and keys are rarely rotated."""
@@ -49,10 +49,10 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
         raise Refusal("cluster.unknown", "the cluster is not initialized yet", "try again in a moment")
     changed = present
     if given.history_limit is not None:
-        _check("history", given.history_limit, 1, HISTORY_MAX)
+        _check_range("history", given.history_limit, 1, HISTORY_MAX)
         changed = msgspec.structs.replace(changed, history_limit=given.history_limit)
     if given.rebalance_tasks is not None:
-        _check("rebalance", given.rebalance_tasks, 0, REBALANCE_MAX)
+        _check_range("rebalance", given.rebalance_tasks, 0, REBALANCE_MAX)
         changed = msgspec.structs.replace(changed, rebalance_tasks=given.rebalance_tasks)
     if given.sealed_unlock_key is not None:
         changed = msgspec.structs.replace(changed, sealed_unlock_key=given.sealed_unlock_key)
@@ -62,21 +62,23 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
         changed = msgspec.structs.replace(changed, docker_settings=given.docker_settings)
     changed = _with_pools(changed, given)
     if given.allow or given.disallow:
-        changed = msgspec.structs.replace(changed, allowed=changed_list(changed.allowed, given.allow, given.disallow))
+        changed = msgspec.structs.replace(changed, allowed=update_allowlist(changed.allowed, given.allow, given.disallow))
     if given.acme is not None:
         changed = msgspec.structs.replace(changed, acme=given.acme if given.acme.email else None)
-        _begin_orders_anew(draft, given.acme, present.acme)
-    lives_otherwise = _set_certificate_life(draft, given.certificate_life_ns)
-    if changed == present and not lives_otherwise:
+        _retry_acme_orders(draft, given.acme, present.acme)
+    lifetime_changed = _set_certificate_life(draft, given.certificate_life_ns)
+    if changed == present and not lifetime_changed:
         return Applied(changed=False)
     draft.put(changed)
     dirty.mark_all(draft)
-    rights = f"; host access allowed for stacks: {in_words(changed.allowed)}" if changed.allowed != present.allowed else ""
+    rights = (
+        f"; host access allowed for stacks: {format_allowlist(changed.allowed)}" if changed.allowed != present.allowed else ""
+    )
     draft.event("cluster.changed", "cluster", f"cluster settings changed{rights}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
-def _begin_orders_anew(draft: Draft, acme: Acme, former: Acme | None) -> None:
+def _retry_acme_orders(draft: Draft, acme: Acme, former: Acme | None) -> None:
     """Retry all ACME orders now, because the new settings may fix them. Drop the order URLs if the ACME server changed."""
     is_same = former is not None and former.directory == acme.directory
     for order in tuple(draft.name_orders.values()):
@@ -91,16 +93,16 @@ def _with_pools(cluster: Cluster, given: UpdateCluster) -> Cluster:
         return cluster
     pools = cluster.address_pools if given.address_pools is None else given.address_pools
     bits = cluster.subnet_bits if given.subnet_bits is None else given.subnet_bits
-    _check("the subnet mask length", bits, SUBNET_BITS_MIN, SUBNET_BITS_MAX)
-    _check("the number of address pools", len(pools), 1, POOLS_MAX)
-    networks = [_pool(text, bits) for text in pools]
+    _check_range("the subnet mask length", bits, SUBNET_BITS_MIN, SUBNET_BITS_MAX)
+    _check_range("the number of address pools", len(pools), 1, POOLS_MAX)
+    networks = [_parse_pool(text, bits) for text in pools]
     for one, other in combinations(networks, 2):
         if one.overlaps(other):
             raise Refusal("cluster.pool", f"address pools {one} and {other} overlap")
     return msgspec.structs.replace(cluster, address_pools=tuple(map(str, networks)), subnet_bits=bits)
 
 
-def _pool(text: str, bits: int) -> ipaddress.IPv4Network:
+def _parse_pool(text: str, bits: int) -> ipaddress.IPv4Network:
     try:
         pool = ipaddress.IPv4Network(text)
     except ValueError as error:
@@ -122,7 +124,7 @@ def _set_certificate_life(draft: Draft, life_ns: Duration | None) -> bool:
         raise Refusal(
             "cluster.authority.missing", "the cluster has no certificate authority", "run `stackd cluster init` to create it"
         )
-    if not LIFE_MIN <= life_ns <= LIFE_MAX:
+    if not CERTIFICATE_LIFETIME_MIN <= life_ns <= CERTIFICATE_LIFETIME_MAX:
         raise Refusal("cluster.setting", "the certificate lifetime must be between 1 hour and 10 years")
     changed = msgspec.structs.replace(draft.authority, certificate_life_ns=life_ns, version=draft.next_version)
     if life_ns == draft.authority.certificate_life_ns:
@@ -183,6 +185,6 @@ def remove_user(draft: Draft, given: RemoveUser) -> Applied:
     return Applied(changed=True, version=draft.next_version)
 
 
-def _check(name: str, value: int, least: int, most: int) -> None:
+def _check_range(name: str, value: int, least: int, most: int) -> None:
     if not least <= value <= most:
         raise Refusal("cluster.setting", f"{name} must be between {least} and {most}, not {value}")

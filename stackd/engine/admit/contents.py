@@ -12,10 +12,10 @@ import msgspec
 
 from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.engine.admit.inputs import Applied, UpdateFile
-from stackd.engine.admit.objects import check_file, find
+from stackd.engine.admit.objects import check_file, find_object
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.services import change_service, existing_spec
-from stackd.engine.state.dirty import JOBS, Dirty
+from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Network, SpecRow
 from stackd.engine.state.values import Principal
@@ -25,7 +25,7 @@ from stackd.spec.stack import ExternalKind, FileRef, TaskSpec
 
 def update_file(draft: Draft, dirty: Dirty, given: UpdateFile) -> Applied:
     """Replace the content of a manually created config or secret."""
-    present = find(draft, given.kind, given.file.name)
+    present = find_object(draft, given.kind, given.file.name)
     if present is None or isinstance(present, Network):
         raise Refusal(
             "object.unknown", f'no {given.kind} named "{given.file.name}"', f"run `stackd {given.kind} create` to create it"
@@ -41,12 +41,12 @@ def update_file(draft: Draft, dirty: Dirty, given: UpdateFile) -> Applied:
         return Applied(changed=False, version=present.version)
     draft.put(msgspec.structs.replace(present, digest=given.file.digest, version=draft.next_version, updated_at=draft.now))
     draft.event(f"{given.kind}.changed", present.name, "content updated", principal=given.principal)
-    follow_contents(draft, dirty, [(given.kind, present.name)], given.principal)
+    update_content_users(draft, dirty, [(given.kind, present.name)], given.principal)
     dirty.garbage = True
     return Applied(changed=True, version=draft.next_version)
 
 
-def follow_contents(
+def update_content_users(
     draft: Draft,
     dirty: Dirty,
     renewed: Iterable[tuple[ExternalKind, str]],
@@ -59,7 +59,7 @@ def follow_contents(
     """
     contents = {(kind, name): _digest_of(draft, kind, name) for kind, name in renewed}
     for service in list(draft.services.values()) if contents else ():
-        if service.removing or service.settings.mode in JOBS or service.stack in but:
+        if service.removing or service.settings.mode in JOB_MODES or service.stack in but:
             continue
         if (version := service.next) is not None:
             later = msgspec.structs.replace(version, spec=_renewed_spec(draft, version.spec, contents))
@@ -84,7 +84,7 @@ def _renewed_spec(draft: Draft, digest: SpecDigest, contents: Mapping[tuple[Exte
 
 
 def _digest_of(draft: Draft, kind: ExternalKind, name: str) -> BlobDigest:
-    found = find(draft, kind, name)
+    found = find_object(draft, kind, name)
     assert found is not None
     assert not isinstance(found, Network)
     return found.digest

@@ -13,22 +13,22 @@ import msgspec
 from stackd.base.ids import ManifestDigest, RevisionId, ServiceId, SpecDigest
 from stackd.base.time import after
 from stackd.engine.admit.certificates import check_routes
-from stackd.engine.admit.changes import Changes
-from stackd.engine.admit.contents import follow_contents
+from stackd.engine.admit.changes import ChangeCollector
+from stackd.engine.admit.contents import update_content_users
 from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
-from stackd.engine.admit.order import check_order
-from stackd.engine.admit.policy import Rights
+from stackd.engine.admit.order import check_dependencies
+from stackd.engine.admit.policy import HostAccessChecker
 from stackd.engine.admit.ports import check_ports
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.removal import drop_stack
-from stackd.engine.admit.revisions import keep_manifests, latest_of
+from stackd.engine.admit.revisions import keep_manifests, latest_revision
 from stackd.engine.admit.services import change_service, drop_service, existing_spec
-from stackd.engine.admit.sources import approver_of, check_followed, hold_source, reverts
+from stackd.engine.admit.sources import approver_of, check_source_may_deploy, hold_source, reverts_on_failure
 from stackd.engine.admit.stack_objects import StackObjects, check_externals, check_networks, with_contents
 from stackd.engine.admit.turns import may_wait
-from stackd.engine.admit.volumes import note_homes
-from stackd.engine.slots.reap import STAGED_FOR
-from stackd.engine.state.dirty import CONTENT, JOBS, Dirty
+from stackd.engine.admit.volumes import record_volume_locations
+from stackd.engine.slots.reap import STAGED_CONTENT_TTL
+from stackd.engine.state.dirty import CONTENT, JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service, SpecRow, Stack
@@ -55,7 +55,7 @@ def stage_content(draft: Draft, given: StageContent) -> Applied:
             draft.put(msgspec.structs.replace(blob, staged_at=draft.now))
             changed = True
     if changed:
-        draft.wake(after(draft.now, STAGED_FOR), CONTENT)
+        draft.wake(after(draft.now, STAGED_CONTENT_TTL), CONTENT)
     return Applied(changed=changed)
 
 
@@ -65,7 +65,7 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
         raise Refusal("plan.stale", "the cluster has changed since the plan was made", "run `stackd plan` again")
     if (held := _rolled_back_before(draft, given)) is not None:
         return Applied(changed=False, revision=held.id)
-    check_followed(draft, given)
+    check_source_may_deploy(draft, given)
     if given.alone:
         _check_new(draft, given)
     _check_manifest(draft, given)
@@ -76,12 +76,12 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
         check_externals(draft, stack)
         deployment.put_stack(stack)
     deployment.rights.check()
-    note_homes(draft, given.homes)
+    record_volume_locations(draft, given.homes)
     for name in given.prune:
         deployment.prune_stack(name)
-    deployment.follow_contents()
+    deployment.update_content_users()
     hold_source(draft, given)
-    if not deployment.touched and (present := _present_revision(draft, given)) is not None:
+    if not deployment.touched and (present := _existing_revision(draft, given)) is not None:
         return Applied(changed=False, revision=present)
     check_ports(draft, deployment.written)
     check_routes(draft, deployment.written)
@@ -90,13 +90,13 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
     return Applied(changed=True, version=draft.next_version, revision=deployment.revision_id)
 
 
-def _present_revision(view: View, given: DeployRevision) -> RevisionId | None:
+def _existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
     """Return the ID of the existing revision that an unchanged manifest corresponds to.
 
     Return None if the source is at a new commit, which is recorded as a revision even if it changes nothing.
     """
     if given.source:
-        latest = latest_of(view, given.source)
+        latest = latest_revision(view, given.source)
         return latest.id if latest is not None and latest.label == given.label else None
     stacks = (view.stacks.get(stack.name) for stack in given.stacks)
     return next((stack.revision for stack in stacks if stack is not None and stack.revision), RevisionId(""))
@@ -106,7 +106,7 @@ def _rolled_back_before(view: View, given: DeployRevision) -> Revision | None:
     """Return the source's latest revision if it is the same commit and was rolled back. Only a user may retry such a commit."""
     if given.principal.kind is not PrincipalKind.SOURCE:
         return None
-    latest = latest_of(view, given.source)
+    latest = latest_revision(view, given.source)
     again = latest is not None and latest.label == given.label and latest.state is RevisionState.ROLLED_BACK
     return latest if again else None
 
@@ -128,7 +128,7 @@ def _check_manifest(view: View, given: DeployRevision) -> None:
             raise Refusal("deploy.stack.duplicate", f'stack "{name}" appears more than once in this revision')
     for stack in given.stacks:
         _check_owner(view, given, stack)
-        check_order(stack)
+        check_dependencies(stack)
         for service in stack.services:
             if service.spec not in view.specs:
                 raise Refusal(
@@ -169,13 +169,13 @@ class _Deployment:
         self._dirty = dirty
         self._given = given
         self.revision_id = RevisionId(draft.new_id())
-        self.rights = Rights(draft, given.principal, given.role)
+        self.rights = HostAccessChecker(draft, given.principal, given.role)
         self.services: list[ServiceId] = []
         self.written: list[Service] = []
         self.touched = False
         self._objects = StackObjects(draft, dirty, given)
         self._changed_objects: set[str] = set()
-        self._changes = Changes(given.places)
+        self._changes = ChangeCollector(given.places)
 
     def put_objects(self, manifest: StackManifest) -> None:
         """Write a stack's networks, configs and secrets. They come before all services, as other stacks may use them as
@@ -184,13 +184,13 @@ class _Deployment:
         if self._objects.put(manifest):
             self._changed_objects.add(manifest.name)
 
-    def follow_contents(self) -> None:
+    def update_content_users(self) -> None:
         """Update the services of other stacks that use a config or secret whose content this revision changed.
 
         The revision's own stacks get the new content from their manifests, and may have to wait for their dependencies.
         """
         own = {stack.name for stack in self._given.stacks}
-        follow_contents(self._draft, self._dirty, self._objects.renewed, self._given.principal, but=own)
+        update_content_users(self._draft, self._dirty, self._objects.renewed, self._given.principal, but=own)
 
     def put_stack(self, manifest: StackManifest) -> None:
         draft = self._draft
@@ -204,7 +204,7 @@ class _Deployment:
                 self._drop(service, "the service is recreated because its mode changed")
                 service = None
             wrote = self._put_service(manifest, one, service, name) or wrote
-        self._run_again(manifest)
+        self._rerun_jobs(manifest)
         for service in present.values():
             self._drop(service, "removed from the stack file")
             wrote = True
@@ -216,10 +216,10 @@ class _Deployment:
         name.
         """
         scoped = f"{stack}_{key}"
-        is_alone = key == stack and (self._given.alone or (stack in present and scoped not in present))
-        return stack if is_alone else scoped
+        is_standalone = key == stack and (self._given.alone or (stack in present and scoped not in present))
+        return stack if is_standalone else scoped
 
-    def _run_again(self, manifest: StackManifest) -> None:
+    def _rerun_jobs(self, manifest: StackManifest) -> None:
         """Start a new iteration of the unchanged jobs that are configured to run on every deployment."""
         changed = {service.id for service in self.written if service.stack == manifest.name}
         for one in manifest.services if changed and not self._given.back_from else ():
@@ -251,7 +251,7 @@ class _Deployment:
             revision=self.revision_id,
         )
 
-    def _tell(self, kind: str, subject: str, message: str, stack: str) -> None:
+    def _emit_event(self, kind: str, subject: str, message: str, stack: str) -> None:
         principal, revision = self._given.principal, self.revision_id
         self._draft.event(kind, subject, message, stack=stack, principal=principal, revision=revision)
 
@@ -288,23 +288,23 @@ class _Deployment:
         )
         kind = "stack.changed" if present else "stack.created"
         message = f"{self._given.label}: {self._given.subject}" if self._given.subject else self._given.label
-        self._tell(kind, manifest.name, message, manifest.name)
+        self._emit_event(kind, manifest.name, message, manifest.name)
 
     def _put_service(self, stack: StackManifest, one: ServiceManifest, service: Service | None, name: str) -> bool:
         """Create or update one service. Return True if anything was written."""
         wanted = existing_spec(self._draft, one.spec)
-        allowed = self.rights.granted(stack.name, name, wanted, service, source=stack.owner.source)
+        allowed = self.rights.grant(stack.name, name, wanted, service, source=stack.owner.source)
         if service is None:
             service = self._create(stack, one, allowed, name)
         elif self._given.back_from and service.iteration:
             return False  # never revert a job: its effects remain, and an older version may not handle them
         else:
-            as_wanted = self._confirmed(service, self._keep_force(service, one.spec), one.settings, allowed)
-            if as_wanted is not None:
-                if service == as_wanted:
+            unchanged = self._if_unchanged(service, self._keep_force(service, one.spec), one.settings, allowed)
+            if unchanged is not None:
+                if service == unchanged:
                     return False
                 self.services.append(service.id)
-                self._draft.put(as_wanted)
+                self._draft.put(unchanged)
                 return True
             before, service = service, self._change(service, one, allowed)
             self._changes.updated(self._draft, before.submitted, service.submitted)
@@ -312,7 +312,7 @@ class _Deployment:
         self.written.append(service)
         return True
 
-    def _confirmed(
+    def _if_unchanged(
         self, service: Service, spec: SpecDigest, settings: ServiceSettings, allowed: tuple[str, ...]
     ) -> Service | None:
         """Return the service with its override cleared if its current or pending version matches the manifest, otherwise
@@ -373,12 +373,12 @@ class _Deployment:
             version=draft.next_version,
             spec_version=draft.next_version,
             revision=self.revision_id,
-            iteration=int(one.settings.mode in JOBS),
+            iteration=int(one.settings.mode in JOB_MODES),
             allowed=allowed,
         )
         draft.put(service, "added to the stack")
         self._changes.created(service.name)
-        self._tell("service.created", service.name, "created", stack.name)
+        self._emit_event("service.created", service.name, "created", stack.name)
         return service
 
     def prune_stack(self, name: str) -> None:
@@ -410,5 +410,5 @@ class _Deployment:
             back_from=given.back_from,
             approved_by=approver_of(self._draft, given),
             left=given.left,
-            reverts=given.reverts or reverts(self._draft, given),
+            reverts=given.reverts or reverts_on_failure(self._draft, given),
         )

@@ -7,28 +7,28 @@ from collections.abc import Iterator
 from stackd.engine.slots.tasks import task_name
 from stackd.engine.state.model import Revision
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import Evidence
+from stackd.engine.state.values import FailureEvidence
 from stackd.engine.state.view import View
 
-MOST_SERVICES = 5
+SERVICES_MAX = 5
 """Maximum number of services with failure details per revision. Further services usually fail for the same reason."""
 
-_BADLY = (TaskState.FAILED, TaskState.REJECTED)
+_FAILED_STATES = (TaskState.FAILED, TaskState.REJECTED)
 
 
-def evidence_of(view: View, revision: Revision) -> tuple[Evidence, ...]:
+def evidence_of(view: View, revision: Revision) -> tuple[FailureEvidence, ...]:
     """Return the details of the last failed task of each service that the revision changed."""
-    return tuple(_evidence(view, revision))[:MOST_SERVICES]
+    return tuple(_evidence(view, revision))[:SERVICES_MAX]
 
 
-def _evidence(view: View, revision: Revision) -> Iterator[Evidence]:
+def _evidence(view: View, revision: Revision) -> Iterator[FailureEvidence]:
     for service in filter(None, map(view.services.get, revision.services)):
         tasks = [task for task in view.tasks_of_service(service.id) if task.revision == revision.id]
-        failed = [task for task in tasks if view.status_of(task.id).state in _BADLY]
+        failed = [task for task in tasks if view.status_of(task.id).state in _FAILED_STATES]
         if failed:
             task = max(failed, key=lambda one: one.version)
             status = view.status_of(task.id)
-            yield Evidence(
+            yield FailureEvidence(
                 task=task_name(service, task),
                 node=task.node_id,
                 at=status.at,

@@ -7,7 +7,7 @@ from stackd.engine.state.model import Stack
 from stackd.engine.state.values import Owner, Principal
 
 
-def found_stack(draft: Draft, name: str, principal: Principal) -> None:
+def ensure_stack(draft: Draft, name: str, principal: Principal) -> None:
     """Create the stack if it does not exist. An empty name means no stack."""
     if not name or name in draft.stacks:
         return

@@ -13,7 +13,7 @@ from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration
 from stackd.engine.state.manifest import FileManifest, StackManifest
-from stackd.engine.state.model import Authority, Blob, Certificate, NameOrder, Node, Source, SpecRow
+from stackd.engine.state.model import Blob, Certificate, CertificateAuthority, CertificateOrder, Node, Source, SpecRow
 from stackd.engine.state.status import TaskStatus, VolumeBackup
 from stackd.engine.state.values import (
     Acme,
@@ -22,19 +22,19 @@ from stackd.engine.state.values import (
     FileKey,
     ManagerStatus,
     NodeCertificate,
+    NodeCondition,
     NodeDescription,
     NodeState,
-    NodeTrouble,
-    Outlets,
-    PassedCommit,
+    NotificationSettings,
     Principal,
     PushedImage,
     Role,
     RootRotation,
     SealedLogin,
-    Told,
+    SentNotification,
+    SkippedCommit,
     UserRole,
-    VolumeHome,
+    VolumeLocation,
     Wait,
 )
 from stackd.spec.places import KeyPosition
@@ -79,7 +79,7 @@ class DeployRevision(Record):
     left: Annotated[tuple[str, ...], since(4)] = ()
     reverts: Annotated[bool, since(4)] = False
     alone: Annotated[bool, since(4)] = False
-    homes: Annotated[tuple[VolumeHome, ...], since(5)] = ()
+    homes: Annotated[tuple[VolumeLocation, ...], since(5)] = ()
 
 
 class ScaleService(Record):
@@ -126,7 +126,7 @@ class CreateService(Record):
     override: bool = False
 
 
-class NoteCommand(Record):
+class RecordTaskAction(Record):
     """Command to record an audit event for an `exec` or another request to a task. `deed` describes the action."""
 
     task: TaskId
@@ -322,15 +322,15 @@ class ReportSource(Record):
     held_prune: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     waits: tuple[Wait, ...] = ()
-    outlets: Outlets | None = None
-    passed: tuple[PassedCommit, ...] = ()
+    outlets: NotificationSettings | None = None
+    passed: tuple[SkippedCommit, ...] = ()
 
 
-class ReportNews(Record):
+class ReportNotifications(Record):
     """Report of the notifications and commit statuses sent for a source. `untold` is the delivery error, or "" if none."""
 
     name: str
-    told: tuple[Told, ...]
+    told: tuple[SentNotification, ...]
     untold: str = ""
 
 
@@ -346,7 +346,7 @@ class RegisterNode(Record):
     node: Node | None = None
     certificate: NodeCertificate | None = None
     version: str = ""
-    trouble: NodeTrouble | None = None
+    trouble: NodeCondition | None = None
     remark: str = ""
 
 
@@ -402,10 +402,10 @@ class ReportManagers(Record):
     managers: tuple[tuple[NodeId, ManagerStatus], ...]
 
 
-class FoundAuthority(Record):
+class CreateAuthority(Record):
     """Command to create the cluster's certificate authority if it has none."""
 
-    authority: Authority
+    authority: CertificateAuthority
     principal: Principal
 
 
@@ -537,7 +537,7 @@ class ReportBackup(Record):
     principal: Principal
 
 
-class NoteRestored(Record):
+class RecordRestore(Record):
     """Report that a node restored `backup` into the volume `name`. `kept` is the volume with the previous data, or ""."""
 
     name: str
@@ -547,7 +547,7 @@ class NoteRestored(Record):
     kept: str = ""
 
 
-class RestartUsers(Record):
+class RestartVolumeUsers(Record):
     """Command to replace the tasks that use a volume on a node. The node starts the replacements once its volume work is
     done.
     """
@@ -563,7 +563,7 @@ class PutCertificates(Record):
 
     certificates: tuple[Certificate, ...] = ()
     removed: tuple[str, ...] = ()
-    orders: tuple[NameOrder, ...] = ()
+    orders: tuple[CertificateOrder, ...] = ()
     finished: tuple[str, ...] = ()
 
 
@@ -595,7 +595,7 @@ Input = (
     | ForceUpdate
     | SetSpec
     | CreateService
-    | NoteCommand
+    | RecordTaskAction
     | RollbackService
     | PauseService
     | RemoveService
@@ -614,7 +614,7 @@ Input = (
     | SuspendSource
     | ApproveSource
     | ReportSource
-    | ReportNews
+    | ReportNotifications
     | RegisterNode
     | ReportNode
     | RemoveNode
@@ -622,7 +622,7 @@ Input = (
     | UpdateNode
     | LeaveCluster
     | ReportManagers
-    | FoundAuthority
+    | CreateAuthority
     | RotateToken
     | RotateRoot
     | FinishRootRotation
@@ -640,8 +640,8 @@ Input = (
     | ReportVolumes
     | SetBackupTarget
     | ReportBackup
-    | NoteRestored
-    | RestartUsers
+    | RecordRestore
+    | RestartVolumeUsers
     | PutCertificates
     | MoveVolumes
 )
@@ -653,7 +653,7 @@ OBSERVATIONS = (
     RegisterNode,
     ReportManagers,
     ReportSource,
-    ReportNews,
+    ReportNotifications,
     Wake,
     FullPass,
     RaiseLevel,

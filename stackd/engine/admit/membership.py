@@ -11,7 +11,7 @@ import msgspec
 from stackd.base.ids import NodeId
 from stackd.base.records import pairs
 from stackd.engine.admit.inputs import AdmitNode, Applied, LeaveCluster, ReportManagers, UpdateNode
-from stackd.engine.admit.nodes import forget
+from stackd.engine.admit.nodes import delete_node
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
@@ -48,7 +48,7 @@ def update_node(draft: Draft, dirty: Dirty, given: UpdateNode) -> Applied:
         return Applied(changed=False, version=node.version)
     draft.put(msgspec.structs.replace(changed, version=draft.next_version))
     dirty.mark_node(draft, node.id)
-    _announce(draft, node, changed, given)
+    _emit_node_events(draft, node, changed, given)
     return Applied(changed=True, version=draft.next_version)
 
 
@@ -60,7 +60,7 @@ def leave_cluster(draft: Draft, dirty: Dirty, given: LeaveCluster) -> Applied:
     name = _name(draft, node.id)
     draft.event("node.left", name, "node is leaving the cluster", principal=given.principal)
     if status is None or status.manager is None:
-        forget(draft, dirty, node)
+        delete_node(draft, dirty, node)
     else:
         left = msgspec.structs.replace(node, role=Role.WORKER, availability=Availability.DRAIN, leaving=True)
         draft.put(msgspec.structs.replace(left, version=draft.next_version))
@@ -78,20 +78,20 @@ def report_managers(draft: Draft, dirty: Dirty, given: ReportManagers) -> Applie
             continue
         changed = True
         draft.put(msgspec.structs.replace(status, manager=now))
-        _announce_manager(draft, status, now)
+        _emit_manager_event(draft, status, now)
         node = draft.nodes.get(status.id)
         if now is None and node is not None and node.leaving:
-            forget(draft, dirty, node)
+            delete_node(draft, dirty, node)
     return Applied(changed=changed)
 
 
-def managers_wanted(view: View) -> set[NodeId]:
+def desired_managers(view: View) -> set[NodeId]:
     """Return the IDs of the nodes whose desired role is manager."""
     return {node.id for node in view.nodes.values() if node.role is Role.MANAGER}
 
 
 def _check_not_last(view: View, node: Node) -> None:
-    if managers_wanted(view) <= {node.id}:
+    if desired_managers(view) <= {node.id}:
         raise Refusal(
             "node.demote.last",
             f"{_name(view, node.id)} is the only manager",
@@ -110,7 +110,7 @@ def _with_labels(node: Node, given: UpdateNode) -> Node:
     return msgspec.structs.replace(node, labels=pairs(labels))
 
 
-def _announce(draft: Draft, before: Node, after: Node, given: UpdateNode) -> None:
+def _emit_node_events(draft: Draft, before: Node, after: Node, given: UpdateNode) -> None:
     name = _name(draft, before.id)
     if after.availability is not before.availability:
         draft.event("node.availability", name, f"availability set to {after.availability}", principal=given.principal)
@@ -121,12 +121,12 @@ def _announce(draft: Draft, before: Node, after: Node, given: UpdateNode) -> Non
         draft.event("node.labels", name, "labels changed", principal=given.principal)
 
 
-def _announce_manager(draft: Draft, status: NodeStatus, reported: ManagerStatus | None) -> None:
+def _emit_manager_event(draft: Draft, status: NodeStatus, reported: ManagerStatus | None) -> None:
     """Emit an event when a voting manager is added, removed, or changes reachability.
 
     Leader and address changes emit none. Non-voting members are ignored, because they may never have been reachable.
     """
-    before, now, name = _with_vote(status.manager), _with_vote(reported), _name(draft, status.id)
+    before, now, name = _if_voter(status.manager), _if_voter(reported), _name(draft, status.id)
     if before is None and now is not None:
         draft.event("node.manager", name, "node is now a manager")
     elif before is not None and now is None:
@@ -135,7 +135,7 @@ def _announce_manager(draft: Draft, status: NodeStatus, reported: ManagerStatus 
         draft.event("node.manager", name, "the manager is reachable again" if now.reachable else "the manager is unreachable")
 
 
-def _with_vote(manager: ManagerStatus | None) -> ManagerStatus | None:
+def _if_voter(manager: ManagerStatus | None) -> ManagerStatus | None:
     return manager if manager is not None and manager.voter else None
 
 

@@ -8,7 +8,7 @@ from stackd.base.ids import NetworkId
 from stackd.engine.admit.inputs import Applied, RenewNetworkKeys
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.nodekeys import NEXT, READY, is_ready_for, key_of, next_key_of, said_after
+from stackd.engine.state.nodekeys import NEXT, READY, active_key, feature_value, is_ready_for, pending_key
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
@@ -24,33 +24,33 @@ def renew_network_keys(draft: Draft, given: RenewNetworkKeys) -> Applied:
     return Applied(changed=True, version=draft.next_version)
 
 
-def take_up_keys(draft: Draft, status: NodeStatus) -> None:
+def activate_next_keys(draft: Draft, status: NodeStatus) -> None:
     """Activate the announced WireGuard keys that all peers are ready for, after a node's status changed.
 
     No key is activated while a peer is unreachable, because it would miss the switch. Down nodes have no tasks and are ignored.
     """
-    if status.state is not NodeState.DOWN and not (said_after(status, NEXT) or said_after(status, READY)):
+    if status.state is not NodeState.DOWN and not (feature_value(status, NEXT) or feature_value(status, READY)):
         return
-    coming = [one for one in draft.node_statuses.values() if next_key_of(one)]
-    if not coming:
+    rotating = [one for one in draft.node_statuses.values() if pending_key(one)]
+    if not rotating:
         return
-    involved = [one for one in encrypting(draft) if one.state is not NodeState.DOWN]
+    involved = [one for one in nodes_on_encrypted_networks(draft) if one.state is not NodeState.DOWN]
     if any(one.state is not NodeState.READY for one in involved):
         return
-    for one in coming:
-        key = next_key_of(one)
+    for one in rotating:
+        key = pending_key(one)
         if one.state is NodeState.READY and all(is_ready_for(other, key) for other in involved if other.id != one.id):
             draft.put(msgspec.structs.replace(one, next_key=key))
 
 
-def encrypting(view: View) -> list[NodeStatus]:
+def nodes_on_encrypted_networks(view: View) -> list[NodeStatus]:
     """Return the nodes that support encryption and have a task, container or proxy endpoint on an encrypted network."""
     encrypted = {network.id for network in view.networks.values() if network.spec.is_encrypted}
-    return [one for one in view.node_statuses.values() if key_of(one) and encrypted and _is_on(view, one, encrypted)]
+    return [one for one in view.node_statuses.values() if active_key(one) and encrypted and _is_attached(view, one, encrypted)]
 
 
-def _is_on(view: View, status: NodeStatus, networks: set[NetworkId]) -> bool:
+def _is_attached(view: View, status: NodeStatus, networks: set[NetworkId]) -> bool:
     held = [one for task in view.tasks_of_node(status.id) for one in task.attachments]
-    held += [one for guest in view.guests_on(status.id) for one in guest.attachments]
-    doorways = (one for network in networks if (found := view.network_statuses.get(network)) for one in found.doorways)
-    return any(one.network in networks for one in held) or any(one.node_id == status.id for one in doorways)
+    held += [one for container in view.attached_containers_on(status.id) for one in container.attachments]
+    proxy_endpoints = (one for network in networks if (found := view.network_statuses.get(network)) for one in found.doorways)
+    return any(one.network in networks for one in held) or any(one.node_id == status.id for one in proxy_endpoints)

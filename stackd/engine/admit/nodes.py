@@ -6,17 +6,17 @@ import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
-from stackd.engine.admit.guests import forget_guests, report_guest
+from stackd.engine.admit.guests import delete_attached_containers, report_attached_container
 from stackd.engine.admit.inputs import Applied, RegisterNode, RemoveNode, ReportNode, ReportTasks
-from stackd.engine.admit.nodekeys import take_up_keys
+from stackd.engine.admit.nodekeys import activate_next_keys
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.tasks import task_name
-from stackd.engine.state.dirty import Dirty, key_of
+from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.ledger import is_open
+from stackd.engine.state.ledger import is_schedulable
 from stackd.engine.state.model import Node, Service, Task
-from stackd.engine.state.status import TROUBLE_LEVEL, NodeStatus, TaskStatus
-from stackd.engine.state.taskstate import TaskState, is_terminal, may_move
+from stackd.engine.state.status import NODE_CONDITION_LEVEL, NodeStatus, TaskStatus
+from stackd.engine.state.taskstate import TaskState, is_terminal, is_valid_transition
 from stackd.engine.state.values import NodeState, Role
 
 
@@ -39,7 +39,7 @@ def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:
         certificate=given.certificate or (before.certificate if before is not None else None),
         manager=before.manager if before is not None else None,
         version=given.version,
-        trouble=given.trouble.reason if given.trouble is not None and _gives_up(draft, before, given) else "",
+        trouble=given.trouble.reason if given.trouble is not None and _should_evacuate(draft, before, given) else "",
         next_key=before.next_key if before is not None else "",
     )
     return _put_status(draft, dirty, before, status)
@@ -52,21 +52,21 @@ def _state_of(view: Draft, before: NodeStatus | None, given: RegisterNode) -> No
     """
     if given.trouble is None:
         return NodeState.READY
-    return NodeState.DOWN if given.trouble.unattended and _gives_up(view, before, given) else NodeState.DISCONNECTED
+    return NodeState.DOWN if given.trouble.unattended and _should_evacuate(view, before, given) else NodeState.DISCONNECTED
 
 
-def _gives_up(draft: Draft, before: NodeStatus | None, given: RegisterNode) -> bool:
+def _should_evacuate(draft: Draft, before: NodeStatus | None, given: RegisterNode) -> bool:
     """Return True if the tasks of an unhealthy node should move to other nodes.
 
     They stay if no other node is available, because Docker Engine may recover with its containers intact. Once they move, the
     decision holds until the node is healthy.
     """
-    if given.trouble is None or draft.level < TROUBLE_LEVEL:
+    if given.trouble is None or draft.level < NODE_CONDITION_LEVEL:
         return False
     if before is not None and (before.trouble or (before.state is NodeState.DOWN and given.trouble.unattended)):
         return True
     others = (node for node in draft.nodes.values() if node.id != given.id)
-    return given.trouble.lasting and any(is_open(node, draft.node_statuses.get(node.id)) for node in others)
+    return given.trouble.lasting and any(is_schedulable(node, draft.node_statuses.get(node.id)) for node in others)
 
 
 def report_node(draft: Draft, dirty: Dirty, given: ReportNode) -> Applied:
@@ -86,18 +86,18 @@ def _put_status(draft: Draft, dirty: Dirty, before: NodeStatus | None, status: N
     if status == before:
         return Applied(changed=False)
     draft.put(status)
-    take_up_keys(draft, status)
+    activate_next_keys(draft, status)
     dirty.mark_node(draft, status.id)
-    sighted = before is not None and before.state is NodeState.UNKNOWN and status.state is NodeState.READY
-    if not sighted and (before is None or before.state is not status.state):
+    reconnected = before is not None and before.state is NodeState.UNKNOWN and status.state is NodeState.READY
+    if not reconnected and (before is None or before.state is not status.state):
         name = status.description.hostname or status.id
-        is_well = status.state is NodeState.READY  # a warning about a ready node is left out of the event
-        told = "" if is_well else status.message
-        draft.event(f"node.{status.state}", name, told or f"the node is {status.state}")
+        is_ready = status.state is NodeState.READY  # a warning about a ready node is left out of the event
+        detail = "" if is_ready else status.message
+        draft.event(f"node.{status.state}", name, detail or f"the node is {status.state}")
     return Applied(changed=True, version=draft.next_version)
 
 
-def lose_sight(draft: Draft) -> None:
+def reset_node_states(draft: Draft) -> None:
     """Set the state of all nodes that are not down to unknown, until they register with the new leader.
 
     Down nodes keep the time at which they went down.
@@ -120,7 +120,7 @@ def remove_node(draft: Draft, dirty: Dirty, given: RemoveNode) -> Applied:
         raise Refusal("node.remove.manager", f"{name} is a manager", "demote it first with `stackd node demote`")
     if status is not None and status.state is not NodeState.DOWN and not given.force:
         raise Refusal("node.remove.up", f"{name} is not down", "stop stackd on that node first, or use --force")
-    forget(draft, dirty, node)
+    delete_node(draft, dirty, node)
     draft.event("node.removed", name, "removed from the cluster", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
@@ -135,7 +135,7 @@ def _is_manager(node: Node, status: NodeStatus | None) -> bool:
     return status.manager is not None or (node.role is Role.MANAGER and status.state is not NodeState.DOWN)
 
 
-def forget(draft: Draft, dirty: Dirty, node: Node) -> None:
+def delete_node(draft: Draft, dirty: Dirty, node: Node) -> None:
     """Delete a node's records and mark its unfinished tasks as orphaned (semantics 23)."""
     dirty.mark_node(draft, node.id)
     for task in draft.tasks_of_node(node.id):
@@ -150,7 +150,7 @@ def forget(draft: Draft, dirty: Dirty, node: Node) -> None:
                 reason="",
             )
             draft.put(orphaned)
-    forget_guests(draft, dirty, node.id)
+    delete_attached_containers(draft, dirty, node.id)
     draft.delete(NodeStatus, node.id)
     draft.delete(Node, node.id)
 
@@ -163,7 +163,7 @@ def report_tasks(draft: Draft, dirty: Dirty, given: ReportTasks) -> Applied:
         if task is not None and task.node_id == given.node_id:
             changed = _report_task(draft, dirty, given.node_id, task, reported) or changed
         elif task is None:
-            changed = report_guest(draft, dirty, given.node_id, reported) or changed
+            changed = report_attached_container(draft, dirty, given.node_id, reported) or changed
     return Applied(changed=changed)
 
 
@@ -173,7 +173,7 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         return False  # the task has not been assigned to this node yet
     if reported.state is before.state:
         return _refresh(draft, before, reported)
-    if not may_move(before.state, reported.state) or reported.state is TaskState.REMOVE:
+    if not is_valid_transition(before.state, reported.state) or reported.state is TaskState.REMOVE:
         return False
     ran = reported.state in (TaskState.RUNNING, TaskState.COMPLETE)
     status = msgspec.structs.replace(
@@ -184,10 +184,10 @@ def _report_task(draft: Draft, dirty: Dirty, node_id: NodeId, task: Task, report
         reason="",
     )
     draft.put(status)
-    dirty.mark_slot(task.service_id, key_of(task))
+    dirty.mark_slot(task.service_id, slot_key(task))
     if is_terminal(status.state):
-        dirty.room = True
-        _announce_failure(draft, task, status)
+        dirty.capacity_changed = True
+        _emit_failure_event(draft, task, status)
     return True
 
 
@@ -209,7 +209,7 @@ def _refresh(draft: Draft, before: TaskStatus, reported: TaskStatus) -> bool:
     return status != before
 
 
-def _announce_failure(draft: Draft, task: Task, status: TaskStatus) -> None:
+def _emit_failure_event(draft: Draft, task: Task, status: TaskStatus) -> None:
     """Emit an event if a task failed or was rejected, unless it had been asked to stop."""
     if task.desired > TaskState.COMPLETE or status.state not in (TaskState.FAILED, TaskState.REJECTED):
         return

@@ -10,12 +10,18 @@ import re
 import msgspec
 
 from stackd.base.ids import NetworkId
-from stackd.engine.admit.founding import found_stack
+from stackd.engine.admit.founding import ensure_stack
 from stackd.engine.admit.inputs import Applied, CreateFile, CreateNetwork, RelabelFile, RemoveObject
-from stackd.engine.admit.references import NamedObject, delete_object, guests_on, services_attached, services_using
+from stackd.engine.admit.references import (
+    NamedObject,
+    attached_container_names,
+    delete_object,
+    services_attached,
+    services_using,
+)
 from stackd.engine.admit.refusal import Refusal, check_not_owned
-from stackd.engine.allocate.ipmath import Range, space_of, subnet_range
-from stackd.engine.allocate.networks import PREDEFINED, unallocated
+from stackd.engine.allocate.ipmath import AddressRange, address_space, subnet_range
+from stackd.engine.allocate.networks import PREDEFINED, initial_status
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import FileManifest
@@ -28,7 +34,7 @@ _NAME = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_.-]*[A-Za-z0-9])?")
 _NAME_LENGTH = {ExternalKind.NETWORK: 63, ExternalKind.CONFIG: 64, ExternalKind.SECRET: 64}
 
 
-def find(view: View, kind: ExternalKind, name: str) -> NamedObject | None:
+def find_object(view: View, kind: ExternalKind, name: str) -> NamedObject | None:
     """Return the network, config or secret with the given name, or None."""
     match kind:
         case ExternalKind.NETWORK:
@@ -54,21 +60,21 @@ def check_name(view: View, kind: ExternalKind, name: str) -> None:
         raise Refusal("object.exists", f'{kind} "{other}" already exists and differs from "{name}" only in case')
 
 
-def listed(names: list[str]) -> str:
+def format_names(names: list[str]) -> str:
     """Format up to five names as a comma-separated list for a message."""
     return ", ".join(names[:5]) + (f" and {len(names) - 5} more" if len(names) > 5 else "")
 
 
 def _check_network(spec: NetworkSpec) -> None:
     """Raise Refusal if a network's IPAM pools are invalid or overlap each other (semantics 27)."""
-    ranges: list[Range] = []
+    ranges: list[AddressRange] = []
     for pool in spec.pools:
         if not pool.subnet:
             if pool.gateway or pool.ip_range:
                 raise Refusal("network.pool", f'network "{spec.name}": a gateway or IP range requires a subnet')
             continue
         try:
-            space_of(pool)
+            address_space(pool)
         except ValueError as error:
             raise Refusal("network.pool", f'network "{spec.name}": {error}') from error
         ranges.append(subnet_range(pool.subnet))
@@ -89,7 +95,7 @@ def put_network(draft: Draft, dirty: Dirty, spec: NetworkSpec, stack: str) -> No
         version=draft.next_version,
     )
     draft.put(network)
-    draft.put(unallocated(network))
+    draft.put(initial_status(network))
     dirty.subnets = True
 
 
@@ -142,7 +148,7 @@ def put_file(draft: Draft, kind: ExternalKind, file: FileManifest, stack: str) -
 def create_network(draft: Draft, dirty: Dirty, given: CreateNetwork) -> Applied:
     _check_new(draft, ExternalKind.NETWORK, given.spec.name)
     check_not_owned(draft, given.stack, override=False)
-    found_stack(draft, given.stack, given.principal)
+    ensure_stack(draft, given.stack, given.principal)
     put_network(draft, dirty, given.spec, given.stack)
     return _created(draft, ExternalKind.NETWORK, given.spec.name, given.principal)
 
@@ -151,14 +157,14 @@ def create_file(draft: Draft, given: CreateFile) -> Applied:
     _check_new(draft, given.kind, given.file.name)
     check_file(draft, given.kind, given.file)
     check_not_owned(draft, given.stack, override=False)
-    found_stack(draft, given.stack, given.principal)
+    ensure_stack(draft, given.stack, given.principal)
     put_file(draft, given.kind, given.file, given.stack)
     return _created(draft, given.kind, given.file.name, given.principal)
 
 
 def _check_new(view: View, kind: ExternalKind, name: str) -> None:
     check_name(view, kind, name)
-    if find(view, kind, name) is not None:
+    if find_object(view, kind, name) is not None:
         raise Refusal("object.exists", f'{kind} "{name}" already exists', f"run `stackd {kind} ls` to list the {kind}s")
 
 
@@ -169,7 +175,7 @@ def _created(draft: Draft, kind: ExternalKind, name: str, principal: Principal) 
 
 def relabel_file(draft: Draft, given: RelabelFile) -> Applied:
     """Replace the labels of a config or secret without updating the services that use it."""
-    row = find(draft, given.kind, given.name)
+    row = find_object(draft, given.kind, given.name)
     if row is None or isinstance(row, Network):
         raise Refusal(
             "object.unknown", f'no {given.kind} named "{given.name}"', f"run `stackd {given.kind} ls` to list the {given.kind}s"
@@ -191,7 +197,7 @@ def remove_object(draft: Draft, dirty: Dirty, given: RemoveObject) -> Applied:
 
     A network is also in use while a live task is attached, because an update that leaves the network may be rolled back.
     """
-    row = find(draft, given.kind, given.name)
+    row = find_object(draft, given.kind, given.name)
     if row is None:
         raise Refusal(
             "object.unknown", f'no {given.kind} named "{given.name}"', f"run `stackd {given.kind} ls` to list the {given.kind}s"
@@ -200,12 +206,12 @@ def remove_object(draft: Draft, dirty: Dirty, given: RemoveObject) -> Applied:
         check_not_owned(draft, row.stack, override=given.override)
     users = services_using(draft, given.kind, given.name)
     if isinstance(row, Network):
-        users = sorted({*users, *services_attached(draft, given.name), *guests_on(draft, row)})
+        users = sorted({*users, *services_attached(draft, given.name), *attached_container_names(draft, row)})
     if users:
         verb = "is" if len(users) == 1 else "are"
         raise Refusal(
             "object.in_use",
-            f'cannot remove {given.kind} "{given.name}": {listed(users)} {verb} using it',
+            f'cannot remove {given.kind} "{given.name}": {format_names(users)} {verb} using it',
             "remove or update the services and containers that use it first",
         )
     delete_object(draft, row)

@@ -6,7 +6,7 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.manifest import StackManifest
 
 
-def check_order(stack: StackManifest) -> None:
+def check_dependencies(stack: StackManifest) -> None:
     """Raise Refusal if a required dependency is not in the stack, or if the dependencies form a cycle."""
     needs = {one.name: [dependency.service for dependency in one.settings.depends_on] for one in stack.services}
     for one in stack.services:
@@ -17,14 +17,14 @@ def check_order(stack: StackManifest) -> None:
                     f'{stack.name}_{one.name} depends on "{dependency.service}", which is not in the stack',
                     "add the service, or make the dependency optional with `required: false`",
                 )
-    if cycle := _cycle_in(needs):
+    if cycle := _find_cycle(needs):
         path = " -> ".join((*cycle, cycle[0]))
         raise Refusal(
             "deploy.depends.cycle", f"dependency cycle in stack {stack.name}: {path}", "remove one of these dependencies"
         )
 
 
-def _cycle_in(needs: dict[str, list[str]]) -> list[str]:
+def _find_cycle(needs: dict[str, list[str]]) -> list[str]:
     """Return the services of the first dependency cycle in order, or an empty list if there is none."""
     free: set[str] = set()
     for start in needs:

@@ -13,12 +13,12 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.spec.stack import EndpointMode, Port, PublishMode
 
-Number = tuple[str, int]
+PortKey = tuple[str, int]
 
 
 def check_ports(view: View, written: Iterable[Service]) -> None:
     """Raise Refusal if one of the `written` services publishes a port that another service has requested or been allocated."""
-    wanted: dict[Number, list[tuple[Service, Port]]] = {}
+    wanted: dict[PortKey, list[tuple[Service, Port]]] = {}
     for service in written:
         for port in _published(view, service):
             _check_mode(service, port)
@@ -26,7 +26,7 @@ def check_ports(view: View, written: Iterable[Service]) -> None:
                 wanted.setdefault((port.protocol, port.published), []).append((service, port))
     if not wanted:
         return
-    for holder, taken in _taken(view):
+    for holder, taken in _ports_in_use(view):
         for service, port in wanted.get((taken.protocol, taken.published), ()):
             if service.id != holder.id and PublishMode.INGRESS in (port.mode, taken.mode):
                 raise Refusal(
@@ -46,7 +46,7 @@ def _check_mode(service: Service, port: Port) -> None:
         )
 
 
-def _taken(view: View) -> Iterator[tuple[Service, Port]]:
+def _ports_in_use(view: View) -> Iterator[tuple[Service, Port]]:
     """Yield every published port with its service, including dynamically allocated ports."""
     for service in view.services.values():
         if service.removing:

@@ -58,16 +58,16 @@ def services_attached(view: View, network: str) -> list[str]:
 
 def collect_objects(draft: Draft) -> None:
     """Delete the networks, configs and secrets that are marked for removal and no longer used."""
-    leaving = list(_leaving(draft))
+    leaving = list(_marked_for_removal(draft))
     if not leaving:
         return
-    needed = _needed(draft)
+    needed = _names_in_use(draft)
     for kind, row in leaving:
         if row.name not in needed[kind]:
             delete_object(draft, row)
 
 
-def _leaving(view: View) -> Iterator[tuple[ExternalKind, NamedObject]]:
+def _marked_for_removal(view: View) -> Iterator[tuple[ExternalKind, NamedObject]]:
     for network in view.networks.values():
         if network.removing:
             yield ExternalKind.NETWORK, network
@@ -79,7 +79,7 @@ def _leaving(view: View) -> Iterator[tuple[ExternalKind, NamedObject]]:
             yield ExternalKind.SECRET, secret
 
 
-def _needed(view: View) -> dict[ExternalKind, set[str]]:
+def _names_in_use(view: View) -> dict[ExternalKind, set[str]]:
     """Return, by kind, the object names used by unfinished tasks and by the current, previous and pending service specs."""
     digests = {task.spec for task in view.tasks.values() if not is_terminal(view.status_of(task.id).state)}
     for service in view.services.values():
@@ -89,11 +89,13 @@ def _needed(view: View) -> dict[ExternalKind, set[str]]:
                 digests.add(service.previous.spec)
     specs = [row.spec for digest in digests if (row := view.specs.get(digest)) is not None]
     needed = {kind: set().union(*(names_in(spec, kind) for spec in specs)) for kind in ExternalKind}
-    needed[ExternalKind.NETWORK] |= {network.name for network in view.networks.values() if guests_on(view, network)}
+    needed[ExternalKind.NETWORK] |= {
+        network.name for network in view.networks.values() if attached_container_names(view, network)
+    }
     return needed
 
 
-def guests_on(view: View, network: Network) -> list[str]:
+def attached_container_names(view: View, network: Network) -> list[str]:
     """Return the sorted names of the standalone containers attached to a network."""
     return sorted(one.name for one in view.guests.values() if any(held.network == network.id for held in one.attachments))
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from stackd.engine.admit.deploy import deploy_revision
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.revisions import last_good, latest_of
+from stackd.engine.admit.revisions import last_good_revision, latest_revision
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest
@@ -26,31 +26,31 @@ FAILED_TO_REVERT = "revision.stays"
 
 def revert_failed(draft: Draft, dirty: Dirty) -> None:
     """Revert every failed revision that has automatic revert enabled."""
-    for failed in list(_giving_way(draft)):
+    for failed in list(_revisions_to_revert(draft)):
         savepoint = draft.savepoint()
         try:
-            deploy_revision(draft, dirty, _way_back(draft, failed))
+            deploy_revision(draft, dirty, _revert_deployment(draft, failed))
         except Refusal as refusal:
             draft.rollback(savepoint)
-            _tell_once(draft, failed, refusal.reply.message)
+            _emit_event_once(draft, failed, refusal.reply.message)
 
 
-def _giving_way(view: View) -> Iterator[Revision]:
+def _revisions_to_revert(view: View) -> Iterator[Revision]:
     for state in (RevisionState.FAILED, RevisionState.ROLLED_BACK):
         for revision in view.revisions_in(state):
-            if revision.reverts and not revision.back_from and _is_present(view, revision):
+            if revision.reverts and not revision.back_from and _is_latest(view, revision):
                 yield revision
 
 
-def _is_present(view: View, revision: Revision) -> bool:
+def _is_latest(view: View, revision: Revision) -> bool:
     """Return True if no newer revision has replaced this one."""
     if revision.source:
-        return latest_of(view, revision.source) == revision
+        return latest_revision(view, revision.source) == revision
     stacks = [view.stacks.get(name) for name in revision.stacks]
     return bool(stacks) and all(stack is not None and stack.revision == revision.id for stack in stacks)
 
 
-def _way_back(view: View, failed: Revision) -> DeployRevision:
+def _revert_deployment(view: View, failed: Revision) -> DeployRevision:
     """Build the deployment that reverts a failed revision.
 
     A source returns to its last converged revision. Manually applied stacks each return to their own last converged manifest.
@@ -58,7 +58,7 @@ def _way_back(view: View, failed: Revision) -> DeployRevision:
     stacks: dict[str, StackManifest] = {}
     targets: list[Revision] = []
     for name in ("",) if failed.source else failed.stacks:
-        if (good := last_good(view, failed.source, stack=name)) is not None:
+        if (good := last_good_revision(view, failed.source, stack=name)) is not None:
             targets.append(good)
             rows = (view.manifests.get(digest) for digest in good.manifests)
             stacks.update((row.stack.name, row.stack) for row in rows if row is not None and name in ("", row.stack.name))
@@ -70,14 +70,14 @@ def _way_back(view: View, failed: Revision) -> DeployRevision:
         source=failed.source,
         stacks=tuple(stacks[name] for name in sorted(stacks)),
         principal=SYSTEM,
-        prune=tuple(_brought(view, failed, stacks)),
+        prune=tuple(_stacks_created_by(view, failed, stacks)),
         author=target.author,
         subject=target.subject,
         back_from=failed.label,
     )
 
 
-def _brought(view: View, failed: Revision, stacks: dict[str, StackManifest]) -> Iterator[str]:
+def _stacks_created_by(view: View, failed: Revision, stacks: dict[str, StackManifest]) -> Iterator[str]:
     """Yield the stacks that the failed commit created. Other stacks missing from the target revision are left to the user."""
     for stack in view.stacks.values():
         is_its_own = bool(failed.source) and stack.owner.source == failed.source
@@ -85,7 +85,7 @@ def _brought(view: View, failed: Revision, stacks: dict[str, StackManifest]) -> 
             yield stack.name
 
 
-def _tell_once(draft: Draft, failed: Revision, why: str) -> None:
+def _emit_event_once(draft: Draft, failed: Revision, why: str) -> None:
     known = any(
         (event.kind, event.subject, event.message) == (FAILED_TO_REVERT, failed.label, why) for event in draft.events.values()
     )

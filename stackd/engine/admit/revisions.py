@@ -26,7 +26,7 @@ REVISIONS_KEPT = 100
 """Maximum number of stored revisions. The oldest finished revisions are deleted first."""
 
 
-def latest_of(view: View, source: str) -> Revision | None:
+def latest_revision(view: View, source: str) -> Revision | None:
     """Return the newest revision of a source, or None."""
     return max(
         (revision for revision in view.revisions.values() if revision.source == source),
@@ -35,7 +35,7 @@ def latest_of(view: View, source: str) -> Revision | None:
     )
 
 
-def last_good(view: View, source: str, *, stack: str = "") -> Revision | None:
+def last_good_revision(view: View, source: str, *, stack: str = "") -> Revision | None:
     """Return the last converged revision before the source's current one whose manifests are still stored.
 
     For manual deployments, only revisions that include `stack` count. Repeated reverts go further back in the history.
@@ -74,7 +74,7 @@ def keep_manifests(draft: Draft, stacks: Iterable[StackManifest]) -> tuple[Manif
     return tuple(manifest.digest for manifest in manifests)
 
 
-def follow_revisions(draft: Draft, dirty: Dirty) -> None:
+def finish_revisions(draft: Draft, dirty: Dirty) -> None:
     """Finish the rolling revisions whose outcome is now known. Only revisions with a dirty service are checked."""
     for revision in sorted(draft.revisions_in(RevisionState.ROLLING), key=lambda row: row.created_at):
         touched = [service for service in revision.services if service in dirty.services]
@@ -83,7 +83,7 @@ def follow_revisions(draft: Draft, dirty: Dirty) -> None:
         outcome = _outcome(draft, revision, touched, dirty)
         if outcome is not None and outcome[0] is RevisionState.CONVERGED:
             outcome = None if _is_underway(draft, revision) else _outcome(draft, revision, revision.services, Dirty())
-        if outcome is not None and outcome[0] is RevisionState.CONVERGED and (why := _why_nothing_is_left(draft, revision)):
+        if outcome is not None and outcome[0] is RevisionState.CONVERGED and (why := _superseded_reason(draft, revision)):
             outcome = RevisionState.SUPERSEDED, why
         if outcome is not None:
             _finish(draft, revision, *outcome)
@@ -97,7 +97,7 @@ def _own_services(view: View, revision: Revision) -> list[Service]:
     return [row for row in ours if not row.override or _was_rolled_back(view, row, revision) or _is_rolling_back(view, row)]
 
 
-def _why_nothing_is_left(view: View, revision: Revision) -> str:
+def _superseded_reason(view: View, revision: Revision) -> str:
     """Return the reason why a revision is superseded, or "" if it still owns a service or changed none."""
     if not revision.services or _own_services(view, revision):
         return ""

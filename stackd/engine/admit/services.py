@@ -11,11 +11,11 @@ import msgspec
 
 from stackd.base.ids import RevisionId, SpecDigest
 from stackd.engine.admit.inputs import Applied, ForceUpdate, RollbackService, ScaleService, SetSpec
-from stackd.engine.admit.policy import Rights
+from stackd.engine.admit.policy import HostAccessChecker
 from stackd.engine.admit.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned, service_of
 from stackd.engine.slots.rollout import next_iteration, present_as_previous, roll_back
-from stackd.engine.state.dirty import EVERYWHERE, Dirty
+from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.status import Rollout
@@ -62,12 +62,12 @@ def change_service(
     )
     draft.put(changed, "the service was updated")
     if scaled_only and rollout is not None:
-        _carry_rollout(draft, service, changed, rollout)
+        _keep_rollout(draft, service, changed, rollout)
     dirty.mark([service.id])
     draft.event(
         "service.changed",
         service.name,
-        _what_changed(draft, service, changed),
+        _describe_change(draft, service, changed),
         stack=service.stack,
         principal=principal,
         revision=fields.get("revision", RevisionId("")),
@@ -89,13 +89,13 @@ def _rescaled_previous(service: Service, settings: ServiceSettings) -> Any:
     return msgspec.structs.replace(previous, settings=msgspec.structs.replace(previous.settings, replicas=settings.replicas))
 
 
-def _carry_rollout(draft: Draft, before: Service, after: Service, rollout: Rollout) -> None:
+def _keep_rollout(draft: Draft, before: Service, after: Service, rollout: Rollout) -> None:
     """Keep the current rollout of a service that was only scaled, so that a paused rollout stays paused."""
     if rollout.spec_version == before.spec_version:
         draft.put(msgspec.structs.replace(rollout, spec_version=after.spec_version))
 
 
-def _what_changed(view: View, before: Service, after: Service) -> str:
+def _describe_change(view: View, before: Service, after: Service) -> str:
     """Describe the differences between two versions of a service, using stack file keys."""
     old, new = view.specs.get(before.spec), view.specs.get(after.spec)
     specs = changed_fields(old.spec, new.spec) if old is not None and new is not None else []
@@ -114,7 +114,7 @@ def drop_service(draft: Draft, dirty: Dirty, service: Service, why: str) -> None
 def scale_service(draft: Draft, dirty: Dirty, given: ScaleService) -> Applied:
     service = service_of(draft, given.name, given.version)
     check_not_owned(draft, service.stack, override=given.override)
-    if service.settings.mode in EVERYWHERE:
+    if service.settings.mode in GLOBAL_MODES:
         raise Refusal("service.scale.global", f"cannot scale {service.name}: a global service runs one task on every node")
     if not 0 <= given.replicas <= REPLICAS_MAX:
         raise Refusal("service.scale.range", f"replicas must be between 0 and {REPLICAS_MAX}, not {given.replicas}")
@@ -153,8 +153,8 @@ def set_spec(draft: Draft, dirty: Dirty, given: SetSpec) -> Applied:
     if given.spec == service.spec and given.settings == service.settings:
         return Applied(changed=False, version=service.version)
     service = msgspec.structs.replace(service, next=None)  # this change supersedes the pending version
-    rights = Rights(draft, given.principal, given.role)
-    allowed = rights.granted(service.stack, service.name, existing_spec(draft, given.spec), service)
+    rights = HostAccessChecker(draft, given.principal, given.role)
+    allowed = rights.grant(service.stack, service.name, existing_spec(draft, given.spec), service)
     rights.check()
     return _submit(draft, dirty, service, given.spec, given.settings, given.principal, allowed=allowed)
 
@@ -184,7 +184,7 @@ def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Appl
     service = service_of(draft, given.name, given.version)
     check_not_owned(draft, service.stack, override=given.override)
     if service.next is not None:
-        return _withdraw(draft, dirty, service, given.principal)
+        return _cancel_pending_version(draft, dirty, service, given.principal)
     if service.previous is None:
         raise Refusal("service.rollback.none", f"{service.name} has no previous spec to roll back to")
     existing_spec(draft, service.previous.spec)
@@ -198,7 +198,7 @@ def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Appl
     return Applied(changed=True, version=restored.version)
 
 
-def _withdraw(draft: Draft, dirty: Dirty, service: Service, principal: Principal) -> Applied:
+def _cancel_pending_version(draft: Draft, dirty: Dirty, service: Service, principal: Principal) -> Applied:
     """Roll back a service by discarding its pending version, which replaces no tasks."""
     override = _is_owned(draft, service) or service.override
     draft.put(msgspec.structs.replace(service, next=None, override=override, version=draft.next_version, updated_at=draft.now))

@@ -12,23 +12,23 @@ from stackd.engine.admit.inputs import (
     DeployRevision,
     PutSource,
     RemoveSource,
-    ReportNews,
+    ReportNotifications,
     ReportSource,
     SuspendSource,
 )
-from stackd.engine.admit.policy import checked_list
+from stackd.engine.admit.policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.admit.revisions import latest_of
+from stackd.engine.admit.revisions import latest_revision
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
     Approval,
     Hold,
-    Outlets,
-    PassedCommit,
+    NotificationSettings,
     PrincipalKind,
     SealedCredentials,
+    SkippedCommit,
     Suspension,
     Wait,
     WaitReason,
@@ -38,10 +38,10 @@ from stackd.engine.state.view import View
 HELD, UNAPPROVED, WAITING = "source.held", "source.unapproved", "source.waiting"
 """Refusal codes for a source that is held at an earlier revision, needs an approval, or defers all changes by its settings."""
 
-PATIENCE = (HELD, UNAPPROVED, WAITING)
+DEFERRAL_CODES = (HELD, UNAPPROVED, WAITING)
 """Refusal codes that defer a deployment and are not errors. The source retries at its next poll."""
 
-PASSED_KEPT = 30
+SKIPPED_COMMITS_MAX = 30
 """Maximum number of skipped commits stored per source. The list is rewritten with every poll result."""
 
 
@@ -54,9 +54,9 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
     if given.new and before is not None:
         hint = f"run `stackd source update {before.name}` to change it"
         raise Refusal("source.exists", f'source "{before.name}" already exists and follows {before.location}', hint)
-    has_moved = before is not None and _leads_elsewhere(before, given.source)
+    has_moved = before is not None and _location_changed(before, given.source)
     owns = any(stack.owner.source == given.source.name for stack in draft.stacks.values())
-    allowed = None if given.source.allowed is None else checked_list(given.source.allowed)
+    allowed = None if given.source.allowed is None else validate_allowlist(given.source.allowed)
     source = msgspec.structs.replace(
         given.source,
         allowed=allowed,
@@ -69,7 +69,7 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         approval=before.approval if before is not None else None,
         reverts=given.source.reverts if given.with_credentials or before is None else before.reverts,
     )
-    if source.needs_approval and source.approval is None and (latest := latest_of(draft, source.name)) is not None:
+    if source.needs_approval and source.approval is None and (latest := latest_revision(draft, source.name)) is not None:
         # The commit that is already deployed counts as approved.
         approval = Approval(commit=latest.label, at=draft.now, principal=given.principal)
         source = msgspec.structs.replace(source, approval=approval)
@@ -134,7 +134,7 @@ def approve_source(draft: Draft, given: ApproveSource) -> Applied:
     return Applied(changed=True, version=draft.next_version)
 
 
-def patience_for(source: Source | None, commit: str) -> str:
+def deferral_code(source: Source | None, commit: str) -> str:
     """Return the code from DEFERRAL_CODES that explains why a commit is not deployed yet, or "" if it may be deployed."""
     if source is None:
         return ""
@@ -144,7 +144,7 @@ def patience_for(source: Source | None, commit: str) -> str:
     return UNAPPROVED if source.needs_approval and not is_approved else ""
 
 
-def check_followed(view: View, given: DeployRevision) -> None:
+def check_source_may_deploy(view: View, given: DeployRevision) -> None:
     """Raise Refusal if the source was suspended while it was being polled, or if the commit is held or unapproved."""
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
     if source is not None and source.suspension is not None:
@@ -153,7 +153,7 @@ def check_followed(view: View, given: DeployRevision) -> None:
             f'source "{given.source}" is suspended',
             f"run `stackd source resume {given.source}` to resume it",
         )
-    if code := patience_for(source, given.label):
+    if code := deferral_code(source, given.label):
         raise Refusal(code, f"deployment of {given.label} is deferred")
 
 
@@ -164,7 +164,7 @@ def approver_of(view: View, given: DeployRevision) -> str:
     return str(approval.principal) if approval is not None and approval.commit == given.label else ""
 
 
-def reverts(view: View, given: DeployRevision) -> bool:
+def reverts_on_failure(view: View, given: DeployRevision) -> bool:
     """Return True if the deployment's source is configured to revert failed commits."""
     source = view.sources.get(given.source) if given.principal.kind is PrincipalKind.SOURCE else None
     return source is not None and source.reverts
@@ -184,13 +184,13 @@ def _source(view: View, name: str) -> Source:
     return source
 
 
-def _leads_elsewhere(before: Source, after: Source) -> bool:
+def _location_changed(before: Source, after: Source) -> bool:
     """Return True if a source's location changed. A directory whose node is unknown is assumed to be on the same node."""
     is_another_node = bool(before.node and after.node) and before.node != after.node
-    return is_another_node or _place(before) != _place(after)
+    return is_another_node or _location(before) != _location(after)
 
 
-def _place(source: Source) -> tuple[object, ...]:
+def _location(source: Source) -> tuple[object, ...]:
     return source.kind, source.location, source.ref, source.path
 
 
@@ -207,10 +207,14 @@ def report_source(draft: Draft, given: ReportSource) -> Applied:
         held_prune=given.held_prune,
         warnings=given.warnings,
         waits=tuple(_waiting_since(wait, before, draft.now) for wait in given.waits),
-        outlets=given.outlets if given.outlets is not None else before.outlets if before is not None else Outlets(),
+        outlets=given.outlets
+        if given.outlets is not None
+        else before.outlets
+        if before is not None
+        else NotificationSettings(),
         told=before.told if before is not None else (),
         untold=before.untold if before is not None else "",
-        passed=_passed(draft, before.passed if before is not None else (), given),
+        passed=_skipped_commits(draft, before.passed if before is not None else (), given),
     )
     source = draft.sources.get(given.name)
     if source is not None and source.moved and given.revision and not (given.error or given.held_prune):
@@ -218,11 +222,11 @@ def report_source(draft: Draft, given: ReportSource) -> Applied:
     if downgrade(status, draft.level) == before:
         return Applied(changed=source != draft.sources.get(given.name))
     draft.put(msgspec.structs.replace(status, at=draft.now))
-    _announce(draft, before, status)
+    _emit_events(draft, before, status)
     return Applied(changed=True)
 
 
-def report_news(draft: Draft, given: ReportNews) -> Applied:
+def report_notifications(draft: Draft, given: ReportNotifications) -> Applied:
     """Record the notifications sent for a source, so that they are not sent again."""
     status = draft.source_statuses.get(given.name)
     if status is None or (status.told, status.untold) == (given.told, given.untold):
@@ -238,7 +242,7 @@ def _waiting_since(wait: Wait, before: SourceStatus | None, now: Instant) -> Wai
     return msgspec.structs.replace(wait, since=next(began, now))
 
 
-def _passed(view: View, known: tuple[PassedCommit, ...], given: ReportSource) -> tuple[PassedCommit, ...]:
+def _skipped_commits(view: View, known: tuple[SkippedCommit, ...], given: ReportSource) -> tuple[SkippedCommit, ...]:
     """Return the source's skipped commits, oldest first. A commit that was waiting is marked as superseded by a newer one."""
     found = {one.commit: one for one in known}
     deployed = {row.label for row in view.revisions.values() if row.source == given.name} if given.passed else set()
@@ -251,16 +255,16 @@ def _passed(view: View, known: tuple[PassedCommit, ...], given: ReportSource) ->
         msgspec.structs.replace(one, newer=given.seen)
         if given.seen not in ("", one.commit) and not (one.error or one.newer)
         else one
-        for one in list(found.values())[-PASSED_KEPT:]
+        for one in list(found.values())[-SKIPPED_COMMITS_MAX:]
     )
 
 
-def _held_back(status: SourceStatus) -> str:
+def _prune_approval_message(status: SourceStatus) -> str:
     stacks = ", ".join(status.held_prune)
     return f"pruning of {stacks} needs approval: run `stackd sync {status.name} --approve-prune`"
 
 
-def _announce(draft: Draft, before: SourceStatus | None, status: SourceStatus) -> None:
+def _emit_events(draft: Draft, before: SourceStatus | None, status: SourceStatus) -> None:
     had_error = before.error if before is not None else ""
     if status.error and status.error != had_error:
         draft.event("source.error", status.name, status.error)
@@ -273,4 +277,4 @@ def _announce(draft: Draft, before: SourceStatus | None, status: SourceStatus) -
             draft.event("source.waits", status.name, f"{wait.stack or 'a commit'} is waiting for {what}", stack=wait.stack)
     held = before.held_prune if before is not None else ()
     if status.held_prune and status.held_prune != held:
-        draft.event("source.prune_held", status.name, _held_back(status))
+        draft.event("source.prune_held", status.name, _prune_approval_message(status))

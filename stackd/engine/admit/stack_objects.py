@@ -11,7 +11,7 @@ from collections.abc import Iterable
 import msgspec
 
 from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.admit.objects import check_file, check_name, find, listed, put_file, put_network
+from stackd.engine.admit.objects import check_file, check_name, find_object, format_names, put_file, put_network
 from stackd.engine.admit.references import NamedObject, delete_object, services_using, tasks_using
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.allocate.networks import PREDEFINED
@@ -47,7 +47,7 @@ class StackObjects:
         known = self._draft.networks.get(spec.name)
         if known is not None and known.stack == stack.name and known.spec == spec and not known.removing:
             return False  # fast path: usually only one of hundreds of stacks has changed
-        present = self._present(stack, ExternalKind.NETWORK, spec.name)
+        present = self._existing(stack, ExternalKind.NETWORK, spec.name)
         assert present is None or isinstance(present, Network)
         if present is None:
             put_network(self._draft, self._dirty, spec, stack.name)
@@ -63,7 +63,7 @@ class StackObjects:
         if users or tasks_using(self._draft, ExternalKind.NETWORK, spec.name):
             raise Refusal(
                 "deploy.network.changed",
-                f'cannot change network "{spec.name}" while it is used by {listed(users) or "tasks"}',
+                f'cannot change network "{spec.name}" while it is used by {format_names(users) or "tasks"}',
                 "give the network a new `name:`; its services then move to it in a rolling update",
             )
         delete_object(self._draft, present)
@@ -71,7 +71,7 @@ class StackObjects:
 
     def _put_file(self, stack: StackManifest, kind: ExternalKind, file: FileManifest) -> bool:
         check_file(self._draft, kind, file)
-        present = self._present(stack, kind, file.name)
+        present = self._existing(stack, kind, file.name)
         if present is None:
             put_file(self._draft, kind, file, stack.name)
             return True
@@ -90,13 +90,13 @@ class StackObjects:
         draft.put(msgspec.structs.replace(wanted, version=draft.next_version, updated_at=draft.now))
         return True
 
-    def _present(self, stack: StackManifest, kind: ExternalKind, name: str) -> NamedObject | None:
+    def _existing(self, stack: StackManifest, kind: ExternalKind, name: str) -> NamedObject | None:
         """Return the existing object with this name, or None. Raises Refusal if the stack may not take it over."""
         check_name(self._draft, kind, name)
-        present = find(self._draft, kind, name)
+        present = find_object(self._draft, kind, name)
         if present is None or present.stack == stack.name or present.removing or self._given.adopt:
             return present
-        if present.stack and self._gives_up(present.stack, kind, name):
+        if present.stack and self._is_released_by(present.stack, kind, name):
             return present
         owner = f'stack "{present.stack}"' if present.stack else "no stack: it was created manually"
         raise Refusal(
@@ -105,7 +105,7 @@ class StackObjects:
             "rename it, reference it with `external: true`, or take it over with --adopt",
         )
 
-    def _gives_up(self, owner: str, kind: ExternalKind, name: str) -> bool:
+    def _is_released_by(self, owner: str, kind: ExternalKind, name: str) -> bool:
         """Return True if the same revision removes the object from the stack that owns it."""
         if owner in self._given.prune:
             return True
@@ -165,7 +165,7 @@ def check_externals(view: View, stack: StackManifest) -> None:
     for external in stack.externals:
         if external.kind is ExternalKind.NETWORK and external.name in PREDEFINED:
             continue
-        present = find(view, external.kind, external.name)
+        present = find_object(view, external.kind, external.name)
         if present is None or present.removing:
             raise Refusal(
                 "deploy.external.missing",
@@ -198,7 +198,7 @@ def with_contents(view: View, service: str, spec: TaskSpec) -> TaskSpec:
 def _resolved(view: View, kind: ExternalKind, service: str, ref: FileRef) -> FileRef:
     if ref.digest:
         return ref
-    found = find(view, kind, ref.source)
+    found = find_object(view, kind, ref.source)
     if found is None or isinstance(found, Network):
         raise Refusal(
             "deploy.external.missing",

@@ -5,11 +5,11 @@ from __future__ import annotations
 import msgspec
 
 from stackd.engine.admit.services import change_service
-from stackd.engine.slots.dependencies import has_begun
-from stackd.engine.slots.turns import has_to_wait, in_the_way, orders_changes
-from stackd.engine.state.dirty import JOBS, Dirty
+from stackd.engine.slots.dependencies import has_started
+from stackd.engine.slots.turns import has_ordered_updates, is_update_blocked, update_blockers
+from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import TURNS_LEVEL, Service
+from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service
 from stackd.engine.state.values import SYSTEM, NextVersion
 
 
@@ -19,23 +19,23 @@ def may_wait(draft: Draft, service: Service, version: NextVersion) -> bool:
     A change that replaces no tasks never waits. Jobs and services without tasks take the new version at once, because they wait
     before starting tasks anyway (`slots.dependencies`).
     """
-    if version.spec == service.spec or service.frozen or service.settings.mode in JOBS or draft.level < TURNS_LEVEL:
+    if version.spec == service.spec or service.frozen or service.settings.mode in JOB_MODES or draft.level < UPDATE_ORDER_LEVEL:
         return False
-    return orders_changes(version.settings) and has_begun(draft, service)
+    return has_ordered_updates(version.settings) and has_started(draft, service)
 
 
-def take_turn(draft: Draft, dirty: Dirty, service: Service) -> Service:
+def apply_pending_version(draft: Draft, dirty: Dirty, service: Service) -> Service:
     """Apply a service's pending version if no dependency blocks it. Otherwise schedule a wake-up if a deadline could unblock
     it.
     """
     version = service.next
     if version is None or service.removing:
         return service
-    if not has_to_wait(draft, service):
+    if not is_update_blocked(draft, service):
         return _submit(draft, dirty, service, version)
     before = draft.former(Service, service.id)
     if before is None or before.next != version:
-        why = in_the_way(draft, service)[0].why
+        why = update_blockers(draft, service)[0].why
         draft.event("service.waits", service.name, why, stack=service.stack, revision=service.revision)
     return service
 

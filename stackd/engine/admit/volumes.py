@@ -9,13 +9,13 @@ import msgspec
 from stackd.engine.admit.inputs import Applied, ReleaseVolume, RemoveVolume, ReportVolumes
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.slots import is_lost
-from stackd.engine.slots.volumes import kept_volumes, release
-from stackd.engine.state.dirty import EVERYWHERE, Dirty
+from stackd.engine.slots.volumes import persistent_volumes, release_copy
+from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import VolumeHome
+from stackd.engine.state.values import VolumeLocation
 from stackd.engine.state.view import View
 
 
@@ -26,19 +26,19 @@ def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
     copies = [copy for copy in _copies(draft, given.name, or_none=bool(given.to)) if copy.node_id != given.to]
     for copy in copies:
         _check_idle(draft, copy)
-        release(draft, copy, *copy.holders)
+        release_copy(draft, copy, *copy.holders)
     if given.to:
-        words = f"the copy on {_take(draft, given)} is used from now on"
+        message = f"the copy on {_pin_to_node(draft, given)} is used from now on"
     elif any(copy.holders for copy in copies):
-        words = "volume released; its tasks may start without the data"
+        message = "volume released; its tasks may start without the data"
     else:
         return Applied(changed=False)
-    draft.event("volume.released", given.name, words, principal=given.principal)
+    draft.event("volume.released", given.name, message, principal=given.principal)
     dirty.mark_all(draft)
     return Applied(changed=True, version=draft.next_version)
 
 
-def _take(draft: Draft, given: ReleaseVolume) -> str:
+def _pin_to_node(draft: Draft, given: ReleaseVolume) -> str:
     """Pin every slot that uses the volume to the node `given.to`, and return that node's name."""
     if given.to not in draft.nodes:
         raise Refusal(
@@ -48,8 +48,8 @@ def _take(draft: Draft, given: ReleaseVolume) -> str:
         Holder(service=service.name, slot=slot)
         for service in sorted(draft.services.values(), key=lambda service: service.name)
         if (row := draft.specs.get(service.spec)) is not None
-        and given.name in kept_volumes(row.spec)
-        and service.settings.mode not in EVERYWHERE
+        and given.name in persistent_volumes(row.spec)
+        and service.settings.mode not in GLOBAL_MODES
         for slot in range(1, service.settings.replicas + 1)
     )
     if not users:
@@ -67,16 +67,16 @@ def _take(draft: Draft, given: ReleaseVolume) -> str:
     return hostname or given.to
 
 
-def note_homes(draft: Draft, homes: Iterable[VolumeHome]) -> None:
+def record_volume_locations(draft: Draft, locations: Iterable[VolumeLocation]) -> None:
     """Record the nodes that already have volume data, for slots that are not yet pinned to a copy."""
-    for home in homes:
-        holder, copies = Holder(service=home.service, slot=home.slot), draft.copies_of(home.volume)
-        if home.node_id not in draft.nodes or any(holder in copy.holders or copy.removing for copy in copies):
+    for location in locations:
+        holder, copies = Holder(service=location.service, slot=location.slot), draft.copies_of(location.volume)
+        if location.node_id not in draft.nodes or any(holder in copy.holders or copy.removing for copy in copies):
             continue
-        status = draft.node_statuses.get(home.node_id)
+        status = draft.node_statuses.get(location.node_id)
         hostname = status.description.hostname if status is not None else ""
-        copy = draft.volumes.get(f"{home.volume}@{home.node_id}") or Volume(
-            name=home.volume, node_id=home.node_id, hostname=hostname
+        copy = draft.volumes.get(f"{location.volume}@{location.node_id}") or Volume(
+            name=location.volume, node_id=location.node_id, hostname=hostname
         )
         draft.put(msgspec.structs.replace(copy, holders=(*copy.holders, holder), since=copy.since or draft.now))
 
@@ -111,7 +111,7 @@ def report_volumes(draft: Draft, dirty: Dirty, given: ReportVolumes) -> Applied:
     gone = [copy for copy in draft.volumes_on(given.node_id) if copy.removing and copy.name in given.removed]
     for copy in gone:
         draft.delete(Volume, copy.key)
-        dirty.room = True
+        dirty.capacity_changed = True
     return Applied(changed=bool(gone))
 
 
@@ -124,16 +124,16 @@ def _copies(view: View, name: str, *, or_none: bool = False) -> list[Volume]:
 
 def _check_idle(view: View, copy: Volume) -> None:
     """Raise Refusal if a running task uses the volume copy."""
-    if user_of(view, copy) is not None:
+    if task_using(view, copy) is not None:
         hint = "stop the task first: drain the node, or scale the service to 0"
         raise Refusal("volume.in_use", f"volume {copy.name} is in use by a task on {copy.hostname}", hint)
 
 
-def user_of(view: View, copy: Volume) -> Task | None:
+def task_using(view: View, copy: Volume) -> Task | None:
     """Return a starting or running task that uses a volume copy, or None. Tasks on a lost node are ignored."""
     for task in view.tasks_of_node(copy.node_id):
         row = view.specs.get(task.spec)
-        uses = row is not None and copy.name in kept_volumes(row.spec) and not is_lost(view, task)
+        uses = row is not None and copy.name in persistent_volumes(row.spec) and not is_lost(view, task)
         if uses and TaskState.ASSIGNED <= view.status_of(task.id).state <= TaskState.RUNNING:
             return task
     return None

@@ -12,15 +12,15 @@ from functools import partial
 import msgspec
 
 from stackd.base.ids import ServiceId
-from stackd.engine.allocate.endpoints import drop_endpoint, settle_endpoint
-from stackd.engine.allocate.networks import PREDEFINED, is_addressed, provide, release
-from stackd.engine.allocate.pick import Picker, Unaddressable
+from stackd.engine.allocate.endpoints import drop_endpoint, reconcile_endpoint
+from stackd.engine.allocate.networks import PREDEFINED, allocate_subnets, has_managed_addresses, release_subnets
+from stackd.engine.allocate.pick import AddressAllocator, AllocationError
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.tasks import task_name
 from stackd.engine.state.addresses import attachments_held
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Guest, Service, Task
+from stackd.engine.state.model import AttachedContainer, Service, Task
 from stackd.engine.state.status import Endpoint, NetworkStatus, TaskStatus
 from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
@@ -36,27 +36,27 @@ Guard = Callable[[ServiceId, Callable[[], None]], None]
 def allocate(draft: Draft, dirty: Dirty, guard: Guard) -> None:
     """Allocate endpoints for the dirty services and addresses for their new tasks. Failed tasks go to `dirty.unaddressed`."""
     if dirty.subnets:
-        provide(draft)
-        _look_again_for_networks(draft)
-    waiting: dict[ServiceId, list[Task]] = {key: [] for key in dirty.services if _is_concerned(draft, key)}
+        allocate_subnets(draft)
+        _retry_missing_networks(draft)
+    waiting: dict[ServiceId, list[Task]] = {key: [] for key in dirty.services if _needs_endpoint(draft, key)}
     for task in draft.waiting_tasks():
-        if task.service_id in dirty.services and is_live(task) and not task.attachments and _needs_anything(draft, task):
+        if task.service_id in dirty.services and is_live(task) and not task.attachments and _needs_allocation(draft, task):
             waiting.setdefault(task.service_id, []).append(task)
     if not waiting:
         return
-    picker = Picker(draft)
+    allocator = AddressAllocator(draft)
     for service_id in sorted(waiting, key=lambda key: _age(draft, waiting[key], key)):
-        guard(service_id, partial(_serve, draft, dirty, service_id, waiting[service_id], picker))
-    picker.finish()
+        guard(service_id, partial(_allocate_service, draft, dirty, service_id, waiting[service_id], allocator))
+    allocator.finish()
 
 
-def _look_again_for_networks(draft: Draft) -> None:
+def _retry_missing_networks(draft: Draft) -> None:
     """Retry the tasks that wait for a missing network, because networks were created or removed."""
     waiting = (task for task in draft.addressless_tasks() if draft.status_of(task.id).reason == MISSING)
     draft.more.update((task.service_id, None) for task in waiting)
 
 
-def _is_concerned(view: View, service_id: ServiceId) -> bool:
+def _needs_endpoint(view: View, service_id: ServiceId) -> bool:
     """Return True if the service has an endpoint, or has networks or ports that need one."""
     service = view.services.get(service_id)
     row = view.specs.get(service.spec) if service is not None else None
@@ -65,7 +65,7 @@ def _is_concerned(view: View, service_id: ServiceId) -> bool:
     return bool(row.spec.networks or row.spec.ports) or service_id in view.endpoints
 
 
-def _needs_anything(view: View, task: Task) -> bool:
+def _needs_allocation(view: View, task: Task) -> bool:
     row = view.specs.get(task.spec)
     return row is not None and bool(row.spec.networks or row.spec.ports)
 
@@ -75,7 +75,9 @@ def _age(view: View, tasks: Sequence[Task], service_id: ServiceId) -> tuple[int,
     return min((task.created_at for task in tasks), default=view.now), service_id
 
 
-def _serve(draft: Draft, dirty: Dirty, service_id: ServiceId, tasks: list[Task], picker: Picker) -> None:
+def _allocate_service(
+    draft: Draft, dirty: Dirty, service_id: ServiceId, tasks: list[Task], allocator: AddressAllocator
+) -> None:
     service = draft.services.get(service_id)
     if service is None:
         return
@@ -84,21 +86,21 @@ def _serve(draft: Draft, dirty: Dirty, service_id: ServiceId, tasks: list[Task],
         return
     try:
         spec = spec_of(draft, service.spec)
-        endpoint = settle_endpoint(draft, service, spec, networks_of(draft, spec), picker)
-    except Unaddressable as error:
-        endpoint = Endpoint(service_id=service_id, reason=error.code, error=error.sentence)
-    refused: list[tuple[Task, Unaddressable]] = []
+        endpoint = reconcile_endpoint(draft, service, spec, networks_of(draft, spec), allocator)
+    except AllocationError as error:
+        endpoint = Endpoint(service_id=service_id, reason=error.code, error=error.message)
+    failed: list[tuple[Task, AllocationError]] = []
     for task in sorted(tasks, key=lambda task: (task.created_at, task.slot, task.id)):
         try:
             if endpoint.reason:
-                raise Unaddressable(endpoint.reason, endpoint.error)
-            if not _address(draft, task, picker):
+                raise AllocationError(endpoint.reason, endpoint.error)
+            if not _allocate_task(draft, task, allocator):
                 draft.more[service_id] = None
                 dirty.unaddressed.add(task.id)
-        except Unaddressable as error:
+        except AllocationError as error:
             dirty.unaddressed.add(task.id)
-            refused.append((task, error))
-    _say_why(draft, service, refused)
+            failed.append((task, error))
+    _record_failures(draft, service, failed)
 
 
 def networks_of(view: View, spec: TaskSpec) -> list[NetworkStatus]:
@@ -113,16 +115,16 @@ def networks_of(view: View, spec: TaskSpec) -> list[NetworkStatus]:
         if network is None or status is None:
             if wanted.network in PREDEFINED:
                 continue
-            raise Unaddressable(MISSING, f'network "{wanted.network}" does not exist')
-        if not is_addressed(network.spec):
+            raise AllocationError(MISSING, f'network "{wanted.network}" does not exist')
+        if not has_managed_addresses(network.spec):
             continue
         if status.reason:
-            raise Unaddressable(status.reason, f'network "{network.name}": {status.error or "it has no subnet yet"}')
+            raise AllocationError(status.reason, f'network "{network.name}": {status.error or "it has no subnet yet"}')
         found.append(status)
     return found
 
 
-def _address(draft: Draft, task: Task, picker: Picker) -> bool:
+def _allocate_task(draft: Draft, task: Task, allocator: AddressAllocator) -> bool:
     """Allocate an address on each of the task's networks, all or none. Return False if the log entry is full."""
     spec = spec_of(draft, task.spec)
     networks = networks_of(draft, spec)
@@ -133,38 +135,38 @@ def _address(draft: Draft, task: Task, picker: Picker) -> bool:
     if not draft.grow(ATTACHMENT_BYTES * len(networks)):
         return False
     requested = {one.network: one.addresses for one in spec.networks if one.addresses}
-    draft.put(msgspec.structs.replace(task, attachments=picker.attach(networks, requested)))
+    draft.put(msgspec.structs.replace(task, attachments=allocator.attach(networks, requested)))
     return True
 
 
-def _say_why(draft: Draft, service: Service, refused: list[tuple[Task, Unaddressable]]) -> None:
+def _record_failures(draft: Draft, service: Service, failed: list[tuple[Task, AllocationError]]) -> None:
     """Store the allocation error in each task's status, and emit one event for the service."""
-    news = False
-    for task, error in refused:
+    is_new_failure = False
+    for task, error in failed:
         status = draft.status_of(task.id)
-        news = news or not status.reason
+        is_new_failure = is_new_failure or not status.reason
         draft.put(
-            msgspec.structs.replace(status, message="waiting for an IP address", error=error.sentence, reason=error.code),
+            msgspec.structs.replace(status, message="waiting for an IP address", error=error.message, reason=error.code),
         )
-    if news:
-        task, error = refused[0]
-        others = f" (and {len(refused) - 1} more)" if len(refused) > 1 else ""
-        draft.event("task.unaddressable", task_name(service, task) + others, error.sentence, stack=service.stack)
+    if is_new_failure:
+        task, error = failed[0]
+        others = f" (and {len(failed) - 1} more)" if len(failed) > 1 else ""
+        draft.event("task.unaddressable", task_name(service, task) + others, error.message, stack=service.stack)
 
 
-def give_back(draft: Draft) -> None:
+def release_unused(draft: Draft) -> None:
     """Release the subnets of unused removed networks, and retry tasks that wait for an address if this decision freed one."""
-    leaving, waiting = draft.leaving_networks(), draft.addressless_tasks()
+    leaving, waiting = draft.removed_networks(), draft.addressless_tasks()
     if not leaving and not waiting:
         return
-    provided = bool(leaving) and release(draft) and provide(draft)
+    provided = bool(leaving) and release_subnets(draft) and allocate_subnets(draft)
     if waiting and (provided or _has_freed(draft)):
         draft.unfilled.update((task.service_id, None) for task in waiting if is_live(task))
 
 
 def _has_freed(draft: Draft) -> bool:
     """Return True if this decision may have freed an address or port of a task, an attached container or a service endpoint."""
-    if draft.changed(Endpoint) or draft.changed(Guest):
+    if draft.changed(Endpoint) or draft.changed(AttachedContainer):
         return True
     return any(
         before != attachments_held(draft.tasks.get(key), draft.statuses.get(key))

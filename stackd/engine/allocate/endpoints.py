@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from stackd.engine.allocate.pick import Picker, Unaddressable, lacks
+from stackd.engine.allocate.pick import AddressAllocator, AllocationError, networks_without_address
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Endpoint, NetworkStatus
@@ -24,31 +24,33 @@ DYNAMIC_LAST = 32_767
 NO_PORT = "allocate.port.exhausted"
 
 
-def settle_endpoint(draft: Draft, service: Service, spec: TaskSpec, networks: list[NetworkStatus], picker: Picker) -> Endpoint:
+def reconcile_endpoint(
+    draft: Draft, service: Service, spec: TaskSpec, networks: list[NetworkStatus], allocator: AddressAllocator
+) -> Endpoint:
     """Update a service's endpoint and return it. If allocation fails, the endpoint's `reason` holds the error code."""
     present = draft.endpoints.get(service.id) or Endpoint(service_id=service.id)
     wanted = networks if service.settings.endpoint_mode is EndpointMode.VIP else []
     endpoint = msgspec.structs.replace(present, reason="", error="")
     try:
         endpoint = _with_ports(draft, service, spec, endpoint)
-        endpoint = _with_addresses(endpoint, wanted, picker)
-    except Unaddressable as error:
+        endpoint = _with_addresses(endpoint, wanted, allocator)
+    except AllocationError as error:
         if present.reason != error.code:
-            draft.event("service.unallocated", service.name, error.sentence, stack=service.stack)
-        endpoint = msgspec.structs.replace(endpoint, reason=error.code, error=error.sentence)
+            draft.event("service.unallocated", service.name, error.message, stack=service.stack)
+        endpoint = msgspec.structs.replace(endpoint, reason=error.code, error=error.message)
     if endpoint != Endpoint(service_id=service.id) or service.id in draft.endpoints:
         draft.put(endpoint)
     return endpoint
 
 
-def _with_addresses(endpoint: Endpoint, wanted: list[NetworkStatus], picker: Picker) -> Endpoint:
+def _with_addresses(endpoint: Endpoint, wanted: list[NetworkStatus], allocator: AddressAllocator) -> Endpoint:
     """Return the endpoint with one virtual IP per wanted network, releasing those on other networks."""
     ids = {status.id for status in wanted}
     kept = tuple(one for one in endpoint.virtual if one.network in ids)
-    lacking = lacks(kept, wanted)
+    lacking = networks_without_address(kept, wanted)
     if not lacking and kept == endpoint.virtual:
         return endpoint
-    return msgspec.structs.replace(endpoint, virtual=(*kept, *picker.attach(lacking)))
+    return msgspec.structs.replace(endpoint, virtual=(*kept, *allocator.attach(lacking)))
 
 
 def _with_ports(draft: Draft, service: Service, spec: TaskSpec, endpoint: Endpoint) -> Endpoint:
@@ -56,7 +58,7 @@ def _with_ports(draft: Draft, service: Service, spec: TaskSpec, endpoint: Endpoi
 
     For host-mode ports without a number, the node chooses one.
     """
-    kept = _chosen_before(spec, endpoint)
+    kept = _allocated_ports(spec, endpoint)
     ports: list[Port] = []
     used: set[tuple[str, int]] | None = None
     for port in spec.ports:
@@ -71,17 +73,17 @@ def _with_ports(draft: Draft, service: Service, spec: TaskSpec, endpoint: Endpoi
     return msgspec.structs.replace(endpoint, ports=tuple(ports))
 
 
-def _chosen_before(spec: TaskSpec, endpoint: Endpoint) -> dict[tuple[str, int], int]:
+def _allocated_ports(spec: TaskSpec, endpoint: Endpoint) -> dict[tuple[str, int], int]:
     """Return the previously allocated dynamic ports by protocol and target, except numbers that the spec now requests
     explicitly.
     """
-    asked = {(port.protocol, port.published) for port in spec.ports if port.published}
+    explicit = {(port.protocol, port.published) for port in spec.ports if port.published}
     return {
         (port.protocol, port.target): port.published
         for port in endpoint.ports
         if port.mode is PublishMode.INGRESS
         and DYNAMIC_FIRST <= port.published <= DYNAMIC_LAST
-        and (port.protocol, port.published) not in asked
+        and (port.protocol, port.published) not in explicit
     }
 
 
@@ -104,7 +106,7 @@ def _free_port(port: Port, used: set[tuple[str, int]]) -> int:
     for number in range(DYNAMIC_FIRST, DYNAMIC_LAST + 1):
         if (port.protocol, number) not in used:
             return number
-    raise Unaddressable(NO_PORT, f"no free port between {DYNAMIC_FIRST} and {DYNAMIC_LAST} for target port {port.target}")
+    raise AllocationError(NO_PORT, f"no free port between {DYNAMIC_FIRST} and {DYNAMIC_LAST} for target port {port.target}")
 
 
 def drop_endpoint(draft: Draft, service: Service) -> None:

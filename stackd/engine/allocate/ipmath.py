@@ -18,18 +18,18 @@ from stackd.spec.stack import Pool
 OFFSETS_MAX = 1 << 24
 """Maximum number of addresses allocated from one pool: more than any VXLAN network needs, yet few enough to scan."""
 
-Version = Literal[4, 6]
+IpVersion = Literal[4, 6]
 
 
 @dataclass(frozen=True, slots=True)
-class Range:
+class AddressRange:
     """An inclusive range of IP addresses of one IP version."""
 
-    version: Version
+    version: IpVersion
     first: int
     last: int
 
-    def overlaps(self, other: Range) -> bool:
+    def overlaps(self, other: AddressRange) -> bool:
         return self.version == other.version and self.first <= other.last and other.first <= self.last
 
     def __contains__(self, address: int) -> bool:
@@ -37,14 +37,14 @@ class Range:
 
 
 @dataclass(frozen=True, slots=True)
-class Space:
+class AddressSpace:
     """A parsed address pool: its `subnet`, the `usable` range for tasks and services, and the `gateway`, which is never
     allocated.
     """
 
-    subnet: Range
+    subnet: AddressRange
     prefix: int
-    usable: Range
+    usable: AddressRange
     gateway: int
 
     @property
@@ -52,19 +52,19 @@ class Space:
         """Return the number of addresses that can be allocated from the pool."""
         return self.usable.last - self.usable.first + 1 - (self.gateway in self.usable)
 
-    def text(self, address: int) -> str:
+    def format_address(self, address: int) -> str:
         """Format an address of this pool in CIDR notation."""
         return f"{_address(self.subnet.version, address)}/{self.prefix}"
 
 
-def subnet_range(text: str) -> Range:
+def subnet_range(text: str) -> AddressRange:
     """Return the address range of a subnet in CIDR notation. Raises ValueError if it is invalid."""
     network = ipaddress.ip_network(text, strict=False)
-    return Range(4 if network.version == 4 else 6, int(network.network_address), int(network.broadcast_address))
+    return AddressRange(4 if network.version == 4 else 6, int(network.network_address), int(network.broadcast_address))
 
 
 @functools.lru_cache(maxsize=8192)  # a network has one or two pools, and they are parsed for every allocated address
-def space_of(pool: Pool) -> Space:
+def address_space(pool: Pool) -> AddressSpace:
     """Parse a pool that has a subnet. Raises ValueError if its subnet, range and gateway are inconsistent.
 
     The usable addresses exclude the network address, the IPv4 broadcast address and the gateway. The gateway defaults to the
@@ -72,47 +72,47 @@ def space_of(pool: Pool) -> Space:
     """
     subnet = subnet_range(pool.subnet)
     prefix = int(pool.subnet.partition("/")[2] or (32 if subnet.version == 4 else 128))
-    usable = Range(subnet.version, subnet.first + 1, subnet.last - (subnet.version == 4))
+    usable = AddressRange(subnet.version, subnet.first + 1, subnet.last - (subnet.version == 4))
     gateway = _inside(pool.gateway, subnet, "gateway") if pool.gateway else usable.first
     if pool.ip_range:
         within = subnet_range(pool.ip_range)
         if within.version != subnet.version or within.first not in subnet or within.last not in subnet:
             raise ValueError(f"IP range {pool.ip_range} is outside the subnet {pool.subnet}")
-        usable = Range(subnet.version, max(usable.first, within.first), min(usable.last, within.last))
-    usable = Range(subnet.version, usable.first, min(usable.last, usable.first + OFFSETS_MAX - 1))
+        usable = AddressRange(subnet.version, max(usable.first, within.first), min(usable.last, within.last))
+    usable = AddressRange(subnet.version, usable.first, min(usable.last, usable.first + OFFSETS_MAX - 1))
     if usable.last < usable.first:
         raise ValueError(f"subnet {pool.subnet} has no usable addresses")
-    return Space(subnet, prefix, usable, gateway)
+    return AddressSpace(subnet, prefix, usable, gateway)
 
 
-def _inside(text: str, subnet: Range, what: str) -> int:
+def _inside(text: str, subnet: AddressRange, what: str) -> int:
     address = ipaddress.ip_address(text)
     if address.version != subnet.version or int(address) not in subnet:
         raise ValueError(f"{what} {text} is outside its subnet")
     return int(address)
 
 
-def address_number(text: str) -> tuple[Version, int]:
+def address_number(text: str) -> tuple[IpVersion, int]:
     """Parse an IP address, with or without a prefix length, into its version and integer value. Raises ValueError."""
     address = ipaddress.ip_address(text.partition("/")[0])
     return (4 if address.version == 4 else 6), int(address)
 
 
-def _address(version: Version, number: int) -> str:
+def _address(version: IpVersion, number: int) -> str:
     if version == 4:
         return f"{number >> 24}.{number >> 16 & 255}.{number >> 8 & 255}.{number & 255}"
     return str(ipaddress.IPv6Address(number))
 
 
-class TakenRanges:
+class UsedRanges:
     """A set of used address ranges that can find the first free subnet. Added ranges may touch or overlap."""
 
-    def __init__(self, taken: Iterable[Range]) -> None:
-        self._by_version: dict[Version, list[tuple[int, int]]] = {4: [], 6: []}
+    def __init__(self, taken: Iterable[AddressRange]) -> None:
+        self._by_version: dict[IpVersion, list[tuple[int, int]]] = {4: [], 6: []}
         for one in taken:
             self.add(one)
 
-    def add(self, taken: Range) -> None:
+    def add(self, taken: AddressRange) -> None:
         """Mark an address range as used, merging it with adjacent and overlapping ranges."""
         ranges = self._by_version[taken.version]
         first, last = taken.first, taken.last
@@ -125,22 +125,22 @@ class TakenRanges:
             end += 1
         ranges[start:end] = [(first, last)]
 
-    def overlapping(self, wanted: Range) -> bool:
+    def overlapping(self, wanted: AddressRange) -> bool:
         return self._blocking(wanted) is not None
 
-    def first_free(self, pool: Range, prefix: int) -> str | None:
+    def first_free(self, pool: AddressRange, prefix: int) -> str | None:
         """Return the first unused subnet of length `prefix` in `pool`, or None."""
         bits = 32 if pool.version == 4 else 128
         size = 1 << (bits - prefix)
         start = -(-pool.first // size) * size
         while start + size - 1 <= pool.last:
-            blocking = self._blocking(Range(pool.version, start, start + size - 1))
+            blocking = self._blocking(AddressRange(pool.version, start, start + size - 1))
             if blocking is None:
                 return f"{_address(pool.version, start)}/{prefix}"
             start = -(-(blocking + 1) // size) * size
         return None
 
-    def _blocking(self, wanted: Range) -> int | None:
+    def _blocking(self, wanted: AddressRange) -> int | None:
         """Return the last address of a used range that overlaps `wanted`, or None."""
         ranges = self._by_version[wanted.version]
         at = bisect_left(ranges, (wanted.last + 1, 0))

@@ -10,8 +10,8 @@ import hashlib
 
 import msgspec
 
-from stackd.engine.allocate.ipmath import Range, TakenRanges, address_number, space_of, subnet_range
-from stackd.engine.state.addresses import doorways_held, texts
+from stackd.engine.allocate.ipmath import AddressRange, UsedRanges, address_number, address_space, subnet_range
+from stackd.engine.state.addresses import addresses_of, proxy_attachments
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Cluster, Network
 from stackd.engine.state.status import NetworkStatus
@@ -35,24 +35,24 @@ TAKEN = "allocate.subnet.taken"
 class _Unavailable(Exception):
     """Raised when a network's subnet or VXLAN ID cannot be allocated."""
 
-    def __init__(self, code: str, sentence: str) -> None:
-        super().__init__(sentence)
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(message)
         self.code = code
-        self.sentence = sentence
+        self.message = message
 
 
-def is_addressed(spec: NetworkSpec) -> bool:
+def has_managed_addresses(spec: NetworkSpec) -> bool:
     """Return True if stackd manages the IP addresses of a network with this spec."""
     return spec.driver not in NODE_LOCAL and spec.ipam_driver in ("", "default")
 
 
-def unallocated(network: Network) -> NetworkStatus:
+def initial_status(network: Network) -> NetworkStatus:
     """Return the initial status of a new network, before allocation."""
-    reason = PENDING if is_addressed(network.spec) else ""
+    reason = PENDING if has_managed_addresses(network.spec) else ""
     return NetworkStatus(id=network.id, name=network.name, reason=reason)
 
 
-def provide(draft: Draft) -> bool:
+def allocate_subnets(draft: Draft) -> bool:
     """Allocate subnets to the networks that have none, oldest first. Return True if any allocation succeeded."""
     waiting = [
         (network.created_at, network.name, status)
@@ -61,45 +61,45 @@ def provide(draft: Draft) -> bool:
     ]
     if not waiting:
         return False
-    taken, vnis = _taken(draft), {status.vni for status in draft.network_statuses.values() if status.vni}
+    taken, vnis = _used_ranges(draft), {status.vni for status in draft.network_statuses.values() if status.vni}
     provided = False
     for _, name, status in sorted(waiting, key=lambda item: item[:2]):
         network = draft.networks.get(name)
         if network is not None:
-            provided = _provide(draft, network, status, taken, vnis) or provided
+            provided = _allocate_network(draft, network, status, taken, vnis) or provided
     return provided
 
 
-def _taken(draft: Draft) -> TakenRanges:
+def _used_ranges(draft: Draft) -> UsedRanges:
     """Return the ranges that a new subnet must not overlap: allocated subnets and the nodes' own addresses."""
-    ranges = [space_of(pool).subnet for status in draft.network_statuses.values() for pool in status.pools]
+    ranges = [address_space(pool).subnet for status in draft.network_statuses.values() for pool in status.pools]
     for node in draft.node_statuses.values():
         try:
             version, number = address_number(node.address)
         except ValueError:
             continue  # the node has no address, or a host name instead of an IP address
-        ranges.append(Range(version, number, number))
-    return TakenRanges(ranges)
+        ranges.append(AddressRange(version, number, number))
+    return UsedRanges(ranges)
 
 
-def _provide(draft: Draft, network: Network, status: NetworkStatus, taken: TakenRanges, vnis: set[int]) -> bool:
+def _allocate_network(draft: Draft, network: Network, status: NetworkStatus, taken: UsedRanges, vnis: set[int]) -> bool:
     try:
         pools = _pools(draft, network.spec, taken)
         vni = _vni(network.spec, vnis) if network.spec.driver == OVERLAY else 0
     except _Unavailable as error:
         if status.reason != error.code:
-            draft.event("network.unallocated", network.name, error.sentence, stack=network.stack)
-        draft.put(msgspec.structs.replace(status, reason=error.code, error=error.sentence))
+            draft.event("network.unallocated", network.name, error.message, stack=network.stack)
+        draft.put(msgspec.structs.replace(status, reason=error.code, error=error.message))
         return False
     for pool in pools:
-        taken.add(space_of(pool).subnet)
+        taken.add(address_space(pool).subnet)
     vnis.add(vni)
     cursors = (0,) * len(pools)
     draft.put(msgspec.structs.replace(status, pools=pools, vni=vni, cursors=cursors, reason="", error=""))
     return True
 
 
-def _pools(view: View, spec: NetworkSpec, taken: TakenRanges) -> tuple[Pool, ...]:
+def _pools(view: View, spec: NetworkSpec, taken: UsedRanges) -> tuple[Pool, ...]:
     """Return a network's address pools with the subnet and gateway filled in."""
     wanted = list(spec.pools)
     versions = {subnet_range(pool.subnet).version for pool in wanted if pool.subnet}
@@ -111,29 +111,29 @@ def _pools(view: View, spec: NetworkSpec, taken: TakenRanges) -> tuple[Pool, ...
     return tuple(pools)
 
 
-def _pool(view: View, wanted: Pool, taken: TakenRanges) -> Pool:
+def _pool(view: View, wanted: Pool, taken: UsedRanges) -> Pool:
     if not wanted.subnet:
         return _complete(msgspec.structs.replace(wanted, subnet=_free_v4(view, taken)))
     if taken.overlapping(subnet_range(wanted.subnet)):
-        raise _Unavailable(TAKEN, f"subnet {wanted.subnet} overlaps with {_overlapped(view, wanted.subnet)}")
+        raise _Unavailable(TAKEN, f"subnet {wanted.subnet} overlaps with {_describe_overlap(view, wanted.subnet)}")
     return _complete(wanted)
 
 
 def _complete(pool: Pool) -> Pool:
-    space = space_of(pool)
-    return msgspec.structs.replace(pool, gateway=pool.gateway or space.text(space.gateway).partition("/")[0])
+    space = address_space(pool)
+    return msgspec.structs.replace(pool, gateway=pool.gateway or space.format_address(space.gateway).partition("/")[0])
 
 
-def _overlapped(view: View, subnet: str) -> str:
+def _describe_overlap(view: View, subnet: str) -> str:
     """Describe the network or node address that a subnet overlaps, for an error message."""
     wanted = subnet_range(subnet)
     for status in view.network_statuses.values():
-        if any(space_of(pool).subnet.overlaps(wanted) for pool in status.pools):
+        if any(address_space(pool).subnet.overlaps(wanted) for pool in status.pools):
             return f'network "{status.name}"' + (", whose tasks are still stopping" if status.removed else "")
     return "the address of a node"
 
 
-def _free_v4(view: View, taken: TakenRanges) -> str:
+def _free_v4(view: View, taken: UsedRanges) -> str:
     cluster = view.cluster or Cluster(id="", created_at=view.now)
     for text in cluster.address_pools:
         pool = subnet_range(text)
@@ -143,12 +143,12 @@ def _free_v4(view: View, taken: TakenRanges) -> str:
     raise _Unavailable(EXHAUSTED, f"no free /{cluster.subnet_bits} subnet in {pools}")
 
 
-def _free_v6(view: View, taken: TakenRanges) -> str:
+def _free_v6(view: View, taken: UsedRanges) -> str:
     """Return a free IPv6 unique local subnet (RFC 4193), whose 40-bit global ID is derived from the cluster ID."""
     name = view.cluster.id if view.cluster is not None else ""
     unique = int.from_bytes(hashlib.sha256(name.encode()).digest()[:5], "big")
     first = (0xFD << 120) | (unique << 80)
-    subnet = taken.first_free(Range(6, first, first + (1 << 80) - 1), V6_PREFIX)
+    subnet = taken.first_free(AddressRange(6, first, first + (1 << 80) - 1), V6_PREFIX)
     if subnet is None:
         raise _Unavailable(EXHAUSTED, "no free IPv6 subnet")
     return subnet
@@ -156,11 +156,11 @@ def _free_v6(view: View, taken: TakenRanges) -> str:
 
 def _vni(spec: NetworkSpec, used: set[int]) -> int:
     """Return the VXLAN ID that the network requests, or else the next ID after the highest one in use."""
-    asked = dict(spec.driver_options).get(_VXLAN_OPTION, "").partition(",")[0].strip()
-    if asked:
-        if not asked.isdecimal() or int(asked) in used:
-            raise _Unavailable(TAKEN, f"VXLAN ID {asked} is in use by another network")
-        return int(asked)
+    requested = dict(spec.driver_options).get(_VXLAN_OPTION, "").partition(",")[0].strip()
+    if requested:
+        if not requested.isdecimal() or int(requested) in used:
+            raise _Unavailable(TAKEN, f"VXLAN ID {requested} is in use by another network")
+        return int(requested)
     following = max(used, default=VXLAN_FIRST - 1) + 1
     if following <= VXLAN_LAST:
         return following
@@ -174,13 +174,13 @@ def _is_used(view: View, status: NetworkStatus) -> bool:
     """Return True if a task or service has an address on the network. Proxy endpoints only serve those, so they do not
     count.
     """
-    of_entries = sum(len(tuple(texts(attachment))) for attachment in doorways_held(status))
-    return view.ledger.addresses.population(status.id) > of_entries
+    proxy_addresses = sum(len(tuple(addresses_of(attachment))) for attachment in proxy_attachments(status))
+    return view.ledger.addresses.count_in_use(status.id) > proxy_addresses
 
 
-def release(draft: Draft) -> bool:
+def release_subnets(draft: Draft) -> bool:
     """Free the subnets of removed networks that have no addresses in use. Return True if any was freed."""
-    empty = [status for status in draft.leaving_networks() if not _is_used(draft, status)]
+    empty = [status for status in draft.removed_networks() if not _is_used(draft, status)]
     for status in empty:
         draft.delete(NetworkStatus, status.id)
     return bool(empty)

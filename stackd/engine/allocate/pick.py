@@ -13,28 +13,28 @@ from types import MappingProxyType
 import msgspec
 
 from stackd.base.ids import NetworkId
-from stackd.engine.allocate.ipmath import Space, Version, address_number, space_of
-from stackd.engine.state.addresses import Attachments, texts
+from stackd.engine.allocate.ipmath import AddressSpace, IpVersion, address_number, address_space
+from stackd.engine.state.addresses import Attachments, addresses_of
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.values import Attachment
 
-CROWDED_PERCENT = 80
+USAGE_WARNING_PERCENT = 80
 """Address usage, in percent, that triggers a warning. The warning is re-armed when usage falls below three quarters of this."""
 
-_VERSIONS: tuple[Version, ...] = (4, 6)
+_VERSIONS: tuple[IpVersion, ...] = (4, 6)
 
 NO_ADDRESS = "allocate.address.exhausted"
 ADDRESS_TAKEN = "allocate.address.taken"
 
 
-class Unaddressable(Exception):
+class AllocationError(Exception):
     """Raised when an address or port cannot be allocated. `code` and `message` give the reason."""
 
-    def __init__(self, code: str, sentence: str) -> None:
-        super().__init__(sentence)
+    def __init__(self, code: str, message: str) -> None:
+        super().__init__(message)
         self.code = code
-        self.sentence = sentence
+        self.message = message
 
 
 @dataclass(slots=True)
@@ -46,14 +46,14 @@ class _Cursors:
     """
 
     status: NetworkStatus
-    spaces: tuple[Space, ...]
+    spaces: tuple[AddressSpace, ...]
     offsets: list[int]
     warned: bool
-    full_at: dict[Version, int] = field(default_factory=dict)
+    full_at: dict[IpVersion, int] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
-class Picker:
+class AddressAllocator:
     """Allocates IP addresses during one decision. `finish` stores the allocation position of each network."""
 
     draft: Draft
@@ -70,13 +70,13 @@ class Picker:
         before = [(cursors, cursors.offsets.copy()) for cursors in map(self._cursors, networks)]
         try:
             return tuple(self._attachment(cursors, requested.get(cursors.status.name, ())) for cursors, _ in before)
-        except Unaddressable:
+        except AllocationError:
             for cursors, offsets in before:
                 cursors.offsets[:] = offsets
             raise
 
     def _attachment(self, cursors: _Cursors, requested: tuple[str, ...]) -> Attachment:
-        by_version: dict[Version, str] = {}
+        by_version: dict[IpVersion, str] = {}
         for version in _VERSIONS:
             if any(space.subnet.version == version for space in cursors.spaces):
                 by_version[version] = self._requested(cursors, version, requested) or self._next(cursors, version)
@@ -85,28 +85,28 @@ class Picker:
     def _cursors(self, status: NetworkStatus) -> _Cursors:
         found = self._networks.get(status.id)
         if found is None:
-            spaces = tuple(space_of(pool) for pool in status.pools)
+            spaces = tuple(address_space(pool) for pool in status.pools)
             found = self._networks[status.id] = _Cursors(status, spaces, list(status.cursors), warned=status.crowded)
-            found.warned = found.warned and self._is_crowded(found)  # usage may have dropped since the warning
+            found.warned = found.warned and self._is_nearly_full(found)  # usage may have dropped since the warning
         return found
 
-    def _requested(self, cursors: _Cursors, version: Version, requested: tuple[str, ...]) -> str:
+    def _requested(self, cursors: _Cursors, version: IpVersion, requested: tuple[str, ...]) -> str:
         """Return the requested static address of this IP version, or "" if there is none."""
         for text in requested:
-            asked, number = address_number(text)
-            if asked != version:
+            requested_version, number = address_number(text)
+            if requested_version != version:
                 continue
             space = next((one for one in cursors.spaces if one.subnet.version == version and number in one.subnet), None)
             if space is None or number == space.gateway:
-                raise Unaddressable(ADDRESS_TAKEN, f'address {text} is not assignable in network "{cursors.status.name}"')
-            if not self.draft.ledger.addresses.is_free(cursors.status.id, space.text(number)):
-                raise Unaddressable(ADDRESS_TAKEN, f'address {text} in network "{cursors.status.name}" is in use')
-            return space.text(number)
+                raise AllocationError(ADDRESS_TAKEN, f'address {text} is not assignable in network "{cursors.status.name}"')
+            if not self.draft.ledger.addresses.is_free(cursors.status.id, space.format_address(number)):
+                raise AllocationError(ADDRESS_TAKEN, f'address {text} in network "{cursors.status.name}" is in use')
+            return space.format_address(number)
         return ""
 
-    def _next(self, cursors: _Cursors, version: Version) -> str:
+    def _next(self, cursors: _Cursors, version: IpVersion) -> str:
         """Return the next free address after the most recently allocated one, trying each pool in order."""
-        status, used = cursors.status, self.draft.ledger.addresses.population(cursors.status.id)
+        status, used = cursors.status, self.draft.ledger.addresses.count_in_use(cursors.status.id)
         for at, space in enumerate(cursors.spaces):
             if space.subnet.version != version or used >= cursors.full_at.get(version, used + 1):
                 continue
@@ -114,12 +114,14 @@ class Picker:
             for step in range(1, size + 1):
                 offset = (cursors.offsets[at] + step) % size
                 number = space.usable.first + offset
-                if number != space.gateway and self.draft.ledger.addresses.is_free(status.id, text := space.text(number)):
+                if number != space.gateway and self.draft.ledger.addresses.is_free(
+                    status.id, text := space.format_address(number)
+                ):
                     cursors.offsets[at] = offset
                     return text
         cursors.full_at[version] = used
         subnets = ", ".join(pool.subnet for pool in status.pools)
-        raise Unaddressable(NO_ADDRESS, f'no free address in network "{status.name}" ({subnets})')
+        raise AllocationError(NO_ADDRESS, f'no free address in network "{status.name}" ({subnets})')
 
     def finish(self) -> None:
         """Store each network's allocation position, and warn once when a network is running out of addresses."""
@@ -127,18 +129,21 @@ class Picker:
             present = self.draft.network_statuses.get(cursors.status.id)
             if present is None:
                 continue
-            crowded = self._is_crowded(cursors)
+            crowded = self._is_nearly_full(cursors)
             if crowded and not cursors.warned:
                 self._warn(cursors)
             self.draft.put(msgspec.structs.replace(present, cursors=tuple(cursors.offsets), crowded=crowded))
 
-    def _is_crowded(self, cursors: _Cursors) -> bool:
+    def _is_nearly_full(self, cursors: _Cursors) -> bool:
         """Return True if address usage is above the warning threshold, which is lower once the warning has been emitted."""
-        used, threshold = self.draft.ledger.addresses.population(cursors.status.id), CROWDED_PERCENT * _capacity(cursors)
+        used, threshold = (
+            self.draft.ledger.addresses.count_in_use(cursors.status.id),
+            USAGE_WARNING_PERCENT * _capacity(cursors),
+        )
         return 100 * used >= (threshold * 3 // 4 if cursors.warned else threshold)
 
     def _warn(self, cursors: _Cursors) -> None:
-        used, capacity = self.draft.ledger.addresses.population(cursors.status.id), _capacity(cursors)
+        used, capacity = self.draft.ledger.addresses.count_in_use(cursors.status.id), _capacity(cursors)
         network = self.draft.networks.get(cursors.status.name)
         self.draft.event(
             "network.crowded",
@@ -161,7 +166,7 @@ def _capacity(cursors: _Cursors) -> int:
     return min(present) * len(present)
 
 
-def lacks(attachments: Attachments, networks: list[NetworkStatus]) -> list[NetworkStatus]:
+def networks_without_address(attachments: Attachments, networks: list[NetworkStatus]) -> list[NetworkStatus]:
     """Return the networks on which `attachments` has no address yet."""
-    have = {one.network for one in attachments if any(texts(one))}
+    have = {one.network for one in attachments if any(addresses_of(one))}
     return [status for status in networks if status.id not in have]

@@ -13,9 +13,9 @@ from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.check.allocation import check_allocation, check_placements
 from stackd.engine.check.services import check_services
 from stackd.engine.schedule.nodes import shared_listeners
-from stackd.engine.slots.move import is_mover
-from stackd.engine.slots.rollout import config_of
-from stackd.engine.slots.slots import Wanted, is_live, slots_of, takes_tasks, why_leaving
+from stackd.engine.slots.move import is_move_replacement
+from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.slots.slots import DesiredSpec, accepts_tasks, is_live, slots_of, task_eviction_reason
 from stackd.engine.state.ledger import UNUSED, Listener, Usage, charge_of, listeners
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState
@@ -77,8 +77,8 @@ def _check_slots(view: View) -> Iterator[str]:
         for key, slot in slots_of(view, service).items():
             free = [task for task in slot.live if not slot.is_held(task) and task.desired is not TaskState.READY]
             rollout = view.rollouts.get(service.id)
-            updates = rollout is not None or config_of(service, rollout).order is UpdateOrder.START_FIRST
-            moves = any(is_mover(task) for task in slot.live)
+            updates = rollout is not None or update_config_of(service, rollout).order is UpdateOrder.START_FIRST
+            moves = any(is_move_replacement(task) for task in slot.live)
             if len(free) > 1 + updates + moves:
                 yield f"slot {key} of {service.name} has {len(free)} tasks that should run"
 
@@ -119,7 +119,7 @@ def check_transition(old: View, new: View) -> list[str]:
     return [
         *_check_monotonic(old, new),
         *_check_assignments(old, new),
-        *_check_floor(old, new),
+        *_check_parallelism(old, new),
         *check_placements(old, new),
         *check_services(old, new),
     ]
@@ -158,7 +158,7 @@ def _check_assignments(old: View, new: View) -> Iterator[str]:
             yield f"task {task.id} was assigned to node {task.node_id}, which is set to {node.availability}"
 
 
-def _check_floor(old: View, new: View) -> Iterator[str]:
+def _check_parallelism(old: View, new: View) -> Iterator[str]:
     """Check that an update takes down at most `parallelism` slots at once.
 
     Tasks stopped for other reasons (scaling, eviction, removal, a frozen service) do not count.
@@ -167,7 +167,7 @@ def _check_floor(old: View, new: View) -> Iterator[str]:
         taken = _slots_taken_down(old, new, service)
         if not taken:
             continue
-        config = config_of(service, new.rollouts.get(service.id))
+        config = update_config_of(service, new.rollouts.get(service.id))
         width = config.parallelism or len(slots_of(new, service))
         moving = _slots_in_transition(new, service)
         if moving > width:
@@ -191,7 +191,7 @@ def _was_replaced(old: View, new: View, task: Task) -> bool:
     before = old.tasks.get(task.id)
     if before is None or not is_live(before) or task.desired is not TaskState.SHUTDOWN:
         return False
-    return not why_leaving(new, task) and new.status_of(task.id).state is TaskState.RUNNING
+    return not task_eviction_reason(new, task) and new.status_of(task.id).state is TaskState.RUNNING
 
 
 def _slots_in_transition(view: View, service: Service) -> int:
@@ -200,11 +200,11 @@ def _slots_in_transition(view: View, service: Service) -> int:
     A task of a superseded update counts only once it is starting. Slots whose node accepts no more tasks are ignored.
     """
     moving: set[tuple[int, NodeId]] = set()
-    wanted = Wanted(view, service)
+    wanted = DesiredSpec(view, service)
     for key, slot in slots_of(view, service).items():
-        for task in slot.live if takes_tasks(view, service, wanted.spec, key) else ():
+        for task in slot.live if accepts_tasks(view, service, wanted.spec, key) else ():
             state = view.status_of(task.id).state
-            let_go = task.replaces and not slot.is_held(task) and state < TaskState.RUNNING
-            if let_go and (wanted.is_clean(task) or state >= TaskState.STARTING):
+            released = task.replaces and not slot.is_held(task) and state < TaskState.RUNNING
+            if released and (wanted.is_up_to_date(task) or state >= TaskState.STARTING):
                 moving.add(key)
     return len(moving)

@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from stackd.base.ids import NetworkId, NodeId
-from stackd.engine.allocate.ipmath import Range, address_number, space_of
-from stackd.engine.schedule.accounts import shared_with_predecessor, takes_over
-from stackd.engine.state.addresses import Attachments, attachments_held, doorways_held, texts
+from stackd.engine.allocate.ipmath import AddressRange, address_number, address_space
+from stackd.engine.schedule.accounts import replaces_in_place, shared_with_predecessor
+from stackd.engine.state.addresses import Attachments, addresses_of, attachments_held, proxy_attachments
 from stackd.engine.state.model import Task
 from stackd.engine.state.resources import NOTHING, minus
 from stackd.engine.state.taskstate import TaskState
@@ -21,7 +21,7 @@ def check_allocation(view: View) -> Iterator[str]:
     yield from _check_addresses(view)
     yield from _check_subnets(view)
     yield from _check_ports(view)
-    yield from _check_names(view)
+    yield from _check_named_resources(view)
 
 
 def _check_addresses(view: View) -> Iterator[str]:
@@ -29,7 +29,7 @@ def _check_addresses(view: View) -> Iterator[str]:
     held: Counter[tuple[str, str]] = Counter()
     for attachments in _held(view):
         for one in attachments:
-            held.update((one.network, text) for text in texts(one))
+            held.update((one.network, text) for text in addresses_of(one))
     for (network_id, text), count in held.items():
         status = view.network_statuses.get(network_id)
         if view.ledger.addresses.uses(NetworkId(network_id), text) != count:
@@ -40,12 +40,12 @@ def _check_addresses(view: View) -> Iterator[str]:
             yield f"address {text} is allocated in the missing network {network_id}"
             continue
         version, number = address_number(text)
-        spaces = [space for space in map(space_of, status.pools) if space.subnet.version == version]
+        spaces = [space for space in map(address_space, status.pools) if space.subnet.version == version]
         if not any(number in space.subnet and number != space.gateway for space in spaces):
             yield f'address {text} is outside network "{status.name}"'
     counts = Counter(network_id for network_id, _ in held.elements())
     for status in view.network_statuses.values():
-        if view.ledger.addresses.population(status.id) != counts[status.id]:
+        if view.ledger.addresses.count_in_use(status.id) != counts[status.id]:
             yield f'the address index has a wrong total for network "{status.name}"'
 
 
@@ -53,15 +53,15 @@ def _held(view: View) -> Iterator[Attachments]:
     yield from (attachments_held(task, view.statuses.get(task.id)) for task in view.tasks.values())
     yield from (endpoint.virtual for endpoint in view.endpoints.values())
     yield from (guest.attachments for guest in view.guests.values())
-    yield from (doorways_held(status) for status in view.network_statuses.values())
+    yield from (proxy_attachments(status) for status in view.network_statuses.values())
 
 
 def _check_subnets(view: View) -> Iterator[str]:
     """Check that no two networks share a subnet or a VXLAN ID."""
-    subnets: list[tuple[Range, str]] = []
+    subnets: list[tuple[AddressRange, str]] = []
     for status in view.network_statuses.values():
         for pool in status.pools:
-            subnet = space_of(pool).subnet
+            subnet = address_space(pool).subnet
             for other, name in subnets:
                 if subnet.overlaps(other):
                     yield f'the subnet {pool.subnet} of network "{status.name}" overlaps with one of network "{name}"'
@@ -86,7 +86,7 @@ def _check_ports(view: View) -> Iterator[str]:
     yield from (f"{count} services publish port {port}/{protocol}" for (protocol, port), count in ports.items() if count > 1)
 
 
-def _check_names(view: View) -> Iterator[str]:
+def _check_named_resources(view: View) -> Iterator[str]:
     """Check that no named generic resource is used by two starting or running tasks on a node."""
     used: Counter[tuple[NodeId, str, str]] = Counter()
     for task in view.tasks.values():
@@ -104,11 +104,11 @@ def check_placements(old: View, new: View) -> Iterator[str]:
         if old.status_of(task.id).state < TaskState.ASSIGNED <= new.status_of(task.id).state <= TaskState.RUNNING:
             placed.setdefault(task.node_id, []).append(task)
     for node_id, tasks in placed.items():
-        yield from _check_room(new, node_id, tasks)
-        yield from _check_crowding(new, node_id, tasks)
+        yield from _check_capacity(new, node_id, tasks)
+        yield from _check_max_per_node(new, node_id, tasks)
 
 
-def _check_room(new: View, node_id: NodeId, placed: list[Task]) -> Iterator[str]:
+def _check_capacity(new: View, node_id: NodeId, placed: list[Task]) -> Iterator[str]:
     """Check that newly scheduled tasks do not overcommit a node's CPU or memory.
 
     A node may already be overcommitted, because it shrank or an unstarted replacement is stopping beside its predecessor. Then
@@ -138,7 +138,7 @@ def _in_use(view: View, node_id: NodeId, but: Sequence[Task] = ()) -> Resources:
     return total
 
 
-def _check_crowding(new: View, node_id: NodeId, placed: list[Task]) -> Iterator[str]:
+def _check_max_per_node(new: View, node_id: NodeId, placed: list[Task]) -> Iterator[str]:
     """Check the limit on replicas per node. If tasks of several specs were scheduled, the highest limit applies."""
     for service_id in {task.service_id for task in placed}:
         service = new.services.get(service_id)
@@ -146,7 +146,9 @@ def _check_crowding(new: View, node_id: NodeId, placed: list[Task]) -> Iterator[
         limits = {spec.placement.max_per_node for spec in specs}
         if service is None or not limits or 0 in limits:
             continue
-        succeeding = sum(task.node_id == node_id and takes_over(new, service, task) for task in new.tasks_in_flux(service_id))
-        count = new.ledger.members(service_id, node_id) - succeeding
+        succeeding = sum(
+            task.node_id == node_id and replaces_in_place(new, service, task) for task in new.transitioning_tasks(service_id)
+        )
+        count = new.ledger.live_tasks(service_id, node_id) - succeeding
         if count > max(limits):
             yield f"node {node_id} has {count} tasks of {service.name}, but the limit is {max(limits)}"

@@ -9,12 +9,12 @@ from collections.abc import Iterator
 
 import msgspec
 
-from stackd.engine.slots.dependencies import has_begun, needed_by, obstacles
-from stackd.engine.slots.move import is_mover
-from stackd.engine.slots.rollout import config_of
+from stackd.engine.slots.dependencies import dependencies_of, has_started, unmet_dependencies
+from stackd.engine.slots.move import is_move_replacement
+from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.slots.runs import runs_of
 from stackd.engine.slots.slots import Slot, is_down, is_live, is_lost, slots_of, spec_of
-from stackd.engine.slots.turns import in_the_way
+from stackd.engine.slots.turns import update_blockers
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability
@@ -30,8 +30,8 @@ def check_services(old: View, new: View) -> Iterator[str]:
         yield from _check_job(old, new, service)
         yield from _check_moves(old, new, service)
         yield from _check_fences(old, new, service)
-        yield from _check_order(old, new, service)
-        yield from _check_turn(old, new, service)
+        yield from _check_startup_order(old, new, service)
+        yield from _check_update_order(old, new, service)
 
 
 def _check_job(old: View, new: View, service: Service) -> Iterator[str]:
@@ -54,16 +54,16 @@ def _check_moves(old: View, new: View, service: Service) -> Iterator[str]:
     if not service.settings.drain_start_first:
         return
     for slot in slots_of(new, service).values():
-        for mover in slot.tasks:
-            left = new.tasks.get(mover.replaces) if is_mover(mover) else None
-            if left is None or not _was_told_to_stop(old, left) or not is_live(mover) or left.spec != service.spec:
+        for replacement in slot.tasks:
+            left = new.tasks.get(replacement.replaces) if is_move_replacement(replacement) else None
+            if left is None or not _was_stopped(old, left) or not is_live(replacement) or left.spec != service.spec:
                 continue
-            in_time = not mover.overlap_until or new.now < mover.overlap_until
+            in_time = not replacement.overlap_until or new.now < replacement.overlap_until
             if in_time and _drains(new, left) and new.status_of(left.id).state is TaskState.RUNNING:
-                yield f"task {left.id} was stopped before its replacement {mover.id} was running"
+                yield f"task {left.id} was stopped before its replacement {replacement.id} was running"
 
 
-def _was_told_to_stop(old: View, task: Task) -> bool:
+def _was_stopped(old: View, task: Task) -> bool:
     before = old.tasks.get(task.id)
     return before is not None and is_live(before) and not is_live(task)
 
@@ -75,42 +75,42 @@ def _drains(view: View, task: Task) -> bool:
 
 def _check_fences(old: View, new: View, service: Service) -> Iterator[str]:
     """Check that no task is started in a slot where a fenced task may still be running."""
-    if config_of(service, new.rollouts.get(service.id)).order is UpdateOrder.START_FIRST:
+    if update_config_of(service, new.rollouts.get(service.id)).order is UpdateOrder.START_FIRST:
         return
     for key, slot in slots_of(new, service).items():
         for task in slot.tasks:
-            if not _was_let_go(old, task):
+            if not _was_released(old, task):
                 continue
-            for other in _that_may_run(new, slot, task):
+            for other in _possibly_running(new, slot, task):
                 yield f"task {task.id} was started in slot {key} of {service.name}, where {other.id} may still run"
 
 
-def _was_let_go(old: View, task: Task) -> bool:
+def _was_released(old: View, task: Task) -> bool:
     before = old.tasks.get(task.id)
     goes = TaskState.READY < task.desired <= TaskState.COMPLETE
     return goes and (before is None or before.desired is TaskState.READY)
 
 
-def _that_may_run(view: View, slot: Slot, task: Task) -> list[Task]:
+def _possibly_running(view: View, slot: Slot, task: Task) -> list[Task]:
     """Return the other fenced tasks of the slot that are not known to have stopped."""
     started = [one for one in slot.tasks if one.id != task.id and view.status_of(one.id).running_at]
     return [one for one in started if one.spec in view.specs and spec_of(view, one.spec).fence and not is_down(view, one)]
 
 
-def _check_order(old: View, new: View, service: Service) -> Iterator[str]:
+def _check_startup_order(old: View, new: View, service: Service) -> Iterator[str]:
     """Check that a service gets its first tasks only when its dependencies are satisfied.
 
     A dependency that is stopped in the same step, for example by a drain, is accepted, because it was running when checked.
     """
     before = old.services.get(service.id)
-    begins = has_begun(new, service) and not (before is not None and has_begun(old, before))
-    needed = [task for other in needed_by(new, service) for task in new.tasks_of_service(other.id)] if begins else []
-    if begins and not any(_was_told_to_stop(old, task) for task in needed):
-        for why in obstacles(new, service):
+    begins = has_started(new, service) and not (before is not None and has_started(old, before))
+    needed = [task for other in dependencies_of(new, service) for task in new.tasks_of_service(other.id)] if begins else []
+    if begins and not any(_was_stopped(old, task) for task in needed):
+        for why in unmet_dependencies(new, service):
             yield f"{service.name} got its first tasks although it {why}"
 
 
-def _check_turn(old: View, new: View, service: Service) -> Iterator[str]:
+def _check_update_order(old: View, new: View, service: Service) -> Iterator[str]:
     """Check that a pending service version is applied only when no dependency blocks it."""
     before = old.services.get(service.id)
     version = before.next if before is not None else None
@@ -118,5 +118,5 @@ def _check_turn(old: View, new: View, service: Service) -> Iterator[str]:
         return
     if (service.spec, service.spec_version) != (version.spec, version.spec_version):
         return  # the pending version was cancelled or superseded
-    for hurdle in in_the_way(new, msgspec.structs.replace(service, next=version)):
-        yield f"{service.name} was updated although it {hurdle.why}"
+    for blocker in update_blockers(new, msgspec.structs.replace(service, next=version)):
+        yield f"{service.name} was updated although it {blocker.why}"

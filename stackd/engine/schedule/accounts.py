@@ -15,9 +15,9 @@ from collections.abc import Iterator
 
 from stackd.base.ids import NodeId, ServiceId, SpecDigest
 from stackd.base.time import MINUTE, Duration, Instant
-from stackd.engine.schedule.nodes import Addresses, Discount, NodeInfo, shared_addresses
+from stackd.engine.schedule.nodes import BindAddresses, NodeInfo, ReusableResources, shared_addresses
 from stackd.engine.schedule.spread import Candidate, candidate
-from stackd.engine.slots.rollout import config_of
+from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.state.ledger import Listener, Usage
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.resources import NOTHING, minus, overlap, unreserved
@@ -28,18 +28,18 @@ FAILURE_WINDOW = Duration(5 * MINUTE)
 """Time for which a task failure lowers a node's rank (semantics 12.6)."""
 
 
-class Accounts:
+class NodeSet:
     """Lazily built NodeInfo objects for scheduling one task group at a time. Call `start_group` before each group."""
 
     def __init__(self, view: View) -> None:
         self._view = view
         self._seen: dict[NodeId, NodeInfo] = {}
         self._service_id = ServiceId("")
-        self._sharable: Addresses = {}
+        self._sharable: BindAddresses = {}
         self._members: Counter[str] = Counter()
         self._failures: Counter[NodeId] = Counter()
 
-    def count_for(self, service: Service, digest: SpecDigest) -> None:
+    def start_group(self, service: Service, digest: SpecDigest) -> None:
         """Reset the counts for a new task group: the active tasks of its service and the recent failures of its spec."""
         view, failures = self._view, self._view.ledger.failures
         since = Instant(view.now - FAILURE_WINDOW)
@@ -47,14 +47,16 @@ class Accounts:
         row = view.specs.get(digest)
         self._service_id, self._sharable = service.id, shared_addresses(row.spec) if row is not None else {}
         self._failures = Counter({NodeId(one): failures.since(digest, NodeId(one), since) for one in failures.nodes_of(digest)})
-        self._members = Counter(dict(view.ledger.members_of(service.id)))
-        self._members.subtract(task.node_id for task in view.tasks_in_flux(service.id) if takes_over(view, service, task))
+        self._members = Counter(dict(view.ledger.live_tasks_by_node(service.id)))
+        self._members.subtract(
+            task.node_id for task in view.transitioning_tasks(service.id) if replaces_in_place(view, service, task)
+        )
 
     # The NodeProvider interface, used by `place`.
 
     def get(self, node_id: NodeId) -> NodeInfo | None:
         """Return the NodeInfo of a node, or None if the node is unknown."""
-        info = self._seen.get(node_id) or self._open_account(node_id)
+        info = self._seen.get(node_id) or self._build_node_info(node_id)
         if info is not None:
             self._seen[node_id] = info
         return info
@@ -84,14 +86,14 @@ class Accounts:
             there = (node_id for node_id, count in members.items() if count == level)
             yield from sorted(((0, level, ledger.usage(node_id).live), node_id) for node_id in there)
 
-    def _open_account(self, node_id: NodeId) -> NodeInfo | None:
+    def _build_node_info(self, node_id: NodeId) -> NodeInfo | None:
         view = self._view
         node, status = view.nodes.get(node_id), view.node_statuses.get(node_id)
         if node is None or status is None:
             return None
         used = view.ledger.usage(node_id)
         reserved = used.reserved
-        for task in view.succeeding_on(node_id):
+        for task in view.replacement_tasks_on(node_id):
             reserved = minus(reserved, shared_with_predecessor(view, task) or NOTHING)
         members = self._members[node_id]
         return NodeInfo(
@@ -123,7 +125,7 @@ class Accounts:
         return {port for port in wanted if sharing[port] == used.ports[port]}
 
 
-def discount_of(view: View, service: Service, task: Task) -> Discount | None:
+def reusable_resources(view: View, service: Service, task: Task) -> ReusableResources | None:
     """Return the resources and ports of the task's predecessor, which the task can reuse because it starts after that one
     stops.
     """
@@ -131,7 +133,7 @@ def discount_of(view: View, service: Service, task: Task) -> Discount | None:
     held = view.ledger.charge(predecessor.id) if predecessor is not None else None
     if held is None:
         return None
-    return Discount(node_id=held.node_id, resources=held.reserved, ports=held.ports, counted=held.live)
+    return ReusableResources(node_id=held.node_id, resources=held.reserved, ports=held.ports, counted=held.live)
 
 
 def _predecessor(view: View, service: Service, task: Task) -> Task | None:
@@ -139,7 +141,7 @@ def _predecessor(view: View, service: Service, task: Task) -> Task | None:
         return view.tasks.get(task.gate.after)
     if not task.replaces:
         return None
-    order = task.order or config_of(service, view.rollouts.get(service.id)).order
+    order = task.order or update_config_of(service, view.rollouts.get(service.id)).order
     return None if order is UpdateOrder.START_FIRST else view.tasks.get(task.replaces)
 
 
@@ -156,7 +158,7 @@ def shared_with_predecessor(view: View, task: Task) -> Resources | None:
     return overlap(own.reserved, held.reserved)
 
 
-def takes_over(view: View, service: Service, task: Task) -> bool:
+def replaces_in_place(view: View, service: Service, task: Task) -> bool:
     """Return True if the task is prepared on the same node as the task it replaces, so that they never run at once."""
     predecessor = _predecessor(view, service, task)
     if predecessor is None or predecessor.node_id != task.node_id:

@@ -12,14 +12,20 @@ from functools import partial
 import msgspec
 
 from stackd.base.ids import NodeId, ServiceId, SpecDigest
-from stackd.engine.schedule.accounts import Accounts, discount_of
-from stackd.engine.schedule.give_way import give_way
-from stackd.engine.schedule.homes import homes_of, kept_out_of, let_go_of_lost, sent_home, verdict_on
-from stackd.engine.schedule.placement import Group, Verdict, place
+from stackd.engine.schedule.accounts import NodeSet, reusable_resources
+from stackd.engine.schedule.give_way import fall_back_to_stop_first
+from stackd.engine.schedule.homes import (
+    blocked_by_volumes,
+    explain_affinity,
+    pinned_to_volume_node,
+    release_lost_volumes,
+    volume_affinities,
+)
+from stackd.engine.schedule.placement import PlacementFailure, TaskGroup, place
 from stackd.engine.slots.fill import UNPLACED_MAX
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.tasks import task_name
-from stackd.engine.slots.volumes import hold, kept_volumes, stale_on
+from stackd.engine.slots.volumes import hold_volumes, nodes_with_stale_copies, persistent_volumes
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Service, Task
@@ -29,7 +35,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
-PART = 200
+BATCH_SIZE = 200
 """Number of tasks that are placed between checks of the log entry's size."""
 
 Guard = Callable[[ServiceId, Callable[[], None]], None]
@@ -43,14 +49,14 @@ def assign(draft: Draft, dirty: Dirty, guard: Guard) -> None:
         return
     changed = len(draft.changed(Volume))
     for (service_id, digest), tasks in groups.items():
-        guard(service_id, partial(let_go_of_lost, draft, service_id, digest, tasks))
+        guard(service_id, partial(release_lost_volumes, draft, service_id, digest, tasks))
     if len(draft.changed(Volume)) > changed:
         dirty.mark_waiting(task.service_id for task in draft.waiting_tasks())
         groups = _groups(draft, dirty)
-    accounts = Accounts(draft)
+    nodes = NodeSet(draft)
     unplaced = {service_id: draft.number_unplaced(service_id) for service_id, _ in groups}
     for (service_id, digest), tasks in groups.items():
-        guard(service_id, partial(_assign_group, draft, service_id, digest, tasks, accounts))
+        guard(service_id, partial(_assign_group, draft, service_id, digest, tasks, nodes))
     for service_id, number in unplaced.items():
         if number >= UNPLACED_MAX > draft.number_unplaced(service_id):
             draft.unfilled[service_id] = None  # task creation was paused while this many tasks were pending
@@ -70,50 +76,50 @@ def _groups(draft: Draft, dirty: Dirty) -> dict[tuple[ServiceId, SpecDigest], li
     return groups
 
 
-def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks: list[Task], accounts: Accounts) -> None:
+def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks: list[Task], nodes: NodeSet) -> None:
     service = draft.services.get(service_id)
     if service is None or service.frozen:
         return
-    accounts.count_for(service, digest)
+    nodes.start_group(service, digest)
     spec = spec_of(draft, digest)
-    volumes = kept_volumes(spec)
-    for part in _parts(draft, service_id, tasks):
-        discounts = {task.id: found for task in part if (found := discount_of(draft, service, task)) is not None}
-        homes = homes_of(draft, service, part, volumes)
-        kept_out = kept_out_of(draft, part, homes)
-        group = Group(
+    volumes = persistent_volumes(spec)
+    for batch in _batches(draft, service_id, tasks):
+        discounts = {task.id: found for task in batch if (found := reusable_resources(draft, service, task)) is not None}
+        affinities = volume_affinities(draft, service, batch, volumes)
+        blocked = blocked_by_volumes(draft, batch, affinities)
+        group = TaskGroup(
             service=service,
             spec=spec,
-            tasks=[sent_home(task, homes.get(task.id)) for task in part if task.id not in kept_out],
+            tasks=[pinned_to_volume_node(task, affinities.get(task.id)) for task in batch if task.id not in blocked],
             network_drivers=network_drivers(draft, spec),
-            avoids=stale_on(draft, volumes),
+            avoids=nodes_with_stale_copies(draft, volumes),
         )
-        placements = place(group, accounts, discounts)
-        placements.unplaced |= kept_out
+        placements = place(group, nodes, discounts)
+        placements.unplaced |= blocked
         if placements.unplaced:
-            give_way(draft, group, accounts, placements)
-        for task in part:
+            fall_back_to_stop_first(draft, group, nodes, placements)
+        for task in batch:
             if task.id in placements.assigned:
                 assigned = _assign_task(draft, task, placements.assigned[task.id], placements.given.get(task.id, ()))
-                hold(draft, service, assigned, volumes)
-        _leave_waiting(
+                hold_volumes(draft, service, assigned, volumes)
+        _mark_pending(
             draft,
             service,
             [
-                (task, verdict_on(draft, homes.get(task.id), placements.unplaced[task.id]))
-                for task in part
+                (task, explain_affinity(draft, affinities.get(task.id), placements.unplaced[task.id]))
+                for task in batch
                 if task.id in placements.unplaced
             ],
         )
 
 
-def _parts(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator[list[Task]]:
+def _batches(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator[list[Task]]:
     """Yield batches of tasks to place: first those already in this log entry, then as many others as fit into it."""
     fresh = [task for task in tasks if task.id in draft.changed(Task)]
     if fresh:
         yield fresh
     rest = [task for task in tasks if task.id not in draft.changed(Task)]
-    yield from draft.budgeted(service_id, [rest[at : at + PART] for at in range(0, len(rest), PART)])
+    yield from draft.budgeted(service_id, [rest[at : at + BATCH_SIZE] for at in range(0, len(rest), BATCH_SIZE)])
 
 
 ENCRYPTED = "encrypted"
@@ -124,10 +130,10 @@ def network_drivers(view: View, spec: TaskSpec) -> list[str]:
     """Return the network drivers that a node needs for a spec, excluding those built into stackd or present on every node."""
     specs = [row.spec for one in spec.networks if (row := view.networks.get(one.network)) is not None]
     drivers = {one.driver for one in specs} - {OVERLAY, *NODE_LOCAL}
-    return sorted(drivers | ({ENCRYPTED} if any(one.is_encrypted for one in specs) and anybody_encrypts(view) else set()))
+    return sorted(drivers | ({ENCRYPTED} if any(one.is_encrypted for one in specs) and any_node_encrypts(view) else set()))
 
 
-def anybody_encrypts(view: View) -> bool:
+def any_node_encrypts(view: View) -> bool:
     """Return True if any node supports encrypted networks.
 
     If so, tasks on such networks are scheduled only on those nodes. Otherwise encrypted networks are local to each node.
@@ -148,23 +154,23 @@ def _assign_task(draft: Draft, task: Task, node_id: NodeId, given: Generic) -> T
     return task
 
 
-def _leave_waiting(draft: Draft, service: Service, refused: list[tuple[Task, Verdict]]) -> None:
+def _mark_pending(draft: Draft, service: Service, refused: list[tuple[Task, PlacementFailure]]) -> None:
     """Mark tasks as pending with the reason why they cannot be placed, and emit one event for the service."""
-    news = False
-    for task, verdict in refused:
+    is_new_failure = False
+    for task, failure in refused:
         status = draft.status_of(task.id)
-        news = news or not status.reason
+        is_new_failure = is_new_failure or not status.reason
         draft.put(
             msgspec.structs.replace(
                 status,
                 state=TaskState.PENDING,
                 at=status.at if status.state is TaskState.PENDING else draft.now,
                 message="waiting for a node",
-                error=verdict.sentence,
-                reason=verdict.code,
+                error=failure.message,
+                reason=failure.code,
             )
         )
-    if news:
-        task, verdict = refused[0]
+    if is_new_failure:
+        task, failure = refused[0]
         others = f" (and {len(refused) - 1} more)" if len(refused) > 1 else ""
-        draft.event("task.unplaceable", task_name(service, task) + others, verdict.sentence, stack=service.stack)
+        draft.event("task.unplaceable", task_name(service, task) + others, failure.message, stack=service.stack)

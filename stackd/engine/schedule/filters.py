@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
-from stackd.engine.schedule.nodes import Demand, NodeInfo
+from stackd.engine.schedule.nodes import NodeInfo, TaskRequirements
 from stackd.engine.state.constraints import matches
 from stackd.engine.state.resources import covers
 from stackd.engine.state.values import Availability, NodeState
@@ -16,7 +16,7 @@ from stackd.engine.state.values import Availability, NodeState
 SHARES_PORTS = "ports-shared"
 """Feature flag of nodes that can load-balance a published port across several tasks."""
 
-SHARES_TOLD_PORTS = "ports-told"
+SHARES_ASSIGNED_PORTS = "ports-told"
 """Feature flag of rootless nodes that can share and map ports if the task listens on its assigned port (`.Task.Port`)."""
 
 ON_ONE_ADDRESS = "ports-on-one-address"
@@ -35,21 +35,21 @@ class Filter:
     """
 
     code: str
-    sentence: str
-    check: Callable[[Demand, NodeInfo], bool]
+    template: str
+    check: Callable[[TaskRequirements, NodeInfo], bool]
     of: str = ""
     about_usage: bool = False
 
     def explain(self, nodes: int) -> str:
         """Return the filter's message for the given number of rejected nodes."""
-        return self.sentence.format("1 node" if nodes == 1 else f"{nodes} nodes")
+        return self.template.format("1 node" if nodes == 1 else f"{nodes} nodes")
 
 
-def _is_ready(demand: Demand, info: NodeInfo) -> bool:
+def _is_ready(requirements: TaskRequirements, info: NodeInfo) -> bool:
     return info.status.state is NodeState.READY and info.node.availability is Availability.ACTIVE
 
 
-def _has_plugins(demand: Demand, info: NodeInfo) -> bool:
+def _has_plugins(requirements: TaskRequirements, info: NodeInfo) -> bool:
     """Return True if the node has the required volume, network and log drivers.
 
     A node that lists no drivers of a kind is assumed to have them all.
@@ -59,19 +59,19 @@ def _has_plugins(demand: Demand, info: NodeInfo) -> bool:
         word in features
         or f"{word}:latest" in features
         or not any(one.startswith(word[: word.index(":") + 1]) for one in features)
-        for word in demand.plugins
+        for word in requirements.plugins
     )
 
 
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
-def _is_platform(demand: Demand, info: NodeInfo) -> bool:
+def _is_platform(requirements: TaskRequirements, info: NodeInfo) -> bool:
     """Return True if the node has the required OS and architecture. Aliases are accepted; an unknown platform never matches."""
     description = info.status.description
     return all(
         not wanted or _architecture(wanted) == _architecture(present)
-        for wanted, present in zip(demand.platform, (description.os, description.arch), strict=True)
+        for wanted, present in zip(requirements.platform, (description.os, description.arch), strict=True)
     )
 
 
@@ -79,29 +79,29 @@ def _architecture(name: str) -> str:
     return _ARCHITECTURES.get(name.lower(), name.lower())
 
 
-def _has_free_ports(demand: Demand, info: NodeInfo) -> bool:
+def _has_free_ports(requirements: TaskRequirements, info: NodeInfo) -> bool:
     """Return True if the task's ports are free. Replicas may share an ingress-mode port on nodes that can load-balance it."""
-    taken = info.used_ports & demand.ports
-    if shares_ports(info.status.description.features, told=demand.listens_where_told):
-        taken -= info.shared_ports & demand.shared_ports
+    taken = info.used_ports & requirements.ports
+    if shares_ports(info.status.description.features, uses_assigned_port=requirements.uses_assigned_port):
+        taken -= info.shared_ports & requirements.shared_ports
     return not taken
 
 
-def shares_ports(features: Collection[str], *, told: bool) -> bool:
+def shares_ports(features: Collection[str], *, uses_assigned_port: bool) -> bool:
     """Return True if a node with these features can load-balance a port across several tasks.
 
     `uses_assigned_port` says whether the tasks listen on the port that the node assigns to them.
     """
-    return SHARES_PORTS in features or (told and SHARES_TOLD_PORTS in features)
+    return SHARES_PORTS in features or (uses_assigned_port and SHARES_ASSIGNED_PORTS in features)
 
 
-def _maps_ports(demand: Demand, info: NodeInfo) -> bool:
+def _maps_ports(requirements: TaskRequirements, info: NodeInfo) -> bool:
     features = info.status.description.features
-    return "ports-map" in features or (demand.listens_where_told and SHARES_TOLD_PORTS in features)
+    return "ports-map" in features or (requirements.uses_assigned_port and SHARES_ASSIGNED_PORTS in features)
 
 
-def _says(feature: str) -> Callable[[Demand, NodeInfo], bool]:
-    return lambda demand, info: feature in info.status.description.features
+def _has_feature(feature: str) -> Callable[[TaskRequirements, NodeInfo], bool]:
+    return lambda requirements, info: feature in info.status.description.features
 
 
 FILTERS = (
@@ -109,19 +109,19 @@ FILTERS = (
     Filter(
         "schedule.resources",
         "insufficient resources on {}",
-        lambda demand, info: covers(info.available, demand.reservations),
+        lambda requirements, info: covers(info.available, requirements.reservations),
         of="reservations",
         about_usage=True,
     ),
     Filter(
         "schedule.executor",
         "no executor available on {}",
-        lambda demand, info: bool(info.status.description.executors),
+        lambda requirements, info: bool(info.status.description.executors),
     ),
     Filter(
         "schedule.executor_missing",
         "requested executor missing on {}",
-        lambda demand, info: demand.executor in info.status.description.executors,
+        lambda requirements, info: requirements.executor in info.status.description.executors,
         of="executor",
     ),
     Filter("schedule.plugin", "missing plugin on {}", _has_plugins, of="plugins"),
@@ -130,7 +130,7 @@ FILTERS = (
     Filter(
         "schedule.constraints",
         "scheduling constraints not satisfied on {}",
-        lambda demand, info: matches(demand.constraints, info.node, info.status),
+        lambda requirements, info: matches(requirements.constraints, info.node, info.status),
         of="constraints",
     ),
     Filter("schedule.platform", "unsupported platform on {}", _is_platform, of="platform"),
@@ -144,36 +144,40 @@ FILTERS = (
     Filter(
         "schedule.max_per_node",
         "max replicas per node limit exceeded on {}",
-        lambda demand, info: info.slots_of_service < demand.max_per_node,
+        lambda requirements, info: info.slots_of_service < requirements.max_per_node,
         of="max_per_node",
         about_usage=True,
     ),
     # Cluster volumes need a node that can attach them.
-    Filter("schedule.volumes", "cluster volumes can't be attached on {}", _says("cluster-volumes"), of="cluster_volumes"),
+    Filter(
+        "schedule.volumes", "cluster volumes can't be attached on {}", _has_feature("cluster-volumes"), of="cluster_volumes"
+    ),
     # Files next to a stack file in git are fetched from the managers, which older nodes cannot do.
     Filter(
         "schedule.files",
         "stackd is too old to mount files from git on {}",
-        _says(FETCHES_FILES),
+        _has_feature(FETCHES_FILES),
         of="side_files",
     ),
     # A released volume copy stays on its node, and a new task there would mistake the stale data for its own.
     Filter(
         "schedule.volume_stale",
         "stale volume of the same name on {} (see `stackd volume ls`)",
-        lambda demand, info: info.id not in demand.avoids,
+        lambda requirements, info: info.id not in requirements.avoids,
         of="avoids",
     ),
 )
 
-_NOTHING_ASKED = Demand()
+_NO_REQUIREMENTS = TaskRequirements()
 
 
-def concerned(demand: Demand) -> tuple[Filter, ...]:
+def applicable_filters(requirements: TaskRequirements) -> tuple[Filter, ...]:
     """Return the filters that apply to the given task requirements, in order."""
-    return tuple(each for each in FILTERS if not each.of or getattr(demand, each.of) != getattr(_NOTHING_ASKED, each.of))
+    return tuple(
+        each for each in FILTERS if not each.of or getattr(requirements, each.of) != getattr(_NO_REQUIREMENTS, each.of)
+    )
 
 
-def refusal(filters: Sequence[Filter], demand: Demand, info: NodeInfo) -> Filter | None:
+def first_failed_filter(filters: Sequence[Filter], requirements: TaskRequirements, info: NodeInfo) -> Filter | None:
     """Return the first filter that rejects the node, or None if the node passes all of them."""
-    return next((each for each in filters if not each.check(demand, info)), None)
+    return next((each for each in filters if not each.check(requirements, info)), None)

@@ -11,10 +11,10 @@ from dataclasses import replace
 
 import msgspec
 
-from stackd.engine.schedule.accounts import discount_of
-from stackd.engine.schedule.placement import Group, Placements, place
-from stackd.engine.schedule.spread import Nodes
-from stackd.engine.slots.rollout import config_of
+from stackd.engine.schedule.accounts import reusable_resources
+from stackd.engine.schedule.placement import Placements, TaskGroup, place
+from stackd.engine.schedule.spread import NodeProvider
+from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.tasks import task_name
 from stackd.engine.state.draft import Draft
@@ -25,37 +25,37 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import UpdateOrder
 
 
-def give_way(draft: Draft, group: Group, nodes: Nodes, placements: Placements) -> None:
+def fall_back_to_stop_first(draft: Draft, group: TaskGroup, nodes: NodeProvider, placements: Placements) -> None:
     """Retry the unplaced start-first tasks as stop-first, using their predecessors' resources, and update `placements`."""
-    if _something_frees_room(draft, group, nodes, placements):
+    if _capacity_will_be_freed(draft, group, nodes, placements):
         return
-    tasks = [_stop_first(task) for task in group.tasks if _may_give_way(draft, group, task)]
-    discounts = {task.id: found for task in tasks if (found := discount_of(draft, group.service, task)) is not None}
+    tasks = [_stop_first(task) for task in group.tasks if _may_fall_back(draft, group, task)]
+    discounts = {task.id: found for task in tasks if (found := reusable_resources(draft, group.service, task)) is not None}
     second = place(replace(group, tasks=tasks), nodes, discounts)
     for task in tasks:
         if task.id in second.assigned:
             draft.put(_stop_first(draft.tasks.get(task.id) or task), "no node can run the old and the new task at once")
-            name, why = task_name(group.service, task), placements.unplaced.pop(task.id).sentence
+            name, why = task_name(group.service, task), placements.unplaced.pop(task.id).message
             draft.event("rollout.gave_way", name, f"falling back to stop-first: {why}", stack=group.service.stack)
     placements.assigned |= second.assigned
     placements.given |= second.given
 
 
-def _something_frees_room(view: View, group: Group, nodes: Nodes, placements: Placements) -> bool:
+def _capacity_will_be_freed(view: View, group: TaskGroup, nodes: NodeProvider, placements: Placements) -> bool:
     """Return True if a task is stopping, or a scheduled start-first task of the service will soon stop its predecessor."""
     if any(info.stopping and info.status.state is NodeState.READY for info in nodes.all()):
         return True
-    placed = [task for task in view.tasks_in_flux(group.service.id) if task.node_id or task.id in placements.assigned]
-    return any(is_live(task) and _runs_beside(view, group, task) for task in placed)
+    placed = [task for task in view.transitioning_tasks(group.service.id) if task.node_id or task.id in placements.assigned]
+    return any(is_live(task) and _is_start_first(view, group, task) for task in placed)
 
 
-def _may_give_way(view: View, group: Group, task: Task) -> bool:
-    return task.desired is TaskState.READY and task.order is None and _runs_beside(view, group, task)
+def _may_fall_back(view: View, group: TaskGroup, task: Task) -> bool:
+    return task.desired is TaskState.READY and task.order is None and _is_start_first(view, group, task)
 
 
-def _runs_beside(view: View, group: Group, task: Task) -> bool:
+def _is_start_first(view: View, group: TaskGroup, task: Task) -> bool:
     """Return True if the task must be running before its predecessor is stopped (start-first)."""
-    order = task.order or config_of(group.service, view.rollouts.get(group.service.id)).order
+    order = task.order or update_config_of(group.service, view.rollouts.get(group.service.id)).order
     old = view.tasks.get(task.replaces)
     return order is UpdateOrder.START_FIRST and old is not None and is_live(old)
 

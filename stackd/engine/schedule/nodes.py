@@ -22,7 +22,7 @@ from stackd.spec.templating import uses_task_port
 
 
 @dataclass(frozen=True, slots=True)
-class Discount:
+class ReusableResources:
     """Resources and ports held by a task being replaced, which only its replacement may reuse.
 
     This applies only to stop-first replacements; with start-first, both tasks need capacity. `counted` is True if the old task
@@ -36,7 +36,7 @@ class Discount:
 
 
 @dataclass(frozen=True, slots=True)
-class Demand:
+class TaskRequirements:
     """The requirements that each task of a group places on a node.
 
     `shared_ports` are the ports that replicas may share on nodes that support it. `plugins` holds names such as "volume:nfs".
@@ -47,7 +47,7 @@ class Demand:
     ports: frozenset[Listener] = frozenset()
     shared_ports: frozenset[Listener] = frozenset()
     maps_ports: bool = False
-    listens_where_told: bool = False
+    uses_assigned_port: bool = False
     constraints: tuple[str, ...] = ()
     executor: str = ""
     plugins: tuple[str, ...] = ()
@@ -58,7 +58,9 @@ class Demand:
     side_files: bool = False
 
     @classmethod
-    def of(cls, spec: TaskSpec, network_drivers: Iterable[str] = (), avoids: frozenset[NodeId] = frozenset()) -> Demand:
+    def of(
+        cls, spec: TaskSpec, network_drivers: Iterable[str] = (), avoids: frozenset[NodeId] = frozenset()
+    ) -> TaskRequirements:
         """Build the requirements of a spec.
 
         `network_drivers` are the drivers of its networks, and `avoids` the nodes with stale copies of its volumes.
@@ -68,7 +70,7 @@ class Demand:
             ports=listeners(spec),
             shared_ports=shared_listeners(spec),
             maps_ports=any(port.published != port.target for port in spec.ports),
-            listens_where_told=uses_task_port(spec),
+            uses_assigned_port=uses_task_port(spec),
             constraints=spec.placement.constraints,
             executor=spec.executor,
             plugins=_plugins(spec, network_drivers),
@@ -80,10 +82,10 @@ class Demand:
         )
 
 
-Addresses = Mapping[Listener, frozenset[str]]
+BindAddresses = Mapping[Listener, frozenset[str]]
 
 
-def shared_addresses(spec: TaskSpec) -> Addresses:
+def shared_addresses(spec: TaskSpec) -> BindAddresses:
     """Return the spec's ingress-mode ports with their bind addresses. Capable nodes balance them across the service's tasks."""
     found: dict[Listener, frozenset[str]] = {}
     for port in spec.ports:
@@ -142,41 +144,41 @@ class NodeInfo:
     def id(self) -> NodeId:
         return self.node.id
 
-    def freed(self, discount: Discount) -> NodeInfo:
+    def freed(self, reusable: ReusableResources) -> NodeInfo:
         """Return a copy of the NodeInfo with the replaced task's resources and ports freed."""
         return NodeInfo(
             node=self.node,
             status=self.status,
-            available=returned(self.available, self._passed_on(discount)),
-            used_ports=self.used_ports - discount.ports,
+            available=returned(self.available, self._inheritable(reusable)),
+            used_ports=self.used_ports - reusable.ports,
             shared_ports=self.shared_ports,
             tasks_total=self.tasks_total,
             tasks_of_service=self.tasks_of_service,
             recent_failures=self.recent_failures,
-            slots_of_service=self.slots_of_service - discount.counted,
+            slots_of_service=self.slots_of_service - reusable.counted,
         )
 
-    def charge(self, demand: Demand, discount: Discount | None = None) -> Generic:
+    def charge(self, requirements: TaskRequirements, reusable: ReusableResources | None = None) -> Generic:
         """Reserve resources for one more task, reusing those of the task it replaces. Return its assigned generic resources."""
         given: Generic = ()
-        if demand.reservations != NOTHING:
-            held = self._passed_on(discount) if discount is not None else NOTHING
-            taken = demand.reservations
+        if requirements.reservations != NOTHING:
+            held = self._inheritable(reusable) if reusable is not None else NOTHING
+            taken = requirements.reservations
             if taken.generic:
                 given = claim(returned(self.available, held).generic, taken.generic)
                 taken = msgspec.structs.replace(taken, generic=given)
             self.available = minus(self.available, beyond(taken, held))
-        self.shared_ports |= demand.shared_ports
-        self.used_ports |= demand.ports
+        self.shared_ports |= requirements.shared_ports
+        self.used_ports |= requirements.ports
         self.tasks_total += 1
         self.tasks_of_service += 1
-        self.slots_of_service += not (discount is not None and discount.counted)
+        self.slots_of_service += not (reusable is not None and reusable.counted)
         return given
 
-    def _passed_on(self, discount: Discount) -> Resources:
-        return still_offered(self.status.description.resources, discount.resources)
+    def _inheritable(self, reusable: ReusableResources) -> Resources:
+        return still_offered(self.status.description.resources, reusable.resources)
 
-    def forget(self) -> None:
+    def exclude_replaced_task(self) -> None:
         """Remove a task that is about to be replaced from the node's task counts."""
         self.tasks_total -= 1
         self.tasks_of_service -= 1

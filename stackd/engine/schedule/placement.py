@@ -11,21 +11,21 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from stackd.base.ids import NodeId, TaskId
-from stackd.engine.schedule.filters import Filter, concerned, refusal
-from stackd.engine.schedule.nodes import Demand, Discount, NodeInfo
-from stackd.engine.schedule.shortfall import shortfall
-from stackd.engine.schedule.spread import Nodes, Tree
+from stackd.engine.schedule.filters import Filter, applicable_filters, first_failed_filter
+from stackd.engine.schedule.nodes import NodeInfo, ReusableResources, TaskRequirements
+from stackd.engine.schedule.shortfall import describe_shortfall
+from stackd.engine.schedule.spread import NodeProvider, SpreadTree
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.resources import Generic
 from stackd.spec.stack import TaskSpec
 
-__all__ = ["Discount", "Group", "NodeInfo", "Placements", "Verdict", "place"]
+__all__ = ["NodeInfo", "PlacementFailure", "Placements", "ReusableResources", "TaskGroup", "place"]
 
 NO_NODE = "schedule.no_node"
 
 
 @dataclass(frozen=True, slots=True)
-class Group:
+class TaskGroup:
     """A group of identical tasks to place. A task that is already bound to a node (global services) is only checked there.
 
     `network_drivers` are the drivers of their networks, and `avoids` the nodes with stale copies of their volumes.
@@ -39,7 +39,7 @@ class Group:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class PlacementFailure:
     """The reason why a task could not be placed.
 
     `code` is the filter's code if one filter rejected all nodes. `lacks_room` is True if a node was rejected only because of
@@ -47,7 +47,7 @@ class Verdict:
     """
 
     code: str
-    sentence: str
+    message: str
     lacks_room: bool
 
 
@@ -56,95 +56,95 @@ class Placements:
     """The result of placing a group. Each task is in `assigned` or `unplaced`; `given` holds the assigned generic resources."""
 
     assigned: dict[TaskId, NodeId] = field(default_factory=dict)
-    unplaced: dict[TaskId, Verdict] = field(default_factory=dict)
+    unplaced: dict[TaskId, PlacementFailure] = field(default_factory=dict)
     given: dict[TaskId, Generic] = field(default_factory=dict)
 
 
-def place(group: Group, nodes: Nodes, discounts: Mapping[TaskId, Discount]) -> Placements:
+def place(group: TaskGroup, nodes: NodeProvider, discounts: Mapping[TaskId, ReusableResources]) -> Placements:
     """Choose a node for each task of a group and reserve its resources there.
 
     `discounts` holds the reusable resources of each task's predecessor. A replacement stays on that node unless another is
     better.
     """
-    placing = _Placing(group, nodes)
+    placer = _GroupPlacer(group, nodes)
     # Place replacements first, in slot order, because they need no more than their predecessors had.
     tasks = sorted(group.tasks, key=lambda task: (task.id not in discounts, task.slot, task.id))
-    placing.forget_replaced([discounts[task.id] for task in tasks if task.id in discounts])
+    placer.exclude_replaced([discounts[task.id] for task in tasks if task.id in discounts])
     for task in tasks:
-        placing.put(task, discounts.get(task.id))
-    return placing.result
+        placer.put(task, discounts.get(task.id))
+    return placer.result
 
 
-class _Placing:
+class _GroupPlacer:
     """State of the placement of one task group."""
 
-    def __init__(self, group: Group, nodes: Nodes) -> None:
+    def __init__(self, group: TaskGroup, nodes: NodeProvider) -> None:
         self.result = Placements()
-        self._demand = Demand.of(group.spec, group.network_drivers, group.avoids)
+        self._requirements = TaskRequirements.of(group.spec, group.network_drivers, group.avoids)
         self._spread = group.spec.placement.spread
-        self._filters = concerned(self._demand)
+        self._filters = applicable_filters(self._requirements)
         self._nodes = nodes
-        self._tree: Tree | None = None
-        self._exhausted: Verdict | None = None
+        self._tree: SpreadTree | None = None
+        self._exhausted: PlacementFailure | None = None
 
-    def forget_replaced(self, discounts: Sequence[Discount]) -> None:
+    def exclude_replaced(self, discounts: Sequence[ReusableResources]) -> None:
         """Exclude the replaced tasks from the node ranking. Otherwise a rolling update would shift tasks from node to node."""
-        for discount in discounts:
-            info = self._nodes.get(discount.node_id)
-            if info is not None and discount.counted:
-                info.forget()
+        for reusable in discounts:
+            info = self._nodes.get(reusable.node_id)
+            if info is not None and reusable.counted:
+                info.exclude_replaced_task()
 
-    def put(self, task: Task, discount: Discount | None) -> None:
+    def put(self, task: Task, reusable: ReusableResources | None) -> None:
         if task.node_id:
-            self._confirm(task, discount)
+            self._confirm(task, reusable)
             return
-        tree = self._whole_tree()
+        tree = self._spread_tree()
         best = tree.best()
-        own = self._own(discount)
-        if own is not None and (best is None or tree.standing(own) <= tree.standing(best)):
-            self._assign(task, own, discount)
+        own = self._predecessor_node(reusable)
+        if own is not None and (best is None or tree.score(own) <= tree.score(best)):
+            self._assign(task, own, reusable)
         elif best is not None:
             self._assign(task, best, None)
         else:
-            self.result.unplaced[task.id] = self._verdict_of_all()
+            self.result.unplaced[task.id] = self._failure_on_all_nodes()
 
-    def _confirm(self, task: Task, discount: Discount | None) -> None:
+    def _confirm(self, task: Task, reusable: ReusableResources | None) -> None:
         info = self._nodes.get(task.node_id)
         if info is None:
-            self.result.unplaced[task.id] = self._verdict({}, lacks_room=False)
+            self.result.unplaced[task.id] = self._failure({}, lacks_room=False)
             return
-        held = discount if discount is not None and discount.node_id == info.id else None
-        refused_by = self._refusal(info.freed(held) if held else info)
+        held = reusable if reusable is not None and reusable.node_id == info.id else None
+        refused_by = self._failed_filter(info.freed(held) if held else info)
         if refused_by is None:
             self._assign(task, info, held)
         else:
-            self.result.unplaced[task.id] = self._verdict({refused_by: [info]}, lacks_room=self._lacks_room(info))
+            self.result.unplaced[task.id] = self._failure({refused_by: [info]}, lacks_room=self._lacks_room(info))
 
-    def _assign(self, task: Task, info: NodeInfo, discount: Discount | None) -> None:
-        given = info.charge(self._demand, discount)
+    def _assign(self, task: Task, info: NodeInfo, reusable: ReusableResources | None) -> None:
+        given = info.charge(self._requirements, reusable)
         self.result.assigned[task.id] = info.id
         if given:
             self.result.given[task.id] = given
         if self._tree is not None:
-            self._tree.placed(info)
+            self._tree.record_placement(info)
 
-    def _own(self, discount: Discount | None) -> NodeInfo | None:
+    def _predecessor_node(self, reusable: ReusableResources | None) -> NodeInfo | None:
         """Return the node of the replaced task if the replacement passes the filters there, otherwise None."""
-        info = self._nodes.get(discount.node_id) if discount else None
-        if info is None or discount is None or self._refusal(info.freed(discount)) is not None:
+        info = self._nodes.get(reusable.node_id) if reusable else None
+        if info is None or reusable is None or self._failed_filter(info.freed(reusable)) is not None:
             return None
         return info
 
-    def _whole_tree(self) -> Tree:
+    def _spread_tree(self) -> SpreadTree:
         """Return the spread tree of the nodes, building it on first use."""
         if self._tree is None:
-            self._tree = Tree(self._spread, self._nodes, lambda info: self._refusal(info) is None)
+            self._tree = SpreadTree(self._spread, self._nodes, lambda info: self._failed_filter(info) is None)
         return self._tree
 
-    def _refusal(self, info: NodeInfo) -> Filter | None:
-        return refusal(self._filters, self._demand, info)
+    def _failed_filter(self, info: NodeInfo) -> Filter | None:
+        return first_failed_filter(self._filters, self._requirements, info)
 
-    def _verdict_of_all(self) -> Verdict:
+    def _failure_on_all_nodes(self) -> PlacementFailure:
         """Return the reason why no node accepts another task. It is cached, because capacity only shrinks while a group is
         placed.
         """
@@ -152,20 +152,22 @@ class _Placing:
             nodes = self._nodes.all()
             refusals: dict[Filter, list[NodeInfo]] = {}
             for info in nodes:
-                if (each := self._refusal(info)) is not None:
+                if (each := self._failed_filter(info)) is not None:
                     refusals.setdefault(each, []).append(info)
-            self._exhausted = self._verdict(refusals, lacks_room=any(map(self._lacks_room, nodes)))
+            self._exhausted = self._failure(refusals, lacks_room=any(map(self._lacks_room, nodes)))
         return self._exhausted
 
     def _lacks_room(self, info: NodeInfo) -> bool:
-        return all(each.about_usage or each.check(self._demand, info) for each in self._filters)
+        return all(each.about_usage or each.check(self._requirements, info) for each in self._filters)
 
-    def _verdict(self, refusals: Mapping[Filter, Sequence[NodeInfo]], *, lacks_room: bool) -> Verdict:
+    def _failure(self, refusals: Mapping[Filter, Sequence[NodeInfo]], *, lacks_room: bool) -> PlacementFailure:
         """Build SwarmKit's "no suitable node" message with details, listing the filter that rejected the most nodes first."""
         if not refusals:
-            return Verdict(NO_NODE, "no suitable node (no nodes are available)", lacks_room)
+            return PlacementFailure(NO_NODE, "no suitable node (no nodes are available)", lacks_room)
         ordered = sorted(refusals.items(), key=lambda item: (-len(item[1]), item[0].code))
         reasons = "; ".join(each.explain(len(refused)) for each, refused in ordered)
-        lacking = "; ".join(filter(None, (shortfall(each.code, self._demand, refused) for each, refused in ordered)))
+        lacking = "; ".join(
+            filter(None, (describe_shortfall(each.code, self._requirements, refused) for each, refused in ordered))
+        )
         code = ordered[0][0].code if len(ordered) == 1 else NO_NODE
-        return Verdict(code, f"no suitable node ({reasons}){f': {lacking}' if lacking else ''}", lacks_room)
+        return PlacementFailure(code, f"no suitable node ({reasons}){f': {lacking}' if lacking else ''}", lacks_room)

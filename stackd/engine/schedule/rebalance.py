@@ -12,24 +12,24 @@ from collections.abc import Callable, Iterator
 
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import SECOND, Duration, after
-from stackd.engine.schedule.accounts import Accounts
-from stackd.engine.schedule.filters import concerned, refusal
-from stackd.engine.schedule.nodes import Demand, NodeInfo
-from stackd.engine.slots.move import earlier_mover, is_mover, move_task
+from stackd.engine.schedule.accounts import NodeSet
+from stackd.engine.schedule.filters import applicable_filters, first_failed_filter
+from stackd.engine.schedule.nodes import NodeInfo, TaskRequirements
+from stackd.engine.slots.move import is_move_replacement, last_move_attempt, move_task
 from stackd.engine.slots.rollout import active_rollout
-from stackd.engine.slots.slots import Slot, Wanted, is_live, slots_of
-from stackd.engine.slots.tasks import Slots, task_name
-from stackd.engine.slots.volumes import kept_volumes
+from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
+from stackd.engine.slots.tasks import SlotSet, task_name
+from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import ServiceMode
 
-SETTLED_AFTER = Duration(30 * SECOND)
+NODE_READY_DELAY = Duration(30 * SECOND)
 """Time for which a node must be ready before tasks are moved to it."""
 
-WORTH = 2
+IMBALANCE_MIN = 2
 """Minimum difference in task count between two nodes at which a move improves the balance."""
 
 Guard = Callable[[ServiceId, Callable[[], None]], None]
@@ -40,30 +40,30 @@ def rebalance(draft: Draft, dirty: Dirty, guard: Guard) -> None:
     most = draft.cluster.rebalance_tasks if draft.cluster is not None else 0
     if not most:
         return
-    budget = most - sum(is_mover(task) and is_live(task) for task in draft.succeeding_tasks())
-    accounts: Accounts | None = None
+    budget = most - sum(is_move_replacement(task) and is_live(task) for task in draft.replacement_tasks())
+    accounts: NodeSet | None = None
     for service in _candidates(draft, dirty):
         if budget <= 0 or draft.full:
             return
-        accounts = accounts or Accounts(draft)
-        move = _Move(draft, service, accounts)
+        accounts = accounts or NodeSet(draft)
+        move = _ServiceRebalancer(draft, service, accounts)
         guard(service.id, move.begin)
         budget -= move.begun
 
 
 def _candidates(draft: Draft, dirty: Dirty) -> Iterator[Service]:
     """Yield the services that may be rebalanced: the dirty ones, or all of them if a node has changed."""
-    services = list(draft.services.values()) if dirty.room else map(draft.services.get, list(dirty.services))
-    yield from (service for service in services if service is not None and _is_calm(draft, service))
+    services = list(draft.services.values()) if dirty.capacity_changed else map(draft.services.get, list(dirty.services))
+    yield from (service for service in services if service is not None and _can_rebalance(draft, service))
 
 
-def _is_calm(draft: Draft, service: Service) -> bool:
+def _can_rebalance(draft: Draft, service: Service) -> bool:
     """Return True if the service's tasks may be moved and the service is not frozen, being updated or being removed."""
     row = draft.specs.get(service.spec)
     return (
         row is not None
         and not row.spec.fence
-        and not kept_volumes(row.spec)
+        and not persistent_volumes(row.spec)
         and not row.spec.placement.spread
         and service.settings.mode is ServiceMode.REPLICATED
         and not service.removing
@@ -72,28 +72,28 @@ def _is_calm(draft: Draft, service: Service) -> bool:
     )
 
 
-class _Move:
+class _ServiceRebalancer:
     """Finds one task of a service that should move to a less loaded node, and starts the move."""
 
-    def __init__(self, draft: Draft, service: Service, accounts: Accounts) -> None:
+    def __init__(self, draft: Draft, service: Service, accounts: NodeSet) -> None:
         self._draft = draft
         self._service = service
         self._accounts = accounts
-        self._wanted = Wanted(draft, service)
-        self._demand = Demand.of(self._wanted.spec)
-        self._filters = concerned(self._demand)
+        self._wanted = DesiredSpec(draft, service)
+        self._requirements = TaskRequirements.of(self._wanted.spec)
+        self._filters = applicable_filters(self._requirements)
         self.begun = False
 
     def begin(self) -> None:
-        self._accounts.count_for(self._service, self._service.spec)
+        self._accounts.start_group(self._service, self._service.spec)
         nodes = self._accounts.all()
         counts = Counter({info.id: info.tasks_of_service for info in nodes})
         counts.subtract(self._leaving())
-        target = min((counts[info.id] for info in nodes if self._takes(info)), default=None)
+        target = min((counts[info.id] for info in nodes if self._accepts_task(info)), default=None)
         if target is None:
             return
         for node_id, count in sorted(counts.items(), key=lambda item: (-item[1], item[0])):
-            if count - target < WORTH:
+            if count - target < IMBALANCE_MIN:
                 return
             if (found := self._movable(node_id)) is not None:
                 self._move(*found)
@@ -101,17 +101,19 @@ class _Move:
 
     def _leaving(self) -> list[NodeId]:
         """Return the nodes of the service's tasks that are already being moved."""
-        movers = [task for task in self._draft.tasks_in_flux(self._service.id) if is_mover(task) and is_live(task)]
+        movers = [
+            task for task in self._draft.transitioning_tasks(self._service.id) if is_move_replacement(task) and is_live(task)
+        ]
         old = (self._draft.tasks.get(task.replaces) for task in movers)
         return [task.node_id for task in old if task is not None and is_live(task)]
 
-    def _takes(self, info: NodeInfo) -> bool:
+    def _accepts_task(self, info: NodeInfo) -> bool:
         """Return True if the node can accept another task now. For a node that has just become ready, schedule a later
         check.
         """
-        if refusal(self._filters, self._demand, info) is not None:
+        if first_failed_filter(self._filters, self._requirements, info) is not None:
             return False
-        settled = after(info.status.at, SETTLED_AFTER)
+        settled = after(info.status.at, NODE_READY_DELAY)
         self._draft.wake(settled, self._service.id)
         return settled <= self._draft.now
 
@@ -122,14 +124,14 @@ class _Move:
         for slot in reversed(slots_of(self._draft, self._service).values()):
             live = slot.live
             task = live[0] if len(live) == 1 and live[0].node_id == node_id else None
-            if task is None or not self._wanted.is_clean(task) or task.gate is not None or task.replaces:
+            if task is None or not self._wanted.is_up_to_date(task) or task.gate is not None or task.replaces:
                 continue
-            if self._draft.status_of(task.id).state is TaskState.RUNNING and earlier_mover(slot, task) is None:
+            if self._draft.status_of(task.id).state is TaskState.RUNNING and last_move_attempt(slot, task) is None:
                 return slot, task
         return None
 
     def _move(self, slot: Slot, task: Task) -> None:
-        move_task(Slots(self._draft, self._service, {slot.key}), slot, task, task.restarts, "rebalanced")
+        move_task(SlotSet(self._draft, self._service, {slot.key}), slot, task, task.restarts, "rebalanced")
         name = task_name(self._service, task)
         self._draft.event("task.rebalanced", name, "moving the task to a node with fewer tasks", stack=self._service.stack)
         self.begun = True

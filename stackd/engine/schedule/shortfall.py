@@ -10,48 +10,48 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
 from stackd.base.sizes import format_binary_size
-from stackd.engine.schedule.nodes import Demand, NodeInfo
+from stackd.engine.schedule.nodes import NodeInfo, TaskRequirements
 from stackd.engine.state.constraints import matches
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Resources
 
-Refused = Sequence[NodeInfo]
+RejectedNodes = Sequence[NodeInfo]
 
 _KINDS_NAMED = 3
 
 
-def shortfall(code: str, demand: Demand, refused: Refused) -> str:
+def describe_shortfall(code: str, requirements: TaskRequirements, rejected: RejectedNodes) -> str:
     """Describe what the nodes rejected by a filter lack, or return "" if the filter's own message is enough."""
-    tell = _TOLD.get(code)
-    return tell(demand, refused) if tell is not None else ""
+    describe = _DESCRIBERS.get(code)
+    return describe(requirements, rejected) if describe is not None else ""
 
 
-def _states(demand: Demand, refused: Refused) -> str:
+def _states(requirements: TaskRequirements, rejected: RejectedNodes) -> str:
     """Summarize why nodes are unavailable, such as "2 down, 1 drained"."""
-    words = Counter(map(_state, refused))
+    words = Counter(map(_state, rejected))
     return ", ".join(f"{number} {word}" for word, number in sorted(words.items()))
 
 
 def _state(info: NodeInfo) -> str:
     status = info.status
     if status.state is not NodeState.READY:
-        told = status.trouble or (status.message if status.state is NodeState.DISCONNECTED else "")
-        return f"{status.state} ({told})" if told else status.state.value
+        details = status.trouble or (status.message if status.state is NodeState.DISCONNECTED else "")
+        return f"{status.state} ({details})" if details else status.state.value
     return "drained" if info.node.availability is Availability.DRAIN else "paused"
 
 
-def _resources(demand: Demand, refused: Refused) -> str:
+def _resources(requirements: TaskRequirements, rejected: RejectedNodes) -> str:
     """Describe the requested amount of each insufficient resource, with the largest node's capacity if that is too small."""
-    wanted = _amounts(demand.reservations)
-    free = [_amounts(info.available) for info in refused]
-    whole = [_amounts(info.status.description.resources) for info in refused]
-    told = []
+    wanted = _amounts(requirements.reservations)
+    free = [_amounts(info.available) for info in rejected]
+    whole = [_amounts(info.status.description.resources) for info in rejected]
+    details = []
     for kind, amount in wanted.items():
         if any(one.get(kind, 0) < amount for one in free):
             most = max(one.get(kind, 0) for one in whole)
-            limit = f" (the largest node has {_worded(kind, most)})" if most < amount else ""
-            told.append(f"{_worded(kind, amount)}{limit}")
-    return f"the task reserves {' and '.join(told)}"
+            limit = f" (the largest node has {_format_amount(kind, most)})" if most < amount else ""
+            details.append(f"{_format_amount(kind, amount)}{limit}")
+    return f"the task reserves {' and '.join(details)}"
 
 
 def _amounts(resources: Resources) -> dict[str, int]:
@@ -64,7 +64,7 @@ def _named(resources: Resources) -> Iterable[tuple[str, int]]:
     return ("CPU", resources.nano_cpus), ("memory", resources.memory_bytes)
 
 
-def _worded(kind: str, amount: int) -> str:
+def _format_amount(kind: str, amount: int) -> str:
     match kind:
         case "CPU":
             return f"{amount / 1e9:g} CPU{'' if amount == 1e9 else 's'}"
@@ -74,36 +74,38 @@ def _worded(kind: str, amount: int) -> str:
             return f"{amount or 'no'} {kind}"
 
 
-def _constraints(demand: Demand, refused: Refused) -> str:
+def _constraints(requirements: TaskRequirements, rejected: RejectedNodes) -> str:
     """List the placement constraints that the most nodes fail."""
-    failed = Counter(text for info in refused for text in demand.constraints if not matches((text,), info.node, info.status))
-    return _first_of(text for text, _ in failed.most_common())
+    failed = Counter(
+        text for info in rejected for text in requirements.constraints if not matches((text,), info.node, info.status)
+    )
+    return _format_list(text for text, _ in failed.most_common())
 
 
-def _ports(demand: Demand, refused: Refused) -> str:
-    taken = {port for info in refused for port in demand.ports & info.used_ports}
-    by_own = all(demand.ports & info.used_ports <= info.shared_ports & demand.shared_ports for info in refused)
+def _ports(requirements: TaskRequirements, rejected: RejectedNodes) -> str:
+    taken = {port for info in rejected for port in requirements.ports & info.used_ports}
+    by_own = all(requirements.ports & info.used_ports <= info.shared_ports & requirements.shared_ports for info in rejected)
     why = (
         "used by another task of the service on nodes that cannot share ports"
         if by_own
         else "which can be bound only once per node"
     )
-    return f"{_first_of(f'{number}/{protocol}' for protocol, number in sorted(taken))}, {why}"
+    return f"{_format_list(f'{number}/{protocol}' for protocol, number in sorted(taken))}, {why}"
 
 
-def _first_of(words: Iterable[str]) -> str:
+def _format_list(words: Iterable[str]) -> str:
     known = list(words)
     more = f" and {len(known) - _KINDS_NAMED} more" if len(known) > _KINDS_NAMED else ""
     return f"{', '.join(known[:_KINDS_NAMED])}{more}"
 
 
-_TOLD: dict[str, Callable[[Demand, Refused], str]] = {
+_DESCRIBERS: dict[str, Callable[[TaskRequirements, RejectedNodes], str]] = {
     "schedule.not_ready": _states,
     "schedule.resources": _resources,
-    "schedule.executor_missing": lambda demand, refused: demand.executor,
-    "schedule.plugin": lambda demand, refused: _first_of(demand.plugins),
+    "schedule.executor_missing": lambda requirements, refused: requirements.executor,
+    "schedule.plugin": lambda requirements, refused: _format_list(requirements.plugins),
     "schedule.constraints": _constraints,
-    "schedule.platform": lambda demand, refused: "/".join(filter(None, demand.platform)),
+    "schedule.platform": lambda requirements, refused: "/".join(filter(None, requirements.platform)),
     "schedule.port_in_use": _ports,
-    "schedule.max_per_node": lambda demand, refused: f"at most {demand.max_per_node} per node",
+    "schedule.max_per_node": lambda requirements, refused: f"at most {requirements.max_per_node} per node",
 }

@@ -18,12 +18,12 @@ from typing import Protocol
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.nodes import NodeInfo
 
-FAILING = 5
+FAILURE_THRESHOLD = 5
 """Number of recent failures of a spec at which a node is chosen only if all others are failing too (semantics 12.6)."""
 
 Rank = tuple[int, int, int]
 
-Standing = tuple[tuple[int, ...], Rank]
+SpreadScore = tuple[tuple[int, ...], Rank]
 """Score of a node in the spread tree, lower is better: the task counts of its branches from the root, then its rank."""
 
 Candidate = tuple[Rank, NodeId]
@@ -38,7 +38,7 @@ def rank(info: NodeInfo) -> Rank:
 
     Nodes are compared by repeated failures, then by tasks of the service, then by total tasks.
     """
-    failures = info.recent_failures if info.recent_failures >= FAILING else 0
+    failures = info.recent_failures if info.recent_failures >= FAILURE_THRESHOLD else 0
     return failures, info.tasks_of_service, info.tasks_total
 
 
@@ -46,7 +46,7 @@ def candidate(info: NodeInfo) -> Candidate:
     return rank(info), info.id
 
 
-class Nodes(Protocol):
+class NodeProvider(Protocol):
     """Interface to the nodes on which a task group is placed."""
 
     def get(self, node_id: NodeId) -> NodeInfo | None:
@@ -76,28 +76,28 @@ class Leaf:
         self,
         ranked: Iterator[Candidate],
         account: Callable[[NodeId], NodeInfo | None],
-        takes: Callable[[NodeInfo], bool],
+        accepts: Callable[[NodeInfo], bool],
     ) -> None:
         self._ranked = ranked
         self._next = next(ranked, None)
         self._account = account
-        self._takes = takes
+        self._accepts = accepts
         self._heap: list[tuple[Rank, NodeId, NodeInfo]] = []
 
     def best(self) -> NodeInfo | None:
         """Return the best node that accepts another task, or None. Nodes that fail the filters are dropped."""
-        while self._come_up():
+        while self._fill_heap():
             known, node_id, info = self._heap[0]
             current = rank(info)
             if current != known:
                 heapq.heapreplace(self._heap, (current, node_id, info))
-            elif self._takes(info):
+            elif self._accepts(info):
                 return info
             else:
                 heapq.heappop(self._heap)
         return None
 
-    def _come_up(self) -> bool:
+    def _fill_heap(self) -> bool:
         """Push all candidates that may beat the top of the heap onto it. Return True if the heap is not empty."""
         while self._next is not None and (not self._heap or self._next < self._heap[0]):
             info = self._account(self._next[1])
@@ -117,11 +117,11 @@ class _Branch:
     leaf: Leaf | None = None
     heap: list[tuple[int, str]] | None = None
 
-    def best(self, takes: Callable[[NodeInfo], bool]) -> NodeInfo | None:
+    def best(self, accepts: Callable[[NodeInfo], bool]) -> NodeInfo | None:
         """Return the best node of the child branch with the fewest tasks, or None. Full branches are dropped."""
         if not self.children:
             if self.leaf is None:
-                self.leaf = Leaf(iter(sorted(map(candidate, self.nodes.values()))), self.nodes.get, takes)
+                self.leaf = Leaf(iter(sorted(map(candidate, self.nodes.values()))), self.nodes.get, accepts)
             return self.leaf.best()
         if self.heap is None:
             self.heap = [(child.tasks, value) for value, child in self.children.items()]
@@ -132,26 +132,26 @@ class _Branch:
             if child.tasks != known:
                 heapq.heapreplace(self.heap, (child.tasks, value))
                 continue
-            found = child.best(takes)
+            found = child.best(accepts)
             if found is not None:
                 return found
             heapq.heappop(self.heap)
         return None
 
 
-class Tree:
+class SpreadTree:
     """Decision tree that partitions the nodes by placement `preferences`, such as "node.labels.zone".
 
     `accepts` returns True if a node can take another task. While the tree is in use, task counts only rise and capacity only
     shrinks. Partitioning reads all nodes, because each one counts toward its branch.
     """
 
-    def __init__(self, preferences: Sequence[str], nodes: Nodes, takes: Callable[[NodeInfo], bool]) -> None:
+    def __init__(self, preferences: Sequence[str], nodes: NodeProvider, accepts: Callable[[NodeInfo], bool]) -> None:
         self._preferences = tuple(one for one in preferences if one.startswith((_NODE_LABEL, _ENGINE_LABEL)))
-        self._takes = takes
+        self._accepts = accepts
         self._root = _Branch()
         if not self._preferences:
-            self._root.leaf = Leaf(nodes.ranked(), nodes.get, takes)
+            self._root.leaf = Leaf(nodes.ranked(), nodes.get, accepts)
             return
         for info in nodes.all():
             branch = self._root
@@ -162,14 +162,14 @@ class Tree:
 
     def best(self) -> NodeInfo | None:
         """Return the best node for the next task, or None if no node accepts it."""
-        return self._root.best(self._takes)
+        return self._root.best(self._accepts)
 
-    def placed(self, info: NodeInfo) -> None:
+    def record_placement(self, info: NodeInfo) -> None:
         """Count a newly placed task in each branch that contains the node."""
         for branch in self._path(info):
             branch.tasks += 1
 
-    def standing(self, info: NodeInfo) -> Standing:
+    def score(self, info: NodeInfo) -> SpreadScore:
         return tuple(branch.tasks for branch in self._path(info)), rank(info)
 
     def _path(self, info: NodeInfo) -> Iterator[_Branch]:

@@ -11,7 +11,7 @@ from typing import assert_never
 
 from stackd.base.time import Instant
 from stackd.engine.slots.runs import runs_of, wanted_completions
-from stackd.engine.slots.slots import is_live, slots_of, spec_of, takes_tasks
+from stackd.engine.slots.slots import accepts_tasks, is_live, slots_of, spec_of
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.tally import running_of
@@ -20,34 +20,34 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import Dependency, DependencyCondition, ServiceMode
 
 
-def is_held_back(draft: Draft, service: Service) -> bool:
+def waits_for_dependencies(draft: Draft, service: Service) -> bool:
     """Return True if a service without tasks must wait for its dependencies. Schedule a wake-up if a deadline could unblock
     it.
     """
     for dependency in service.settings.depends_on:
-        draft.wake(_settled_at(draft, service, dependency), service.id)
-    return any(obstacles(draft, service))
+        draft.wake(_next_healthy_at(draft, service, dependency), service.id)
+    return any(unmet_dependencies(draft, service))
 
 
-def waits_for(view: View, service: Service) -> str:
+def startup_wait_reason(view: View, service: Service) -> str:
     """Describe the first dependency that keeps a service from getting its first tasks, or return ""."""
-    if has_begun(view, service):
+    if has_started(view, service):
         return ""
-    return next(obstacles(view, service), "")
+    return next(unmet_dependencies(view, service), "")
 
 
-def obstacles(view: View, service: Service) -> Iterator[str]:
+def unmet_dependencies(view: View, service: Service) -> Iterator[str]:
     """Yield a message for each unmet `depends_on` condition of the service."""
-    return (why for one in service.settings.depends_on if (why := _obstacle(view, service, one)))
+    return (why for one in service.settings.depends_on if (why := _unmet_condition(view, service, one)))
 
 
-def needed_by(view: View, service: Service) -> Iterator[Service]:
+def dependencies_of(view: View, service: Service) -> Iterator[Service]:
     """Yield the existing services that the service depends on."""
     rows = (view.service_named(_full_name(service, one)) for one in service.settings.depends_on)
     return (row for row in rows if row is not None)
 
 
-def has_begun(view: View, service: Service) -> bool:
+def has_started(view: View, service: Service) -> bool:
     """Return True if the service has a live task or, for a job, any task of its current iteration."""
     if service.iteration:
         return any(task.iteration == service.iteration for task in view.each_task_of_service(service.id))
@@ -58,12 +58,12 @@ def _full_name(service: Service, dependency: Dependency) -> str:
     return f"{service.stack}_{dependency.service}"
 
 
-def _obstacle(view: View, service: Service, dependency: Dependency) -> str:
+def _unmet_condition(view: View, service: Service, dependency: Dependency) -> str:
     name = _full_name(service, dependency)
     other = view.service_named(name)
     if other is None:
         return f"waits for {name}, which does not exist" if dependency.required else ""
-    wanted = wanted_of(view, other)
+    wanted = desired_task_count(view, other)
     match dependency.condition:
         case DependencyCondition.COMPLETED:
             done, word = _completed(view, other), "has completed"
@@ -79,7 +79,7 @@ def _obstacle(view: View, service: Service, dependency: Dependency) -> str:
     return "" if done >= wanted else f"waits until {name} {word} ({done} of {wanted})"
 
 
-def wanted_of(view: View, service: Service) -> int:
+def desired_task_count(view: View, service: Service) -> int:
     """Return the service's desired number of running tasks or, for a job, of completions."""
     match service.settings.mode:
         case ServiceMode.REPLICATED:
@@ -88,7 +88,7 @@ def wanted_of(view: View, service: Service) -> int:
             return wanted_completions(view, service)
         case ServiceMode.GLOBAL:
             spec = spec_of(view, service.spec)
-            return sum(takes_tasks(view, service, spec, (0, node.id)) for node in view.nodes.values())
+            return sum(accepts_tasks(view, service, spec, (0, node.id)) for node in view.nodes.values())
 
 
 def _completed(view: View, service: Service) -> int:
@@ -110,13 +110,13 @@ def _healthy_at(view: View, service: Service) -> Iterator[Instant]:
             yield Instant(status.running_at + (0 if has_check else service.settings.update.monitor_ns))
 
 
-def _settled_at(view: View, service: Service, dependency: Dependency) -> Instant:
+def _next_healthy_at(view: View, service: Service, dependency: Dependency) -> Instant:
     """Return the time at which the dependency's next task becomes healthy, or 0 if time alone will not satisfy the
     condition.
     """
     other = view.service_named(_full_name(service, dependency))
     if other is None or dependency.condition is not DependencyCondition.HEALTHY:
         return Instant(0)
-    if view.ledger.running.count(other.id) < wanted_of(view, other):
+    if view.ledger.running.count(other.id) < desired_task_count(view, other):
         return Instant(0)
     return min((at for at in _healthy_at(view, other) if at > view.now), default=Instant(0))

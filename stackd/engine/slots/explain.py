@@ -17,24 +17,24 @@ from typing import NamedTuple
 
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
-from stackd.engine.slots.dependencies import waits_for
+from stackd.engine.slots.dependencies import startup_wait_reason
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.runs import runs_of, wanted_completions
 from stackd.engine.slots.slots import (
+    DesiredSpec,
     Slot,
-    Wanted,
+    accepts_tasks,
     is_finished,
     is_live,
     is_lost,
     is_paused,
-    node_suits,
+    node_eviction_reason,
+    node_matches,
     slots_of,
-    takes_tasks,
-    why_evicting,
 )
-from stackd.engine.slots.steady import failures_of, steady_at
+from stackd.engine.slots.steady import consecutive_failures, stable_at
 from stackd.engine.slots.tasks import task_name
-from stackd.engine.slots.turns import in_the_way
+from stackd.engine.slots.turns import update_blockers
 from stackd.engine.state.dirty import Scope, SlotKey
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
@@ -59,7 +59,7 @@ class ServiceHealth(NamedTuple):
     message: str
 
 
-class Kind(enum.StrEnum):
+class ConditionKind(enum.StrEnum):
     """Category of the condition that keeps a service from converging."""
 
     UNDERWAY = "underway"
@@ -71,130 +71,141 @@ class Kind(enum.StrEnum):
     TURN = "turn"
 
 
-class Trouble(NamedTuple):
+class ServiceCondition(NamedTuple):
     """A condition that keeps a service from converging, with its message. `task` is the affected task, if any."""
 
     health: str
-    kind: Kind
+    kind: ConditionKind
     what: str
     why: str = ""
     task: Task | None = None
 
     @property
-    def sentence(self) -> str:
+    def message(self) -> str:
         return f"{self.what}: {self.why}" if self.why else self.what
 
 
-class _Trouble(NamedTuple):
+class _LazyCondition(NamedTuple):
     """A ServiceCondition whose text is built lazily, because only one of thousands may be shown.
 
     `is_stop` is True if the condition is that old tasks are still stopping.
     """
 
     health: str
-    words: Callable[[], str]
-    kind: Kind = Kind.UNDERWAY
+    what: Callable[[], str]
+    kind: ConditionKind = ConditionKind.UNDERWAY
     task: Task | None = None
     why: Callable[[], str] = str
     is_stop: bool = False
 
-    def told(self) -> Trouble:
-        return Trouble(self.health, self.kind, self.words(), self.why(), self.task)
+    def resolve(self) -> ServiceCondition:
+        return ServiceCondition(self.health, self.kind, self.what(), self.why(), self.task)
 
 
 def service_health(view: View, service: Service, scope: Scope = None) -> ServiceHealth:
     """Return a service's health and the main reason why it has not converged. With `scope`, check only those slots."""
-    trouble = service_trouble(view, service, scope)
-    return ServiceHealth(HEALTHY, True, "") if trouble is None else ServiceHealth(trouble.health, False, trouble.sentence)
+    condition = service_condition(view, service, scope)
+    return ServiceHealth(HEALTHY, True, "") if condition is None else ServiceHealth(condition.health, False, condition.message)
 
 
-def service_trouble(view: View, service: Service, scope: Scope = None) -> Trouble | None:
+def service_condition(view: View, service: Service, scope: Scope = None) -> ServiceCondition | None:
     """Return the most severe condition that keeps the service from converging, or None if it has converged."""
     if service.frozen:
-        return Trouble(FAILED, Kind.FROZEN, "frozen", service.frozen)
+        return ServiceCondition(FAILED, ConditionKind.FROZEN, "frozen", service.frozen)
     if service.removing:
         left = len(view.tasks_of_service(service.id))
-        return Trouble(PROGRESSING, Kind.UNDERWAY, f"being removed, {_are(left)} left")
+        return ServiceCondition(PROGRESSING, ConditionKind.UNDERWAY, f"being removed, {_count_phrase(left)} left")
     if service.spec not in view.specs:
-        return Trouble(FAILED, Kind.FROZEN, f"the service's spec {service.spec} is missing")
-    if (trouble := _trouble_of_turn(view, service)) is not None:
-        return trouble
+        return ServiceCondition(FAILED, ConditionKind.FROZEN, f"the service's spec {service.spec} is missing")
+    if (condition := _dependency_condition(view, service)) is not None:
+        return condition
     rollout = view.rollouts.get(service.id)
     if rollout is not None and rollout.state in PAUSED:
         what, _, why = rollout.message.partition(": ")
         if not rollout.cause:  # paused manually: nothing has failed, and a user can resume it
-            return Trouble(PROGRESSING, Kind.PAUSED, what, why)
-        return Trouble(FAILED, Kind.PAUSED, what, why, view.tasks.get(rollout.failed[-1]) if rollout.failed else None)
-    troubles = _job_troubles(view, service, scope) if service.iteration else _troubles(view, service, scope)
-    worst = next((trouble for trouble in troubles if trouble.health == FAILED), None)
-    worst = worst or next((trouble for trouble in troubles if trouble.health == DEGRADED), None)
+            return ServiceCondition(PROGRESSING, ConditionKind.PAUSED, what, why)
+        return ServiceCondition(
+            FAILED, ConditionKind.PAUSED, what, why, view.tasks.get(rollout.failed[-1]) if rollout.failed else None
+        )
+    conditions = _job_conditions(view, service, scope) if service.iteration else _slot_conditions(view, service, scope)
+    worst = next((condition for condition in conditions if condition.health == FAILED), None)
+    worst = worst or next((condition for condition in conditions if condition.health == DEGRADED), None)
     if worst is None and rollout is not None and rollout.state in ACTIVE:
-        stop = next((trouble for trouble in troubles if trouble.is_stop), None)
-        return Trouble(PROGRESSING, Kind.UNDERWAY, f"{rollout.message}; {stop.words()}" if stop else rollout.message)
-    worst = worst or next(iter(troubles), None)
-    return worst.told() if worst is not None else None
+        stop = next((condition for condition in conditions if condition.is_stop), None)
+        return ServiceCondition(
+            PROGRESSING, ConditionKind.UNDERWAY, f"{rollout.message}; {stop.what()}" if stop else rollout.message
+        )
+    worst = worst or next(iter(conditions), None)
+    return worst.resolve() if worst is not None else None
 
 
-def _trouble_of_turn(view: View, service: Service) -> Trouble | None:
+def _dependency_condition(view: View, service: Service) -> ServiceCondition | None:
     """Return the condition of a service that waits for a dependency, or None. If the dependency has failed, so has the
     service.
     """
-    found = in_the_way(view, service)
+    found = update_blockers(view, service)
     if not found:
-        return Trouble(PROGRESSING, Kind.TURN, "update is about to start") if service.next is not None else None
-    roots = [one for one in found if not in_the_way(view, one.service)] or found
+        return (
+            ServiceCondition(PROGRESSING, ConditionKind.TURN, "update is about to start") if service.next is not None else None
+        )
+    roots = [one for one in found if not update_blockers(view, one.service)] or found
     for one in roots:
-        trouble = service_trouble(view, one.service, set())  # a permanent failure is visible without scanning the slots
-        if one.is_lost or (trouble is not None and trouble.health == FAILED):
-            return Trouble(
-                FAILED, Kind.TURN, one.why, trouble.sentence if trouble is not None else "the dependency was rolled back"
+        condition = service_condition(view, one.service, set())  # a permanent failure is visible without scanning the slots
+        if one.is_lost or (condition is not None and condition.health == FAILED):
+            return ServiceCondition(
+                FAILED,
+                ConditionKind.TURN,
+                one.why,
+                condition.message if condition is not None else "the dependency was rolled back",
             )
-    return Trouble(PROGRESSING, Kind.TURN, roots[0].why)
+    return ServiceCondition(PROGRESSING, ConditionKind.TURN, roots[0].why)
 
 
-def _job_troubles(view: View, service: Service, scope: Scope) -> list[_Trouble]:
+def _job_conditions(view: View, service: Service, scope: Scope) -> list[_LazyCondition]:
     """Return the conditions that keep a job from completing, followed by its overall progress."""
     runs = runs_of(view, service, scope)
     done, wanted = (len(runs.completed), wanted_completions(view, service)) if scope is None else (0, 0)
-    troubles = [_trouble_of_given_up(view, service, slot.latest) for slot in runs.given_up.values()]
+    conditions = [_not_restarted_condition(view, service, slot.latest) for slot in runs.given_up.values()]
     failures = [failed for slot in runs.active.values() if (failed := _last_failure(view, slot)) is not None]
-    troubles += [_degraded_by(view, service, failed) for failed in failures]
-    if why := waits_for(view, service):
-        troubles.append(_Trouble(PROGRESSING, lambda: why))
+    conditions += [_degraded_by(view, service, failed) for failed in failures]
+    if why := startup_wait_reason(view, service):
+        conditions.append(_LazyCondition(PROGRESSING, lambda: why))
     if done < wanted:
-        troubles.append(_Trouble(PROGRESSING, lambda: f"{done} of {wanted} runs have completed"))
-    return troubles
+        conditions.append(_LazyCondition(PROGRESSING, lambda: f"{done} of {wanted} runs have completed"))
+    return conditions
 
 
-def _trouble_of_given_up(view: View, service: Service, task: Task) -> _Trouble:
+def _not_restarted_condition(view: View, service: Service, task: Task) -> _LazyCondition:
     status = view.status_of(task.id)
     name, why = task_name(service, task), status.error or status.message
-    return _Trouble(FAILED, lambda: f"{name} {status.state.word} and is not restarted", Kind.GIVEN_UP, task, lambda: why)
+    return _LazyCondition(
+        FAILED, lambda: f"{name} {status.state.word} and is not restarted", ConditionKind.GIVEN_UP, task, lambda: why
+    )
 
 
-def _degraded_by(view: View, service: Service, failed: Task) -> _Trouble:
+def _degraded_by(view: View, service: Service, failed: Task) -> _LazyCondition:
     status = view.status_of(failed.id)
     name, why = task_name(service, failed), status.error or status.message
     times = f" {failed.failures + 1} times" if failed.failures else ""
-    return _Trouble(DEGRADED, lambda: f"{name} {status.state.word}{times}", Kind.FAILING, failed, lambda: why)
+    return _LazyCondition(DEGRADED, lambda: f"{name} {status.state.word}{times}", ConditionKind.FAILING, failed, lambda: why)
 
 
-def _troubles(view: View, service: Service, scope: Scope) -> list[_Trouble]:
+def _slot_conditions(view: View, service: Service, scope: Scope) -> list[_LazyCondition]:
     """Return all conditions that keep the service from converging, slot by slot."""
     slots = slots_of(view, service, scope)
-    wanted = Wanted(view, service)
+    wanted = DesiredSpec(view, service)
     filled = [slot for slot in slots.values() if slot.live or _counts_as_done(view, service, wanted, slot)]
-    troubles = [trouble for slot in filled if (trouble := _trouble_in(view, service, wanted, slot)) is not None]
+    conditions = [condition for slot in filled if (condition := _slot_condition(view, service, wanted, slot)) is not None]
     missing, surplus = _difference(view, service, wanted, {slot.key for slot in filled}) if scope is None else (0, 0)
-    if missing and (why := waits_for(view, service)):
-        troubles.append(_Trouble(PROGRESSING, lambda: why))
+    if missing and (why := startup_wait_reason(view, service)):
+        conditions.append(_LazyCondition(PROGRESSING, lambda: why))
     elif missing:
-        troubles.append(_Trouble(PROGRESSING, lambda: f"{_are(missing)} still to be created"))
+        conditions.append(_LazyCondition(PROGRESSING, lambda: f"{_count_phrase(missing)} still to be created"))
     if surplus:
-        troubles.append(_Trouble(PROGRESSING, lambda: f"{_are(surplus)} still to be removed"))
-    if stopping := [task for slot in slots.values() for task in slot.tasks if _still_stops(view, task)]:
-        troubles.append(_Trouble(PROGRESSING, lambda: _still_stopping(view, stopping), is_stop=True))
-    return troubles
+        conditions.append(_LazyCondition(PROGRESSING, lambda: f"{_count_phrase(surplus)} still to be removed"))
+    if stopping := [task for slot in slots.values() for task in slot.tasks if _is_stopping(view, task)]:
+        conditions.append(_LazyCondition(PROGRESSING, lambda: _still_stopping(view, stopping), is_stop=True))
+    return conditions
 
 
 def _still_stopping(view: View, tasks: list[Task]) -> str:
@@ -203,77 +214,79 @@ def _still_stopping(view: View, tasks: list[Task]) -> str:
     """
     row = view.specs.get(tasks[0].spec)
     limit = f" (stop_grace_period: {row.spec.container.stop_grace_ns / SECOND:g} s)" if row is not None else ""
-    return f"{_are(len(tasks), 'old task')} still stopping{limit}"
+    return f"{_count_phrase(len(tasks), 'old task')} still stopping{limit}"
 
 
-def _are(number: int, what: str = "task") -> str:
+def _count_phrase(number: int, what: str = "task") -> str:
     return f"1 {what} is" if number == 1 else f"{number} {what}s are"
 
 
-def _counts_as_done(view: View, service: Service, wanted: Wanted, slot: Slot) -> bool:
-    return is_finished(view, slot) and takes_tasks(view, service, wanted.spec, slot.key)
+def _counts_as_done(view: View, service: Service, wanted: DesiredSpec, slot: Slot) -> bool:
+    return is_finished(view, slot) and accepts_tasks(view, service, wanted.spec, slot.key)
 
 
-def _difference(view: View, service: Service, wanted: Wanted, filled: set[SlotKey]) -> tuple[int, int]:
+def _difference(view: View, service: Service, wanted: DesiredSpec, filled: set[SlotKey]) -> tuple[int, int]:
     """Return the numbers of missing and surplus slots of a service."""
     if service.settings.mode is ServiceMode.REPLICATED:
         return max(0, service.settings.replicas - len(filled)), max(0, len(filled) - service.settings.replicas)
     due: set[SlotKey] = {(0, node.id) for node in view.nodes.values()}
-    due = {key for key in due if takes_tasks(view, service, wanted.spec, key)}
+    due = {key for key in due if accepts_tasks(view, service, wanted.spec, key)}
     return len(due - filled), sum(not _may_hold(view, wanted, node_id) for _, node_id in filled)
 
 
-def _may_hold(view: View, wanted: Wanted, node_id: NodeId) -> bool:
+def _may_hold(view: View, wanted: DesiredSpec, node_id: NodeId) -> bool:
     """Return True if a global service's task may stay on the node."""
-    return not why_evicting(view, node_id) and (is_paused(view, node_id) or node_suits(view, wanted.spec, node_id))
+    return not node_eviction_reason(view, node_id) and (is_paused(view, node_id) or node_matches(view, wanted.spec, node_id))
 
 
-def _still_stops(view: View, task: Task) -> bool:
+def _is_stopping(view: View, task: Task) -> bool:
     if is_live(task):
         return False
     state = view.status_of(task.id).state
     return TaskState.ASSIGNED <= state <= TaskState.RUNNING and not is_lost(view, task)
 
 
-def _trouble_in(view: View, service: Service, wanted: Wanted, slot: Slot) -> _Trouble | None:
+def _slot_condition(view: View, service: Service, wanted: DesiredSpec, slot: Slot) -> _LazyCondition | None:
     """Return the condition that keeps a filled slot from its desired state, or None."""
     live = slot.live
     if not live:
-        return _trouble_of_finished(view, service, wanted, slot.latest)
-    clean = [task for task in live if wanted.is_clean(task)]
+        return _finished_condition(view, service, wanted, slot.latest)
+    clean = [task for task in live if wanted.is_up_to_date(task)]
     running = [task for task in clean if view.status_of(task.id).state is TaskState.RUNNING]
     if running and len(live) == 1:
-        return _trouble_of_unsteady(view, service, slot, running[0])
+        return _unstable_condition(view, service, slot, running[0])
     if running:
-        return _Trouble(
+        return _LazyCondition(
             PROGRESSING, lambda: f"{task_name(service, running[0])} is running, but the task it replaces has not stopped yet"
         )
     failed = _last_failure(view, slot)
-    if failed is not None and wanted.is_clean(failed) and not _has_recovered(view, slot, failed):
+    if failed is not None and wanted.is_up_to_date(failed) and not _has_recovered(view, slot, failed):
         return _degraded_by(view, service, failed)
     task = clean[0] if clean else live[0]
-    health, kind = (DEGRADED, Kind.WAITING) if view.status_of(task.id).reason else (PROGRESSING, Kind.UNDERWAY)
-    return _Trouble(health, lambda: task_name(service, task), kind, task, lambda: explain_task(view, task))
+    health, kind = (
+        (DEGRADED, ConditionKind.WAITING) if view.status_of(task.id).reason else (PROGRESSING, ConditionKind.UNDERWAY)
+    )
+    return _LazyCondition(health, lambda: task_name(service, task), kind, task, lambda: explain_task(view, task))
 
 
-def _trouble_of_unsteady(view: View, service: Service, slot: Slot, task: Task) -> _Trouble | None:
+def _unstable_condition(view: View, service: Service, slot: Slot, task: Task) -> _LazyCondition | None:
     """Return a condition if a running task has not yet run long enough to count as stable, otherwise None."""
-    at = steady_at(view, service, slot, task)
+    at = stable_at(view, service, slot, task)
     if at <= view.now:
         return None
-    if failed := failures_of(view, slot, task):
+    if failed := consecutive_failures(view, slot, task):
         return _degraded_by(view, service, failed[-1])
     watched = service.settings.update.monitor_ns / SECOND
-    return _Trouble(PROGRESSING, lambda: f"{task_name(service, task)} is running and is monitored for {watched:g} s")
+    return _LazyCondition(PROGRESSING, lambda: f"{task_name(service, task)} is running and is monitored for {watched:g} s")
 
 
-def _trouble_of_finished(view: View, service: Service, wanted: Wanted, task: Task) -> _Trouble | None:
+def _finished_condition(view: View, service: Service, wanted: DesiredSpec, task: Task) -> _LazyCondition | None:
     status = view.status_of(task.id)
-    if not wanted.is_clean(task):
-        return _Trouble(PROGRESSING, lambda: f"{task_name(service, task)} is waiting to be replaced")
+    if not wanted.is_up_to_date(task):
+        return _LazyCondition(PROGRESSING, lambda: f"{task_name(service, task)} is waiting to be replaced")
     if status.state is TaskState.COMPLETE:
         return None
-    return _trouble_of_given_up(view, service, task)
+    return _not_restarted_condition(view, service, task)
 
 
 def _runs(view: View, task: Task) -> bool:
@@ -312,18 +325,18 @@ def explain_task(view: View, task: Task) -> str:
     return status.error or status.message or status.state.word
 
 
-def explain_rest(rollout: Rollout, config: UpdateConfig, now: Instant) -> str:
+def explain_rollout_delay(rollout: Rollout, config: UpdateConfig, now: Instant) -> str:
     """Describe the monitor period or update delay that a rollout is waiting for, or return ""."""
     if rollout.monitor_until > now:
-        return f"monitoring the new tasks until {_clock(rollout.monitor_until)} (monitor)"
-    resting = [at for at in rollout.not_before if at > now]
+        return f"monitoring the new tasks until {_format_time(rollout.monitor_until)} (monitor)"
+    delays = [at for at in rollout.not_before if at > now]
     left = rollout.total - rollout.done
-    if config.delay_ns and left > 0 and len(resting) >= (config.parallelism or left):
-        return f"continuing at {_clock(min(resting))} (delay)"
+    if config.delay_ns and left > 0 and len(delays) >= (config.parallelism or left):
+        return f"continuing at {_format_time(min(delays))} (delay)"
     return ""
 
 
-def _clock(at: Instant) -> str:
+def _format_time(at: Instant) -> str:
     """Format a time of day in UTC, rounded up to the second."""
     return f"{datetime.fromtimestamp(-(-at // SECOND), UTC):%H:%M:%S} UTC"
 

@@ -30,14 +30,14 @@ def fence_end(view: View, task: Task) -> Instant:
     row = view.specs.get(task.spec)
     if row is None or not row.spec.fence or not task.node_id:
         return Instant(0)
-    out_of_reach_at = _out_of_reach_at(view, task)
-    if not out_of_reach_at:
+    unreachable_since = _unreachable_since(view, task)
+    if not unreachable_since:
         return Instant(0)
     lease = view.cluster.lease_ns if view.cluster is not None else DEFAULT_LEASE
-    return Instant(out_of_reach_at + lease + row.spec.container.stop_grace_ns + MARGIN)
+    return Instant(unreachable_since + lease + row.spec.container.stop_grace_ns + MARGIN)
 
 
-def _out_of_reach_at(view: View, task: Task) -> Instant:
+def _unreachable_since(view: View, task: Task) -> Instant:
     """Return the time at which the task's node was marked down or removed, or 0. Removing a node orphans its tasks at that
     time.
     """

@@ -6,10 +6,10 @@ from stackd.base.time import Instant
 from stackd.engine.slots.attempts import attempts_after
 from stackd.engine.slots.rollout import active_rollout
 from stackd.engine.slots.slots import Slot, still_stopping
-from stackd.engine.slots.tasks import Slots
+from stackd.engine.slots.tasks import SlotSet
 from stackd.engine.state.dirty import SlotKey
 from stackd.engine.state.model import Task
-from stackd.engine.state.taskstate import BY_ITSELF
+from stackd.engine.state.taskstate import SELF_TERMINATED
 
 UNPLACED_MAX = 1_000
 """Maximum number of unscheduled tasks per service.
@@ -19,7 +19,7 @@ log entry can create, so tasks that can be scheduled immediately are never delay
 """
 
 
-def room_to_wait(slots: Slots) -> int:
+def pending_task_budget(slots: SlotSet) -> int:
     """Return how many more tasks the service may create before it reaches the limit of unscheduled tasks.
 
     `assign` triggers the creation of the rest once pending tasks are scheduled.
@@ -27,7 +27,7 @@ def room_to_wait(slots: Slots) -> int:
     return max(0, UNPLACED_MAX - slots.draft.number_unplaced(slots.service.id))
 
 
-def fill_slot(slots: Slots, key: SlotKey) -> None:
+def fill_slot(slots: SlotSet, key: SlotKey) -> None:
     """Create a task in a loaded slot that has no live task.
 
     The task inherits the slot's restart count if the spec is unchanged, and waits for any task that is still stopping there. If
@@ -36,14 +36,14 @@ def fill_slot(slots: Slots, key: SlotKey) -> None:
     draft, service = slots.draft, slots.service
     slot = slots.get(key) or slots.open(key)
     if not slot.tasks:
-        slots.make(key, "the slot is empty")
+        slots.create_task(key, "the slot is empty")
         draft.opened.add((service.id, *key))
         return
     latest, reason = slot.latest, "the slot has no live task"
     same = latest.spec == service.spec and latest.iteration == service.iteration
     rollout = None if same else active_rollout(draft, service)
     is_held = still_stopping(draft, slot) is not None
-    task = slots.make(
+    task = slots.create_task(
         key,
         reason,
         held=is_held,
@@ -55,13 +55,13 @@ def fill_slot(slots: Slots, key: SlotKey) -> None:
         slots.start(task, reason)
 
 
-def _attempts(slots: Slots, before: Task) -> tuple[Instant, ...]:
+def _attempts(slots: SlotSet, before: Task) -> tuple[Instant, ...]:
     """Return the restart times that a new task inherits from `before`, plus one if `before` ended without being stopped."""
-    ended = slots.draft.status_of(before.id).state in BY_ITSELF
+    ended = slots.draft.status_of(before.id).state in SELF_TERMINATED
     return attempts_after(slots.draft, slots.service, before) if ended else before.restarts
 
 
-def empty_slot(slots: Slots, slot: Slot, reason: str) -> None:
+def empty_slot(slots: SlotSet, slot: Slot, reason: str) -> None:
     """Stop all tasks of a surplus slot and mark their records for removal."""
     for task in list(slot.tasks):
         slots.remove(task, reason)

@@ -6,12 +6,12 @@ A node that joins or recovers gets its task immediately, outside any rolling upd
 from __future__ import annotations
 
 from stackd.engine.slots.fill import empty_slot, fill_slot
-from stackd.engine.slots.slots import is_finished, is_paused, node_suits, nodes_in, trouble_of, why_evicting
-from stackd.engine.slots.tasks import Slots
+from stackd.engine.slots.slots import is_finished, is_paused, node_condition, node_eviction_reason, node_matches, nodes_in
+from stackd.engine.slots.tasks import SlotSet
 from stackd.engine.state.model import Node
 
 
-def reconcile(slots: Slots) -> None:
+def reconcile(slots: SlotSet) -> None:
     """Create a task on each eligible node, and remove the tasks of nodes that left the cluster."""
     draft = slots.draft
     for node in draft.budgeted(slots.service.id, nodes_in(draft, slots.scope)):
@@ -21,17 +21,17 @@ def reconcile(slots: Slots) -> None:
             empty_slot(slots, slot, "the node was removed")
 
 
-def _reconcile_node(slots: Slots, node: Node) -> None:
+def _reconcile_node(slots: SlotSet, node: Node) -> None:
     draft, slot = slots.draft, slots.get((0, node.id))
-    if why_evicting(draft, node.id):
+    if node_eviction_reason(draft, node.id):
         return  # its tasks have already been stopped
-    if not node_suits(draft, slots.wanted.spec, node.id):
+    if not node_matches(draft, slots.wanted.spec, node.id):
         for task in slot.live if slot else ():
             if is_paused(draft, node.id) and task.spec == slots.service.spec:
                 continue  # only the node changed, and a paused node keeps its tasks
             slots.stop(task, "the node no longer satisfies the service's constraints")
         return
-    if is_paused(draft, node.id) or trouble_of(draft, node.id):
+    if is_paused(draft, node.id) or node_condition(draft, node.id):
         return
     if slot is None or not (slot.live or is_finished(draft, slot)):
         fill_slot(slots, (0, node.id))

@@ -11,14 +11,14 @@ from __future__ import annotations
 from itertools import count, islice
 
 from stackd.base.ids import NodeId
-from stackd.engine.slots.fill import empty_slot, fill_slot, room_to_wait
+from stackd.engine.slots.fill import empty_slot, fill_slot, pending_task_budget
 from stackd.engine.slots.runs import runs_of, wanted_slots
-from stackd.engine.slots.tasks import Slots
+from stackd.engine.slots.tasks import SlotSet
 from stackd.engine.state.dirty import SlotKey
 from stackd.engine.state.taskstate import is_terminal
 
 
-def reconcile_replicated(slots: Slots) -> None:
+def reconcile_replicated(slots: SlotSet) -> None:
     """Start the missing runs of a replicated job up to its concurrency limit, and remove surplus runs."""
     service = slots.service
     _end_earlier_iterations(slots)
@@ -30,32 +30,32 @@ def reconcile_replicated(slots: Slots) -> None:
             del runs.active[slot.key]
             empty_slot(slots, slot, f"the job needs only {wanted} completions")
     starting = max(0, min(missing, (service.settings.max_concurrent or wanted) - runs.number_active))
-    starting = min(starting, room_to_wait(slots))
-    unused = (key for number in count(1) if not runs.have(key := (number, NodeId(""))))
+    starting = min(starting, pending_task_budget(slots))
+    unused = (key for number in count(1) if not runs.has_run(key := (number, NodeId(""))))
     _fill(slots, list(islice(unused, starting)))
     for slot in slots:
-        if not runs.have(slot.key) and slot.key[0] > wanted:
+        if not runs.has_run(slot.key) and slot.key[0] > wanted:
             empty_slot(slots, slot, f"the job needs only {wanted} completions")
 
 
-def reconcile_global(slots: Slots) -> None:
+def reconcile_global(slots: SlotSet) -> None:
     """Run a global job once on every eligible node, including nodes that join later."""
     draft, service, scope = slots.draft, slots.service, slots.scope
     _end_earlier_iterations(slots)
     runs = runs_of(draft, service, scope)
-    _fill(slots, [key for key in wanted_slots(draft, service, scope) if not runs.have(key)])
+    _fill(slots, [key for key in wanted_slots(draft, service, scope) if not runs.has_run(key)])
     for slot in slots:
         if slot.key[1] not in draft.nodes:
             empty_slot(slots, slot, "the node was removed")
 
 
-def _fill(slots: Slots, keys: list[SlotKey]) -> None:
+def _fill(slots: SlotSet, keys: list[SlotKey]) -> None:
     slots.load(keys)
     for key in slots.draft.budgeted(slots.service.id, keys):
         fill_slot(slots, key)
 
 
-def _end_earlier_iterations(slots: Slots) -> None:
+def _end_earlier_iterations(slots: SlotSet) -> None:
     """Remove the unfinished tasks of a job's earlier iterations. Finished tasks are kept as history."""
     for slot in slots:
         for task in list(slot.tasks):

@@ -28,7 +28,7 @@ SPEC_BYTES = 1024
 """Estimated size of one spec or manifest, in bytes."""
 
 
-def spare_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]) -> None:
+def retain_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]) -> None:
     """Add the specs and blobs of recent revisions to the sets in use, and delete the manifests of older revisions."""
     kept: set[ManifestDigest] = set()
     left, left_on_disk = KEPT_BYTES, KEPT_FILES_BYTES
@@ -51,11 +51,11 @@ def spare_manifests(draft: Draft, specs: set[SpecDigest], blobs: set[BlobDigest]
         blobs |= more_blobs
         files |= more_files
     for row in list(draft.manifests.values()):
-        if row.digest not in kept and has_room(draft):
+        if row.digest not in kept and entry_has_space(draft):
             draft.delete(Manifest, row.digest)
 
 
-def has_room(draft: Draft) -> bool:
+def entry_has_space(draft: Draft) -> bool:
     """Return True if the log entry is not full. Otherwise schedule garbage collection to continue in the next entry."""
     if draft.full:
         draft.more[CONTENT] = None

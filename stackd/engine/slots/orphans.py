@@ -8,7 +8,7 @@ import msgspec
 
 from stackd.base.time import DAY, Duration, after
 from stackd.engine.slots.slots import is_lost
-from stackd.engine.slots.tasks import Slots
+from stackd.engine.slots.tasks import SlotSet
 from stackd.engine.state.dirty import DEADLINE
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import NodeStatus
@@ -19,7 +19,7 @@ ORPHANED_AFTER = Duration(DAY)
 """Time for which a node may be down before its tasks are orphaned, as in SwarmKit."""
 
 
-def orphan_lost(slots: Slots) -> None:
+def orphan_lost(slots: SlotSet) -> None:
     """Orphan the service's tasks on nodes that have been down for too long, and schedule a wake-up for the others."""
     draft = slots.draft
     for task, node in list(_lost_tasks(slots)):
@@ -37,7 +37,7 @@ def orphan_lost(slots: Slots) -> None:
         draft.put(orphaned)
 
 
-def _lost_tasks(slots: Slots) -> Iterator[tuple[Task, NodeStatus]]:
+def _lost_tasks(slots: SlotSet) -> Iterator[tuple[Task, NodeStatus]]:
     """Yield the service's tasks on down nodes: those in scope, or all of them if a deadline has expired."""
     view = slots.draft
     if slots.scope is not None and DEADLINE not in slots.scope:

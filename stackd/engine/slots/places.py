@@ -10,22 +10,22 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stackd.base.ids import NodeId
-from stackd.engine.slots.move import is_mover
+from stackd.engine.slots.move import is_move_replacement
 from stackd.engine.slots.restart_policy import may_restart
-from stackd.engine.slots.slots import Slot, Wanted, is_finished, is_live, takes_tasks
-from stackd.engine.slots.tasks import Slots
-from stackd.engine.state.dirty import EVERYWHERE, SlotKey
+from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_finished, is_live
+from stackd.engine.slots.tasks import SlotSet
+from stackd.engine.state.dirty import GLOBAL_MODES, SlotKey
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.taskstate import BY_ITSELF, TaskState
+from stackd.engine.state.taskstate import SELF_TERMINATED, TaskState
 from stackd.engine.state.view import SLOTS_PER_BLOCK, View
 
-BEYOND_ALL: SlotKey = (2**31, NodeId(""))
+END_OF_SLOTS: SlotKey = (2**31, NodeId(""))
 """Slot key that sorts after all real slot keys."""
 
 
 @dataclass(slots=True)
-class Place:
+class UpdateSlot:
     """The update state of a slot.
 
     `new` is the live task with the desired spec, if any, and `old` the other live tasks. `up` is True if an old task is
@@ -50,71 +50,71 @@ class Place:
         return self.new is not None and self.slot.is_held(self.new)
 
 
-def place_of(slots: Slots, slot: Slot) -> Place | None:
+def update_slot_of(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
     """Return the update state of a slot, or None if the slot is empty or its node accepts no tasks of the global service."""
     view, wanted, live = slots.draft, slots.wanted, slot.live
-    if not (live or is_finished(view, slot)) or not takes_tasks(view, slots.service, wanted.spec, slot.key):
+    if not (live or is_finished(view, slot)) or not accepts_tasks(view, slots.service, wanted.spec, slot.key):
         return None
-    clean = {task.id: task for task in live if wanted.is_clean(task)}
-    movers = {task.id for task in clean.values() if is_mover(task) and task.replaces in clean}
+    clean = {task.id: task for task in live if wanted.is_up_to_date(task)}
+    movers = {task.id for task in clean.values() if is_move_replacement(task) and task.replaces in clean}
     new = max(clean.values(), key=lambda task: (task.desired, view.status_of(task.id).state), default=None)
     old = [task for task in live if task is not new and task.id not in movers]
     up = any(view.status_of(task.id).state in (TaskState.STARTING, TaskState.RUNNING) for task in old)
-    clean_end = not live and wanted.is_clean(slot.latest)
-    return Place(slot, new, old, up, clean_end, moving=_is_in_transition(view, wanted, slot))
+    clean_end = not live and wanted.is_up_to_date(slot.latest)
+    return UpdateSlot(slot, new, old, up, clean_end, moving=_is_in_transition(view, wanted, slot))
 
 
-def is_due(slots: Slots, place: Place) -> bool:
+def needs_update(slots: SlotSet, update_slot: UpdateSlot) -> bool:
     """Return True if the slot still needs updating.
 
     A slot keeps its old task if the new task failed and the restart policy allows no further attempt.
     """
-    return place.dirty and not _is_given_up(slots, place)
+    return update_slot.dirty and not _is_given_up(slots, update_slot)
 
 
-def _is_given_up(slots: Slots, place: Place) -> bool:
-    latest = place.slot.latest
+def _is_given_up(slots: SlotSet, update_slot: UpdateSlot) -> bool:
+    latest = update_slot.slot.latest
     return bool(
-        place.old
-        and place.new is None
+        update_slot.old
+        and update_slot.new is None
         and not is_live(latest)
-        and slots.wanted.is_clean(latest)
-        and slots.draft.status_of(latest.id).state in BY_ITSELF
+        and slots.wanted.is_up_to_date(latest)
+        and slots.draft.status_of(latest.id).state in SELF_TERMINATED
         and not may_restart(slots.draft, latest)
     )
 
 
-def _is_in_transition(view: View, wanted: Wanted, slot: Slot) -> bool:
+def _is_in_transition(view: View, wanted: DesiredSpec, slot: Slot) -> bool:
     """Return True if the slot's new task has been released but is not running yet.
 
     A task of a superseded update counts only once it is starting.
     """
     for task in slot.live:
         state = view.status_of(task.id).state
-        let_go = task.replaces and not slot.is_held(task) and state < TaskState.RUNNING
-        if let_go and (state >= TaskState.STARTING or wanted.is_clean(task)):
+        released = task.replaces and not slot.is_held(task) and state < TaskState.RUNNING
+        if released and (state >= TaskState.STARTING or wanted.is_up_to_date(task)):
             return True
     return False
 
 
-def upcoming(slots: Slots, rollout: Rollout) -> Iterator[Place]:
+def upcoming_slots(slots: SlotSet, rollout: Rollout) -> Iterator[UpdateSlot]:
     """Yield the slots that need updating from the rollout's cursor on, except those already in scope."""
     known = {slot.key for slot in slots}
     for slot in _slots_from(slots, rollout):
         if slot.key >= rollout.cursor and slot.key not in known:
-            place = place_of(slots, slot)
-            if place is not None and is_due(slots, place):
-                yield place
+            update_slot = update_slot_of(slots, slot)
+            if update_slot is not None and needs_update(slots, update_slot):
+                yield update_slot
 
 
-def _slots_from(slots: Slots, rollout: Rollout) -> Iterator[Slot]:
+def _slots_from(slots: SlotSet, rollout: Rollout) -> Iterator[Slot]:
     """Yield the service's slots in key order, starting at or shortly before the rollout's cursor."""
     view, service = slots.draft, slots.service
-    if rollout.cursor >= BEYOND_ALL:
+    if rollout.cursor >= END_OF_SLOTS:
         return
-    if service.settings.mode in EVERYWHERE:
+    if service.settings.mode in GLOBAL_MODES:
         for node in view.nodes_from(rollout.cursor[1]):
-            yield from slots.grouped(view.tasks_in_slots(service.id, {(0, node.id)})).values()
+            yield from slots.group_by_slot(view.tasks_in_slots(service.id, {(0, node.id)})).values()
         return
     for block in range(rollout.cursor[0] // SLOTS_PER_BLOCK, rollout.last_slot // SLOTS_PER_BLOCK + 1):
-        yield from slots.grouped(view.tasks_in_block(service.id, block)).values()
+        yield from slots.group_by_slot(view.tasks_in_block(service.id, block)).values()

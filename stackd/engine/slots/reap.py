@@ -12,10 +12,10 @@ import msgspec
 from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.base.time import MINUTE, Duration, Instant, after
 from stackd.engine.slots.fence import fence_end
-from stackd.engine.slots.manifests import has_room, spare_manifests
+from stackd.engine.slots.manifests import entry_has_space, retain_manifests
 from stackd.engine.slots.slots import Slot, is_live
-from stackd.engine.slots.tasks import Slots
-from stackd.engine.state.dirty import CONTENT, DEADLINE, Scope, key_of
+from stackd.engine.slots.tasks import SlotSet
+from stackd.engine.state.dirty import CONTENT, DEADLINE, Scope, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Blob, Cluster, Service, SpecRow, Task
 from stackd.engine.state.status import Rollout, TaskStatus
@@ -25,21 +25,21 @@ from stackd.engine.state.view import View
 DEFAULT_HISTORY = 5
 """Task history limit per slot, including the live task, used until the cluster record exists."""
 
-STAGED_FOR = Duration(10 * MINUTE)
+STAGED_CONTENT_TTL = Duration(10 * MINUTE)
 """Time for which staged but unreferenced content is kept for its deployment, before garbage collection checks it again."""
 
 
-def with_leaving(draft: Draft, service: Service, scope: Scope) -> Scope:
+def with_removed_slots(draft: Draft, service: Service, scope: Scope) -> Scope:
     """Return `scope`, extended after a deadline by the slots with tasks marked for removal.
 
     Their fence may have expired, which no other input reports.
     """
     if scope is None or DEADLINE not in scope:
         return scope
-    return scope | {key_of(task) for task in draft.tasks_to_remove(service.id)}
+    return scope | {slot_key(task) for task in draft.tasks_to_remove(service.id)}
 
 
-def remove_all(slots: Slots) -> None:
+def remove_all(slots: SlotSet) -> None:
     """Mark all tasks of a removed service for removal. Partial passes skip this, because a full pass has already done it."""
     if slots.scope is not None:
         return
@@ -47,13 +47,13 @@ def remove_all(slots: Slots) -> None:
         slots.remove(task, "the service was removed")
 
 
-def reap(slots: Slots) -> None:
+def reap(slots: SlotSet) -> None:
     """Delete the service's obsolete task records, and delete a removed service once it has no tasks."""
     draft, service = slots.draft, slots.service
     in_scope = slots.in_scope()
     for task in draft.budgeted(service.id, [task for slot in in_scope for task in slot.tasks if not is_live(task)]):
         _end_unplaced(draft, task)
-        if task.desired is TaskState.REMOVE and _may_go(draft, task):
+        if task.desired is TaskState.REMOVE and _may_delete(draft, task):
             _delete_task(draft, task)
         elif task.desired is TaskState.REMOVE:
             draft.wake(fence_end(draft, task), service.id)
@@ -76,7 +76,7 @@ def _end_unplaced(draft: Draft, task: Task) -> None:
         )
 
 
-def _may_go(view: View, task: Task) -> bool:
+def _may_delete(view: View, task: Task) -> bool:
     """Return True if a task's record can be deleted: the task will never run again, and its fence has expired."""
     state = view.status_of(task.id).state
     return (is_terminal(state) or state < TaskState.ASSIGNED) and fence_end(view, task) <= view.now
@@ -95,7 +95,7 @@ def _trim_history(draft: Draft, service: Service, slots: Iterable[Slot]) -> None
         tasks = [task for task in slot.tasks if task.id in draft.tasks]
         surplus = len(tasks) - limit
         for task in tasks:
-            if surplus > 0 and task is not slot.latest and not is_live(task) and _may_go(draft, task):
+            if surplus > 0 and task is not slot.latest and not is_live(task) and _may_delete(draft, task):
                 _delete_task(draft, task)
                 surplus -= 1
 
@@ -123,22 +123,22 @@ def collect_content(draft: Draft) -> None:
         specs.add(service.submitted.spec)
     blobs: set[BlobDigest] = {row.digest for row in draft.configs.values()}
     blobs.update(row.digest for row in draft.secrets.values())
-    spare_manifests(draft, specs, blobs)
-    young = draft.now - STAGED_FOR
+    retain_manifests(draft, specs, blobs)
+    young = draft.now - STAGED_CONTENT_TTL
     spared: list[Instant] = []
     for row in list(draft.specs.values()):
         named = row.digest in specs
         if named or row.staged_at > young:
             blobs.update(ref.digest for ref in (*row.spec.container.configs, *row.spec.container.secrets))
             spared += () if named else (row.staged_at,)
-        elif has_room(draft):
+        elif entry_has_space(draft):
             draft.delete(SpecRow, row.digest)
     for blob in list(draft.blobs.values()):
         if blob.digest in blobs:
             continue
         if blob.staged_at > young:
             spared.append(blob.staged_at)
-        elif has_room(draft):
+        elif entry_has_space(draft):
             draft.delete(Blob, blob.digest)
     if spared:
-        draft.wake(after(min(spared), STAGED_FOR), CONTENT)
+        draft.wake(after(min(spared), STAGED_CONTENT_TTL), CONTENT)

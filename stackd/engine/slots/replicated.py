@@ -10,17 +10,17 @@ from collections.abc import Container, Iterator, Sequence
 from itertools import count, islice
 
 from stackd.base.ids import NodeId
-from stackd.engine.slots.fill import empty_slot, fill_slot, room_to_wait
+from stackd.engine.slots.fill import empty_slot, fill_slot, pending_task_budget
 from stackd.engine.slots.slots import Slot, is_finished
-from stackd.engine.slots.tasks import Slots
-from stackd.engine.state.dirty import UNFILLED, SlotKey, key_of
+from stackd.engine.slots.tasks import SlotSet
+from stackd.engine.state.dirty import UNFILLED, SlotKey, slot_key
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
 
 _NO_NODE = NodeId("")
 
 
-def reconcile(slots: Slots) -> None:
+def reconcile(slots: SlotSet) -> None:
     """Fill or empty slots to match the replica count. Dead slots that are not refilled lose their history.
 
     The replica count changes only with the service. A partial pass therefore has work only if a slot lost its task, or if an
@@ -30,23 +30,23 @@ def reconcile(slots: Slots) -> None:
     if slots.scope is not None and UNFILLED not in slots.scope and not _has_lost_any(slots):
         return
     tasks = draft.tasks_of_service(service.id)
-    up = {key_of(task) for task in tasks if task.desired <= TaskState.COMPLETE}
+    up = {slot_key(task) for task in tasks if task.desired <= TaskState.COMPLETE}
     ended = [task for task in tasks if task.desired > TaskState.COMPLETE]
-    present = slots.grouped([task for task in ended if key_of(task) not in up])
+    present = slots.group_by_slot([task for task in ended if slot_key(task) not in up])
     kept = up | {slot.key for slot in present.values() if is_finished(draft, slot)}
     replicas = service.settings.replicas
     if len(kept) > replicas:
-        present = slots.grouped(tasks)
+        present = slots.group_by_slot(tasks)
         kept = {slot.key for slot in choose_survivors(draft, [present[key] for key in sorted(kept)], replicas)}
     missing = list(islice(free_numbers(kept), max(0, replicas - len(kept))))
     surplus = [present[key] for key in sorted(present.keys() - kept - set(missing))]
     for slot in draft.budgeted(service.id, surplus):
         empty_slot(slots, slot, f"scaled to {replicas}")
-    for key in draft.filling(service.id, missing[: room_to_wait(slots)]):
+    for key in draft.filling(service.id, missing[: pending_task_budget(slots)]):
         fill_slot(slots, key)
 
 
-def _has_lost_any(slots: Slots) -> bool:
+def _has_lost_any(slots: SlotSet) -> bool:
     """Return True if a slot in scope lost its last live task. Slots that are being removed do not count."""
     return any(
         not slot.live and not is_finished(slots.draft, slot) and slot.latest.desired is not TaskState.REMOVE

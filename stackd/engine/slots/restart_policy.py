@@ -9,7 +9,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import RestartCondition, RestartPolicy
 
 
-def policy_of(view: View, task: Task) -> RestartPolicy:
+def restart_policy_of(view: View, task: Task) -> RestartPolicy:
     """Return the restart policy from the task's own spec, which may differ from the service's current spec."""
     row = view.specs.get(task.spec)
     return row.spec.restart if row is not None else RestartPolicy()
@@ -21,17 +21,17 @@ def may_restart(view: View, task: Task) -> bool:
     Every restart counts as an attempt, including one after an eviction, but restarts after the task ended do not. A completed
     run of a job is never repeated, regardless of the policy (semantics 7).
     """
-    policy = policy_of(view, task)
+    policy = restart_policy_of(view, task)
     status = view.status_of(task.id)
     if policy.condition is RestartCondition.NONE:
         return False
     only_on_failure = policy.condition is RestartCondition.ON_FAILURE or task.iteration
     if only_on_failure and status.state is TaskState.COMPLETE:
         return False
-    return policy.max_attempts == 0 or len(counted(policy, task.restarts, status.at)) < policy.max_attempts
+    return policy.max_attempts == 0 or len(counted_restarts(policy, task.restarts, status.at)) < policy.max_attempts
 
 
-def counted(policy: RestartPolicy, restarts: tuple[Instant, ...], ended_at: Instant) -> tuple[Instant, ...]:
+def counted_restarts(policy: RestartPolicy, restarts: tuple[Instant, ...], ended_at: Instant) -> tuple[Instant, ...]:
     """Return the restart times that count against `max_attempts` at `ended_at`. Empty if attempts are unlimited."""
     if policy.max_attempts == 0:
         return ()

@@ -15,8 +15,8 @@ from stackd.base.time import SECOND, Instant, after
 from stackd.engine.slots.explain import explain_task
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slots import is_live, slots_of
-from stackd.engine.slots.tasks import Slots, task_name
-from stackd.engine.state.dirty import key_of
+from stackd.engine.slots.tasks import SlotSet, task_name
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
@@ -26,7 +26,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import FailureAction, UpdateConfig
 
 
-def config_of(service: Service, rollout: Rollout | None) -> UpdateConfig:
+def update_config_of(service: Service, rollout: Rollout | None) -> UpdateConfig:
     """Return the service's rollback config during a rollback, otherwise its update config."""
     if rollout is not None and rollout.state is RolloutState.ROLLBACK_STARTED:
         return service.settings.rollback
@@ -45,11 +45,11 @@ def put_rollout(draft: Draft, rollout: Rollout, **fields: Any) -> Rollout:
     changed = msgspec.structs.replace(rollout, **fields)
     draft.put(changed)
     if changed.state is not rollout.state:
-        _announce(draft, changed)
+        _emit_event(draft, changed)
     return changed
 
 
-def _announce(draft: Draft, rollout: Rollout) -> None:
+def _emit_event(draft: Draft, rollout: Rollout) -> None:
     service = draft.services.get(rollout.service_id)
     name, stack = (service.name, service.stack) if service else (rollout.service_id, "")
     draft.event(f"rollout.{rollout.state}", name, rollout.message, stack=stack)
@@ -71,7 +71,7 @@ def start_rollout(draft: Draft, service: Service, state: RolloutState, message: 
         progress_at=draft.now,
     )
     draft.put(rollout)
-    _announce(draft, rollout)
+    _emit_event(draft, rollout)
     return rollout
 
 
@@ -98,7 +98,7 @@ def open_rollout(draft: Draft, service: Service, todo: int, moving: int) -> Roll
     return None
 
 
-def account_failures(slots: Slots) -> None:
+def count_failures(slots: SlotSet) -> None:
     """Count the failed tasks of the active rollout (semantics 8.3).
 
     Apply the failure action if the failure ratio is exceeded or the progress deadline has expired.
@@ -107,7 +107,7 @@ def account_failures(slots: Slots) -> None:
     rollout = active_rollout(draft, service)
     if rollout is None:
         return
-    config = config_of(service, rollout)
+    config = update_config_of(service, rollout)
     failed = [
         task
         for slot in slots.in_scope()
@@ -119,16 +119,16 @@ def account_failures(slots: Slots) -> None:
             draft,
             rollout,
             failed=(*rollout.failed, *(task.id for task in failed)),
-            failed_slots=(*rollout.failed_slots, *map(key_of, failed)),
+            failed_slots=(*rollout.failed_slots, *map(slot_key, failed)),
         )
     # Divide rather than multiply to avoid a rounding error: 0.58 * 50 is less than 29 in floating point.
     if failed and len(rollout.failed) / max(1, rollout.total) > config.max_failure_ratio:
         _act_on_failure(draft, service, rollout, config.failure_action, _describe(draft, service, failed[0]))
-    elif 0 < progress_due(rollout, config) <= draft.now:
-        _act_on_standstill(draft, service, rollout, config)
+    elif 0 < progress_deadline(rollout, config) <= draft.now:
+        _act_on_stall(draft, service, rollout, config)
 
 
-def progress_due(rollout: Rollout, config: UpdateConfig) -> Instant:
+def progress_deadline(rollout: Rollout, config: UpdateConfig) -> Instant:
     """Return the deadline for updating the next slot, or 0 if there is none. Update delays and final monitoring do not
     count.
     """
@@ -138,24 +138,24 @@ def progress_due(rollout: Rollout, config: UpdateConfig) -> Instant:
     return after(Instant(began), config.progress_deadline_ns)
 
 
-def grant_time(draft: Draft) -> None:
+def reset_progress_deadlines(draft: Draft) -> None:
     """Restart the progress deadlines of all active rollouts, because they could not progress while there was no leader."""
     for rollout in list(draft.rollouts.values()):
         if rollout.state in ACTIVE and not rollout.monitor_until:
             draft.put(msgspec.structs.replace(rollout, progress_at=draft.now))
 
 
-def _act_on_standstill(draft: Draft, service: Service, rollout: Rollout, config: UpdateConfig) -> None:
+def _act_on_stall(draft: Draft, service: Service, rollout: Rollout, config: UpdateConfig) -> None:
     seconds = config.progress_deadline_ns / SECOND
-    cause = f"no task was replaced for {seconds:g} s: {what_it_waits_for(draft, service)}"
+    cause = f"no task was replaced for {seconds:g} s: {describe_blocking_task(draft, service)}"
     draft.event("rollout.stalled", service.name, cause, stack=service.stack)
     rollout = put_rollout(draft, rollout, progress_at=draft.now)
     _act_on_failure(draft, service, rollout, config.failure_action, cause)
 
 
-def what_it_waits_for(view: View, service: Service) -> str:
+def describe_blocking_task(view: View, service: Service) -> str:
     """Describe the task that blocks a rollout: one that cannot be scheduled, or else the first that is not running."""
-    slots = slots_of(view, service, {key_of(task) for task in view.tasks_in_flux(service.id)}).values()
+    slots = slots_of(view, service, {slot_key(task) for task in view.transitioning_tasks(service.id)}).values()
     tasks = [task for slot in slots for task in slot.tasks if is_live(task) and task.spec == service.spec]
     for task in tasks:
         status = view.status_of(task.id)

@@ -14,7 +14,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import Resources
 
 
-def has_room(view: View, task: Task) -> bool:
+def still_fits(view: View, task: Task) -> bool:
     """Return True if the task's reservation still fits on its node next to the older tasks that stay.
 
     For a task that is already stopping, return whether it could have stayed.
@@ -25,7 +25,11 @@ def has_room(view: View, task: Task) -> bool:
     left = status.description.resources
     for other in sorted(view.tasks_of_node(task.node_id), key=lambda one: (one.created_at, one.version, one.slot, one.id)):
         charge = view.ledger.charge(other.id)
-        if charge is None or _waits(view, other) or (other.desired > TaskState.COMPLETE and other.id != task.id):
+        if (
+            charge is None
+            or _waits_for_predecessor(view, other)
+            or (other.desired > TaskState.COMPLETE and other.id != task.id)
+        ):
             continue
         if _fits(left, charge.reserved):
             left = minus(left, charge.reserved)
@@ -34,7 +38,7 @@ def has_room(view: View, task: Task) -> bool:
     return True
 
 
-def _waits(view: View, task: Task) -> bool:
+def _waits_for_predecessor(view: View, task: Task) -> bool:
     """Return True if the task has not started and its predecessor still holds resources on the same node."""
     if view.status_of(task.id).state >= TaskState.STARTING:
         return False

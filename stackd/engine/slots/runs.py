@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 
 from stackd.base.ids import NodeId
 from stackd.engine.slots.restart_policy import may_restart
-from stackd.engine.slots.slots import Slot, has_completed, is_live, never_began, nodes_in, slots_of, spec_of, takes_tasks
-from stackd.engine.state.dirty import EVERYWHERE, Scope, SlotKey
-from stackd.engine.state.fates import Fate
+from stackd.engine.slots.slots import Slot, accepts_tasks, has_completed, is_live, never_started, nodes_in, slots_of, spec_of
+from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey
+from stackd.engine.state.fates import RunOutcome
 from stackd.engine.state.model import Service
 from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.engine.state.values import NodeState
@@ -18,7 +18,7 @@ from stackd.spec.stack import ServiceMode
 
 
 @dataclass(frozen=True, slots=True)
-class Elsewhere:
+class OutOfScopeRuns:
     """Summary of a job's slots that are out of scope, by slot name. `done` slots have a completed run, `open` ones an active
     run.
 
@@ -44,41 +44,41 @@ class Elsewhere:
 
 
 @dataclass(slots=True)
-class Runs:
+class JobRuns:
     """The slots of a job's current iteration, grouped into completed, active and abandoned."""
 
     completed: dict[SlotKey, Slot] = field(default_factory=dict)
     active: dict[SlotKey, Slot] = field(default_factory=dict)
     given_up: dict[SlotKey, Slot] = field(default_factory=dict)
-    elsewhere: Elsewhere = field(default_factory=Elsewhere)
+    out_of_scope: OutOfScopeRuns = field(default_factory=OutOfScopeRuns)
 
-    def have(self, key: SlotKey) -> bool:
+    def has_run(self, key: SlotKey) -> bool:
         """Return True if the slot already has a run and needs no new one."""
-        return key in self.completed or key in self.active or key in self.given_up or _name(key) in self.elsewhere
+        return key in self.completed or key in self.active or key in self.given_up or _name(key) in self.out_of_scope
 
     def __len__(self) -> int:
         return self.number_completed + self.number_active + len(self.given_up)
 
     @property
     def number_completed(self) -> int:
-        return len(self.completed) + self.elsewhere.number_done
+        return len(self.completed) + self.out_of_scope.number_done
 
     @property
     def number_active(self) -> int:
-        return len(self.active) + self.elsewhere.number_open
+        return len(self.active) + self.out_of_scope.number_open
 
 
-def runs_of(view: View, service: Service, scope: Scope = None) -> Runs:
+def runs_of(view: View, service: Service, scope: Scope = None) -> JobRuns:
     """Return the progress of a job's current iteration.
 
     With `scope`, tasks are read only for those slots and for slots whose outcome the ledger cannot determine.
     """
-    runs = Runs()
+    runs = JobRuns()
     if scope is not None:
-        scope = scope | _doubtful(view, service)
-        fates = view.ledger.fates
-        done, opened = fates.slots(service, Fate.DONE), fates.slots(service, Fate.OPEN)
-        runs.elsewhere = Elsewhere(done, opened, {_name(key) for key in scope})
+        scope = scope | _undetermined_slots(view, service)
+        outcomes = view.ledger.run_outcomes
+        done, opened = outcomes.slots(service, RunOutcome.DONE), outcomes.slots(service, RunOutcome.OPEN)
+        runs.out_of_scope = OutOfScopeRuns(done, opened, {_name(key) for key in scope})
     for key, slot in slots_of(view, service, scope).items():
         own = [task for task in slot.tasks if task.iteration == service.iteration]
         present = Slot(key, own)
@@ -91,11 +91,13 @@ def runs_of(view: View, service: Service, scope: Scope = None) -> Runs:
     return runs
 
 
-def _doubtful(view: View, service: Service) -> set[SlotKey]:
+def _undetermined_slots(view: View, service: Service) -> set[SlotKey]:
     """Return the slots whose runs all ended without completing. Only their tasks show whether they will be retried."""
-    over, opened, done = (view.ledger.fates.slots(service, fate) for fate in (Fate.OVER, Fate.OPEN, Fate.DONE))
+    over, opened, done = (
+        view.ledger.run_outcomes.slots(service, outcome) for outcome in (RunOutcome.OVER, RunOutcome.OPEN, RunOutcome.DONE)
+    )
     names = [name for name in over if name not in opened and name not in done]
-    everywhere = service.settings.mode in EVERYWHERE
+    everywhere = service.settings.mode in GLOBAL_MODES
     return {(0, NodeId(name)) if everywhere else (int(name), NodeId("")) for name in names}
 
 
@@ -108,14 +110,14 @@ def _is_given_up(view: View, slot: Slot) -> bool:
     """Return True if the slot's last run ended or was stopped and will not be retried. Removed runs do not count."""
     latest = slot.latest
     over = is_terminal(view.status_of(latest.id).state) or not is_live(latest)
-    return over and latest.desired is not TaskState.REMOVE and not (may_restart(view, latest) or never_began(view, latest))
+    return over and latest.desired is not TaskState.REMOVE and not (may_restart(view, latest) or never_started(view, latest))
 
 
 def wanted_slots(view: View, service: Service, scope: Scope = None) -> list[SlotKey]:
     """Return the slots in `scope` for the nodes that can run a global job now."""
     spec = spec_of(view, service.spec)
     keys: list[SlotKey] = [(0, node.id) for node in nodes_in(view, scope)]
-    return [key for key in keys if takes_tasks(view, service, spec, key) and _is_ready(view, key[1])]
+    return [key for key in keys if accepts_tasks(view, service, spec, key) and _is_ready(view, key[1])]
 
 
 def _is_ready(view: View, node_id: NodeId) -> bool:

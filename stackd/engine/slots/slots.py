@@ -12,9 +12,9 @@ from operator import attrgetter
 from stackd.base.ids import NodeId, SpecDigest
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.restart_policy import may_restart
-from stackd.engine.slots.room import has_room
+from stackd.engine.slots.room import still_fits
 from stackd.engine.state.constraints import matches
-from stackd.engine.state.dirty import EVERYWHERE, Scope, SlotKey, key_of
+from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey, slot_key
 from stackd.engine.state.model import Node, Service, SpecRow, Task
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.taskstate import TaskState, is_terminal
@@ -31,13 +31,13 @@ class Slot:
 
     def __init__(self, key: SlotKey, tasks: Iterable[Task] = ()) -> None:
         self.key = key
-        self._have(tasks)
+        self._set_tasks(tasks)
 
-    def take(self, task: Task) -> None:
+    def put(self, task: Task) -> None:
         """Add a task to the slot, or replace it with its latest version."""
-        self._have([task, *(other for other in self.tasks if other.id != task.id)])
+        self._set_tasks([task, *(other for other in self.tasks if other.id != task.id)])
 
-    def _have(self, tasks: Iterable[Task]) -> None:
+    def _set_tasks(self, tasks: Iterable[Task]) -> None:
         self.tasks = sorted(tasks, key=_AGE)
         self.live = [task for task in self.tasks if task.desired <= TaskState.COMPLETE]
 
@@ -66,16 +66,16 @@ def is_live(task: Task) -> bool:
 def slots_of(view: View, service: Service, scope: Scope = None) -> dict[SlotKey, Slot]:
     """Return the service's slots in `scope` that have at least one stored task, in key order."""
     if scope is None:
-        return grouped(view.tasks_of_service(service.id))
-    return grouped(view.tasks_in_slots(service.id, scope))
+        return group_by_slot(view.tasks_of_service(service.id))
+    return group_by_slot(view.tasks_in_slots(service.id, scope))
 
 
-def grouped(tasks: list[Task]) -> dict[SlotKey, Slot]:
+def group_by_slot(tasks: list[Task]) -> dict[SlotKey, Slot]:
     """Group the tasks of one service by slot, in key order."""
-    there: dict[SlotKey, list[Task]] = {}
+    by_slot: dict[SlotKey, list[Task]] = {}
     for task in tasks:
-        there.setdefault(key_of(task), []).append(task)
-    return {key: Slot(key, there[key]) for key in sorted(there)}
+        by_slot.setdefault(slot_key(task), []).append(task)
+    return {key: Slot(key, by_slot[key]) for key in sorted(by_slot)}
 
 
 def nodes_in(view: View, scope: Scope) -> list[Node]:
@@ -85,11 +85,11 @@ def nodes_in(view: View, scope: Scope) -> list[Node]:
     return [node for _, node_id in sorted(scope) if (node := view.nodes.get(node_id)) is not None]
 
 
-def in_flux(view: View, service: Service, scope: Scope) -> Scope:
+def with_transitioning_slots(view: View, service: Service, scope: Scope) -> Scope:
     """Return `scope` plus the slots in which a task is replacing another or waiting to start."""
     if scope is None:
         return None
-    return scope | {key_of(task) for task in view.tasks_in_flux(service.id)}
+    return scope | {slot_key(task) for task in view.transitioning_tasks(service.id)}
 
 
 def is_finished(view: View, slot: Slot) -> bool:
@@ -98,10 +98,10 @@ def is_finished(view: View, slot: Slot) -> bool:
     Such a slot counts as filled, and only an update replaces its task.
     """
     latest = slot.latest
-    return not (slot.live or latest.desired is TaskState.REMOVE or may_restart(view, latest) or never_began(view, latest))
+    return not (slot.live or latest.desired is TaskState.REMOVE or may_restart(view, latest) or never_started(view, latest))
 
 
-def never_began(view: View, task: Task) -> bool:
+def never_started(view: View, task: Task) -> bool:
     """Return True if a task of a global service was stopped before it ever started on its node.
 
     When the node accepts tasks again, the next task is a first attempt, regardless of the restart policy.
@@ -143,10 +143,10 @@ def is_lost(view: View, task: Task) -> bool:
     if not task.node_id:
         return False
     status = view.node_statuses.get(task.node_id)
-    return status is None or (status.state is NodeState.DOWN and not _may_run_on(view, status, task))
+    return status is None or (status.state is NodeState.DOWN and not _may_still_run(view, status, task))
 
 
-def _may_run_on(view: View, status: NodeStatus, task: Task) -> bool:
+def _may_still_run(view: View, status: NodeStatus, task: Task) -> bool:
     """Return True if a fenced task may still be running on an unhealthy node that is marked down.
 
     The agent there still has a lease but cannot stop tasks, so only the node can confirm that the task has ended.
@@ -154,13 +154,13 @@ def _may_run_on(view: View, status: NodeStatus, task: Task) -> bool:
     return status.state is NodeState.DOWN and bool(status.trouble) and spec_of(view, task.spec).fence
 
 
-def trouble_of(view: View, node_id: NodeId) -> str:
+def node_condition(view: View, node_id: NodeId) -> str:
     """Return the condition for which tasks are moved off a node whose agent is still connected, or ""."""
     status = view.node_statuses.get(node_id)
     return status.trouble if status is not None else ""
 
 
-def why_evicting(view: View, node_id: NodeId) -> str:
+def node_eviction_reason(view: View, node_id: NodeId) -> str:
     """Return the reason why all tasks must leave a node, or "". Paused, unknown and disconnected nodes keep their tasks."""
     node = view.nodes.get(node_id)
     status = view.node_statuses.get(node_id)
@@ -177,7 +177,7 @@ def is_paused(view: View, node_id: NodeId) -> bool:
     return node is not None and node.availability is Availability.PAUSE
 
 
-def why_leaving(view: View, task: Task) -> str:
+def task_eviction_reason(view: View, task: Task) -> str:
     """Return the reason why a task must leave its node, or "" if it may stay (semantics 14).
 
     All tasks leave a down, drained or removed node. On an active node, a task also leaves if the node cannot start it, no
@@ -185,19 +185,19 @@ def why_leaving(view: View, task: Task) -> str:
     """
     if not task.node_id:
         return ""
-    if reason := why_evicting(view, task.node_id):
+    if reason := node_eviction_reason(view, task.node_id):
         status = view.node_statuses.get(task.node_id)
-        return "" if status is not None and _may_run_on(view, status, task) else reason
+        return "" if status is not None and _may_still_run(view, status, task) else reason
     if is_paused(view, task.node_id):
         return ""
-    if (trouble := trouble_of(view, task.node_id)) and task.slot and view.status_of(task.id).state < TaskState.RUNNING:
-        return f"the node cannot start the task: {trouble}"
-    if not node_suits(view, spec_of(view, task.spec), task.node_id):
+    if (condition := node_condition(view, task.node_id)) and task.slot and view.status_of(task.id).state < TaskState.RUNNING:
+        return f"the node cannot start the task: {condition}"
+    if not node_matches(view, spec_of(view, task.spec), task.node_id):
         return "the node no longer satisfies the task's constraints"
-    return "" if has_room(view, task) else "the node no longer has enough resources for the task"
+    return "" if still_fits(view, task) else "the node no longer has enough resources for the task"
 
 
-class Wanted:
+class DesiredSpec:
     """The desired task spec of a service, with cached comparisons against other specs."""
 
     def __init__(self, view: View, service: Service) -> None:
@@ -206,14 +206,14 @@ class Wanted:
         self.spec = spec_of(view, service.spec)
         self._only_placement_differs: dict[SpecDigest, bool] = {}
 
-    def is_clean(self, task: Task) -> bool:
+    def is_up_to_date(self, task: Task) -> bool:
         """Return True if the task needs no update (semantics 8.2).
 
         It has the desired spec, or its spec differs only in placement and its node satisfies the new constraints.
         """
         if task.spec == self._digest:
             return True
-        return self._differs_in_placement_only(task.spec) and self._suits(task.node_id)
+        return self._differs_in_placement_only(task.spec) and self._node_matches(task.node_id)
 
     def _differs_in_placement_only(self, digest: SpecDigest) -> bool:
         known = self._only_placement_differs.get(digest)
@@ -223,28 +223,28 @@ class Wanted:
             self._only_placement_differs[digest] = known
         return known
 
-    def _suits(self, node_id: NodeId) -> bool:
-        return node_suits(self._view, self.spec, node_id)
+    def _node_matches(self, node_id: NodeId) -> bool:
+        return node_matches(self._view, self.spec, node_id)
 
 
-def node_suits(view: View, spec: TaskSpec, node_id: NodeId) -> bool:
+def node_matches(view: View, spec: TaskSpec, node_id: NodeId) -> bool:
     """Return True if the node exists and satisfies the placement constraints of `spec`."""
     node = view.nodes.get(node_id)
     status = view.node_statuses.get(node_id)
     return node is not None and status is not None and matches(spec.placement.constraints, node, status)
 
 
-def takes_tasks(view: View, service: Service, spec: TaskSpec, slot: SlotKey) -> bool:
+def accepts_tasks(view: View, service: Service, spec: TaskSpec, slot: SlotKey) -> bool:
     """Return True if the slot may get a new task.
 
     Replicated slots always may. The slot of a global service may if its node is active and satisfies the constraints.
     """
-    if service.settings.mode not in EVERYWHERE:
+    if service.settings.mode not in GLOBAL_MODES:
         return True
     node_id = slot[1]
     node = view.nodes.get(node_id)
-    active = node is not None and node.availability is Availability.ACTIVE and not trouble_of(view, node_id)
-    return active and not why_evicting(view, node_id) and node_suits(view, spec, node_id)
+    active = node is not None and node.availability is Availability.ACTIVE and not node_condition(view, node_id)
+    return active and not node_eviction_reason(view, node_id) and node_matches(view, spec, node_id)
 
 
 def spec_of(view: View, digest: SpecDigest) -> TaskSpec:

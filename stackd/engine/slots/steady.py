@@ -9,28 +9,28 @@ from __future__ import annotations
 
 from stackd.base.time import MILLISECOND, SECOND, Duration, Instant, after
 from stackd.engine.slots.slots import Slot
-from stackd.engine.slots.tasks import Slots
-from stackd.engine.state.dirty import steadying
+from stackd.engine.slots.tasks import SlotSet
+from stackd.engine.state.dirty import stability_wakeup_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
 
-AFTER_A_FAILURE = Duration(SECOND)
+MIN_MONITOR_AFTER_FAILURE = Duration(SECOND)
 """Minimum base time that a task must run after a failure to count as stable, even if the monitor period is zero."""
 
 
-def steady_at(view: View, service: Service, slot: Slot, task: Task) -> Instant:
+def stable_at(view: View, service: Service, slot: Slot, task: Task) -> Instant:
     """Return the time at which a running task counts as stable."""
-    failures = len(failures_of(view, slot, task))
-    watched = service.settings.update.monitor_ns
-    if watched < MILLISECOND:
-        watched = Duration(0)
+    failures = len(consecutive_failures(view, slot, task))
+    monitor_ns = service.settings.update.monitor_ns
+    if monitor_ns < MILLISECOND:
+        monitor_ns = Duration(0)
     if failures:
-        watched = Duration(max(watched, AFTER_A_FAILURE) << failures)
-    return after(view.status_of(task.id).running_at, watched)
+        monitor_ns = Duration(max(monitor_ns, MIN_MONITOR_AFTER_FAILURE) << failures)
+    return after(view.status_of(task.id).running_at, monitor_ns)
 
 
-def failures_of(view: View, slot: Slot, task: Task) -> list[Task]:
+def consecutive_failures(view: View, slot: Slot, task: Task) -> list[Task]:
     """Return the consecutive failed tasks of the same spec that precede `task` in its slot, oldest first."""
     failed: list[Task] = []
     for other in reversed(slot.tasks):
@@ -42,16 +42,16 @@ def failures_of(view: View, slot: Slot, task: Task) -> list[Task]:
     return failed[::-1]
 
 
-def watch(slots: Slots) -> None:
+def schedule_stability_check(slots: SlotSet) -> None:
     """Schedule a wake-up for the time at which all running tasks of the service count as stable."""
     draft, service = slots.draft, slots.service
     if service.iteration:
         return
-    young = [
+    stable_times = [
         at
         for slot in slots
         for task in slot.live
-        if draft.status_of(task.id).state is TaskState.RUNNING and (at := steady_at(draft, service, slot, task)) > draft.now
+        if draft.status_of(task.id).state is TaskState.RUNNING and (at := stable_at(draft, service, slot, task)) > draft.now
     ]
-    if young:
-        draft.wake(max(young), steadying(service.id))
+    if stable_times:
+        draft.wake(max(stable_times), stability_wakeup_key(service.id))

@@ -17,8 +17,8 @@ from stackd.base.ids import TaskId
 from stackd.base.texts import truncate_middle
 from stackd.base.time import Instant
 from stackd.engine.slots.fence import fence_end
-from stackd.engine.slots.slots import Slot, Wanted, grouped, in_flux, slots_of, still_stopping
-from stackd.engine.state.dirty import Scope, SlotKey, key_of
+from stackd.engine.slots.slots import DesiredSpec, Slot, group_by_slot, slots_of, still_stopping, with_transitioning_slots
+from stackd.engine.state.dirty import Scope, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
@@ -30,20 +30,20 @@ REASON_LENGTH = 120
 """Maximum length of the reason stored with a task. The full error is in the status of the task that failed."""
 
 
-class Slots:
+class SlotSet:
     """The slots of `service` that are in `scope` or have a pending replacement or start. Other slots are loaded on demand."""
 
     def __init__(self, draft: Draft, service: Service, scope: Scope) -> None:
         self.draft = draft
         self.service = service
         self.scope = scope
-        self._slots = slots_of(draft, service, in_flux(draft, service, scope))
+        self._slots = slots_of(draft, service, with_transitioning_slots(draft, service, scope))
         self._others: dict[SlotKey, Slot] = {}
 
     @cached_property
-    def wanted(self) -> Wanted:
+    def wanted(self) -> DesiredSpec:
         """Return the service's desired spec. Raises LookupError if the spec is missing."""
-        return Wanted(self.draft, self.service)
+        return DesiredSpec(self.draft, self.service)
 
     def __iter__(self) -> Iterator[Slot]:
         """Iterate over the slots in key order."""
@@ -60,16 +60,16 @@ class Slots:
     def widen(self) -> None:
         """Extend the scope to all slots of the service."""
         if self.scope is not None:
-            self._slots = self.grouped(self.draft.tasks_of_service(self.service.id))
+            self._slots = self.group_by_slot(self.draft.tasks_of_service(self.service.id))
             self.scope = None
 
-    def grouped(self, tasks: list[Task]) -> dict[SlotKey, Slot]:
+    def group_by_slot(self, tasks: list[Task]) -> dict[SlotKey, Slot]:
         """Group tasks by slot, reusing loaded slots. `tasks` must include all tasks of those slots."""
-        return {key: self.get(key) or self._others.setdefault(key, slot) for key, slot in grouped(tasks).items()}
+        return {key: self.get(key) or self._others.setdefault(key, slot) for key, slot in group_by_slot(tasks).items()}
 
     def load(self, keys: Iterable[SlotKey]) -> None:
         """Load the given slots with their stored tasks."""
-        self.grouped(self.draft.tasks_in_slots(self.service.id, {key for key in keys if self.get(key) is None}))
+        self.group_by_slot(self.draft.tasks_in_slots(self.service.id, {key for key in keys if self.get(key) is None}))
 
     def open(self, key: SlotKey) -> Slot:
         """Create an empty slot for a key that has never had a task."""
@@ -77,7 +77,7 @@ class Slots:
 
     # Task operations.
 
-    def make(
+    def create_task(
         self,
         key: SlotKey,
         reason: str,
@@ -100,7 +100,7 @@ class Slots:
             slot=number,
             node_id=node_id,
             spec=service.spec,
-            desired=TaskState.READY if held else _goal(service.iteration),
+            desired=TaskState.READY if held else _final_desired_state(service.iteration),
             created_at=draft.now,
             spec_version=service.spec_version,
             gate=gate,
@@ -141,7 +141,7 @@ class Slots:
 
     def release(self, task: Task, reason: str) -> Task:
         """Allow a prepared task to start."""
-        return self.change(task, reason, desired=_goal(task.iteration), gate=None)
+        return self.change(task, reason, desired=_final_desired_state(task.iteration), gate=None)
 
     def start(self, task: Task, reason: str, not_before: Instant | None = None) -> Task:
         """Start a prepared task at `not_before`, once any task that is still stopping in its slot has stopped.
@@ -150,7 +150,7 @@ class Slots:
         it starts immediately.
         """
         due = self.draft.now if not_before is None else not_before
-        slot = self.get(key_of(task))
+        slot = self.get(slot_key(task))
         predecessor = still_stopping(self.draft, slot) if slot is not None else None
         if predecessor is None and due <= self.draft.now:
             return self.release(task, reason)
@@ -169,18 +169,18 @@ class Slots:
     def _put(self, task: Task, reason: str) -> Task:
         self.draft.put(task, reason)
         task = self.draft.tasks.get(task.id) or task  # read it back without the fields above the cluster's feature level
-        key = key_of(task)
+        key = slot_key(task)
         slot = self.get(key)
         if slot is None:
             self.load([key])
             slot = self._others[key]
-        slot.take(task)
+        slot.put(task)
         if self.scope is None or task.replaces or task.gate is not None or task.desired is TaskState.READY:
             self._slots.setdefault(key, slot)
         return task
 
 
-def _goal(iteration: int) -> TaskState:
+def _final_desired_state(iteration: int) -> TaskState:
     return TaskState.COMPLETE if iteration else TaskState.RUNNING
 
 

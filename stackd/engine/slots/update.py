@@ -23,13 +23,20 @@ from itertools import chain
 
 from stackd.base.time import MILLISECOND, SECOND, Duration, Instant, after
 from stackd.engine.slots.attempts import attempts_so_far
-from stackd.engine.slots.explain import explain_rest
-from stackd.engine.slots.move import is_mover
-from stackd.engine.slots.places import BEYOND_ALL, Place, is_due, place_of, upcoming
-from stackd.engine.slots.rollout import active_rollout, config_of, open_rollout, progress_due, put_rollout, what_it_waits_for
+from stackd.engine.slots.explain import explain_rollout_delay
+from stackd.engine.slots.move import is_move_replacement
+from stackd.engine.slots.places import END_OF_SLOTS, UpdateSlot, needs_update, upcoming_slots, update_slot_of
+from stackd.engine.slots.rollout import (
+    active_rollout,
+    describe_blocking_task,
+    open_rollout,
+    progress_deadline,
+    put_rollout,
+    update_config_of,
+)
 from stackd.engine.slots.slots import Slot, is_live
-from stackd.engine.slots.tasks import Slots
-from stackd.engine.slots.volumes import kept_volumes
+from stackd.engine.slots.tasks import SlotSet
+from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
@@ -38,20 +45,20 @@ from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
 from stackd.spec.stack import REPLICAS_MAX, UpdateConfig, UpdateOrder
 
-ROOM_NS = Duration(10 * SECOND)
+PREEMPTION_DELAY_NS = Duration(10 * SECOND)
 """Time that a slot without a running task waits for a node before it preempts the tasks prepared for other slots.
 
 It is longer than a task takes to stop, so that capacity which is about to be freed is used first.
 """
 
-FIRST_MOMENT = Duration(500 * MILLISECOND)
+EARLY_FAILURE_WINDOW = Duration(500 * MILLISECOND)
 """Time within which a broken program usually exits, for example on a missing file, a bad setting or a refused connection."""
 
 LOOKAHEAD_MAX = 4
 """Maximum number of slots prepared ahead: enough to hide an image pull, yet few enough that a bad image costs little."""
 
 
-def update(slots: Slots) -> None:
+def update(slots: SlotSet) -> None:
     """Advance the service's rolling update, if it needs one. Jobs are not updated; they start a new iteration instead."""
     if slots.service.iteration:
         return
@@ -63,24 +70,24 @@ def update(slots: Slots) -> None:
         _update(slots)
 
 
-def _update(slots: Slots) -> bool:
+def _update(slots: SlotSet) -> bool:
     """Advance the update using only the loaded slots. Return False if all slots are needed, to start or finish a rollout."""
     draft, service = slots.draft, slots.service
-    places = [place for slot in slots if (place := _settled(slots, slot)) is not None]
-    todo = [place for place in places if is_due(slots, place)]
-    moving = sum(place.moving for place in places if not place.dirty)
+    update_slots = [update_slot for slot in slots if (update_slot := _prune_slot(slots, slot)) is not None]
+    todo = [update_slot for update_slot in update_slots if needs_update(slots, update_slot)]
+    moving = sum(update_slot.moving for update_slot in update_slots if not update_slot.dirty)
     if slots.scope is not None and todo and not _is_open(draft, service):
         return False
     rollout = open_rollout(draft, service, len(todo), moving)
     if rollout is None:
         return True
-    rollout = _count_done(slots, rollout, places)
+    rollout = _count_done(slots, rollout, update_slots)
     if rollout.state in PAUSED:
-        _withdraw(slots, places)
+        _remove_new_tasks(slots, update_slots)
     if rollout.state not in ACTIVE:
         return True
-    unseen = iter(()) if slots.scope is None else upcoming(slots, rollout)
-    return _Turn(slots, rollout).take(places, todo, unseen)
+    unseen = iter(()) if slots.scope is None else upcoming_slots(slots, rollout)
+    return _UpdatePass(slots, rollout).run(update_slots, todo, unseen)
 
 
 def _is_open(view: View, service: Service) -> bool:
@@ -91,197 +98,222 @@ def _is_open(view: View, service: Service) -> bool:
     return rollout.state in ACTIVE or rollout.state in PAUSED
 
 
-def _settled(slots: Slots, slot: Slot) -> Place | None:
+def _prune_slot(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
     """Stop the slot's redundant tasks and return its update state.
 
     All old tasks are redundant once the new one is running. Before that, only the newest running old task and its move
     replacement are kept. Prepared tasks with an outdated spec are removed.
     """
-    place = place_of(slots, slot)
-    if place is None or not place.old:
-        return place
-    held = [task for task in place.old if slot.is_held(task)] if len(slot.live) > 1 else []
-    new_runs = place.new is not None and _runs(slots.draft, place.new)
-    standing = next((task for task in reversed(place.old) if _runs(slots.draft, task)), None)
-    for task in place.old:
+    update_slot = update_slot_of(slots, slot)
+    if update_slot is None or not update_slot.old:
+        return update_slot
+    held = [task for task in update_slot.old if slot.is_held(task)] if len(slot.live) > 1 else []
+    new_runs = update_slot.new is not None and _runs(slots.draft, update_slot.new)
+    running_old = next((task for task in reversed(update_slot.old) if _runs(slots.draft, task)), None)
+    for task in update_slot.old:
         if task in held:
             slots.remove(task, "prepared for an update that was superseded")
         elif new_runs:
             slots.stop(task, "the new task is running")
-        elif standing is not None and task.id != standing.id and not (is_mover(task) and task.replaces == standing.id):
+        elif (
+            running_old is not None
+            and task.id != running_old.id
+            and not (is_move_replacement(task) and task.replaces == running_old.id)
+        ):
             slots.stop(task, "started by an update that was superseded")
-    return place_of(slots, slot)
+    return update_slot_of(slots, slot)
 
 
 def _runs(view: View, task: Task) -> bool:
     return view.status_of(task.id).state is TaskState.RUNNING
 
 
-def _count_done(slots: Slots, rollout: Rollout, places: Iterable[Place]) -> Rollout:
+def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateSlot]) -> Rollout:
     """Count each slot once when its new task is running or has failed, and start its update delay."""
-    draft, config = slots.draft, config_of(slots.service, rollout)
+    draft, config = slots.draft, update_config_of(slots.service, rollout)
     done = 0
-    for place in places:
-        for task in list(place.slot.tasks):
+    for update_slot in update_slots:
+        for task in list(update_slot.slot.tasks):
             runs_or_ran = draft.status_of(task.id).state in (TaskState.RUNNING, TaskState.COMPLETE)
-            if task.replaces and not is_mover(task) and (runs_or_ran or task.id in rollout.failed):
+            if task.replaces and not is_move_replacement(task) and (runs_or_ran or task.id in rollout.failed):
                 slots.change(task, replaces="", order=None)
-                counted = place.slot.key in rollout.failed_slots and task.id not in rollout.failed
+                counted = update_slot.slot.key in rollout.failed_slots and task.id not in rollout.failed
                 done += task.rollout == rollout.generation and not counted
     if not done:
         return rollout
-    resting = tuple(at for at in rollout.not_before if at > draft.now)
-    if rest := max(config.delay_ns, min(config.monitor_ns, FIRST_MOMENT)):
-        resting += (after(draft.now, rest),) * done
-    return put_rollout(draft, rollout, done=rollout.done + done, not_before=resting, progress_at=draft.now)
+    delays = tuple(at for at in rollout.not_before if at > draft.now)
+    if rest := max(config.delay_ns, min(config.monitor_ns, EARLY_FAILURE_WINDOW)):
+        delays += (after(draft.now, rest),) * done
+    return put_rollout(draft, rollout, done=rollout.done + done, not_before=delays, progress_at=draft.now)
 
 
-def _withdraw(slots: Slots, places: Iterable[Place]) -> None:
+def _remove_new_tasks(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> None:
     """Remove the new tasks of slots that still have their old task, because the update is paused."""
-    for place in places:
-        if place.old and place.new is not None:
-            slots.remove(place.new, "the update is paused")
+    for update_slot in update_slots:
+        if update_slot.old and update_slot.new is not None:
+            slots.remove(update_slot.new, "the update is paused")
 
 
-class _Turn:
+class _UpdatePass:
     """One pass of the updater over an active rollout, which decides the slots to continue, start and prepare.
 
     In a partial pass, slots outside the scope are loaded lazily from the rollout's cursor. Full and partial passes reach the
     same decision.
     """
 
-    def __init__(self, slots: Slots, rollout: Rollout) -> None:
+    def __init__(self, slots: SlotSet, rollout: Rollout) -> None:
         self._slots = slots
         self._draft = slots.draft
         self._service = slots.service
         self._rollout = rollout
-        self._config = config_of(slots.service, rollout)
-        self._whole = slots.scope is None
-        self._keeps_data = bool(kept_volumes(slots.wanted.spec))
+        self._config = update_config_of(slots.service, rollout)
+        self._is_full_pass = slots.scope is None
+        self._keeps_data = bool(persistent_volumes(slots.wanted.spec))
 
-    def take(self, places: list[Place], todo: list[Place], unseen: Iterator[Place]) -> bool:
+    def run(self, update_slots: list[UpdateSlot], todo: list[UpdateSlot], unseen: Iterator[UpdateSlot]) -> bool:
         """Start, stop and prepare tasks as the update config allows. Return False if a full pass is needed first."""
         draft, config = self._draft, self._config
-        self._take_over(places)
-        moving = sum(place.moving for place in places)
+        self._adopt_prepared(update_slots)
+        moving = sum(update_slot.moving for update_slot in update_slots)
         if not todo and not moving:
             first = next(unseen, None)
             if first is None:
-                if self._whole:
+                if self._is_full_pass:
                     _complete(draft, self._rollout, config)
-                return self._whole
+                return self._is_full_pass
             unseen = chain((first,), unseen)
         self._rollout = put_rollout(draft, self._rollout, monitor_until=Instant(0))
-        resting = [at for at in self._rollout.not_before if at > draft.now]
-        for at in (*resting, progress_due(self._rollout, config)):
+        delays = [at for at in self._rollout.not_before if at > draft.now]
+        for at in (*delays, progress_deadline(self._rollout, config)):
             draft.wake(at, self._service.id)
-        width = config.parallelism or REPLICAS_MAX
-        free = width - moving - len(resting)
-        waiting = [place for place in todo if not place.moving]
-        later = self._let_go(sorted(waiting, key=lambda place: (place.up, place.slot.key)), free)
+        parallelism = config.parallelism or REPLICAS_MAX
+        free = parallelism - moving - len(delays)
+        waiting = [update_slot for update_slot in todo if not update_slot.moving]
+        later = self._start_slots(sorted(waiting, key=lambda update_slot: (update_slot.up, update_slot.slot.key)), free)
         free -= len(waiting) - len(later)
-        limit = max(free, 0) + min(width, LOOKAHEAD_MAX)
-        if waits := [place.new for place in places if place.new and _waits_for_its_node(draft, place, place.new)]:
+        limit = max(free, 0) + min(parallelism, LOOKAHEAD_MAX)
+        if waits := [
+            update_slot.new
+            for update_slot in update_slots
+            if update_slot.new and _waits_for_its_node(draft, update_slot, update_slot.new)
+        ]:
             limit = 0  # prepared tasks could take the ports or memory that the waiting tasks need
-            self._make_room([task for task in waits if not task.node_id], later)
+            self._preempt_prepared([task for task in waits if not task.node_id], later)
         self._prepare_ahead(later, unseen, limit)
-        if self._whole:
-            put_rollout(draft, self._rollout, last_slot=max((place.slot.key[0] for place in places), default=0))
+        if self._is_full_pass:
+            put_rollout(
+                draft, self._rollout, last_slot=max((update_slot.slot.key[0] for update_slot in update_slots), default=0)
+            )
         return True
 
-    def _take_over(self, places: Iterable[Place]) -> None:
+    def _adopt_prepared(self, update_slots: Iterable[UpdateSlot]) -> None:
         """Adopt tasks prepared by an earlier update into this rollout, so that their failures count here.
 
         A task prepared for stop-first may rely on the old task's reservation. For start-first it is removed and scheduled
         again.
         """
-        for place in places:
-            new = place.new
-            if new is None or not (place.held and new.replaces) or new.rollout == self._rollout.generation:
+        for update_slot in update_slots:
+            new = update_slot.new
+            if new is None or not (update_slot.held and new.replaces) or new.rollout == self._rollout.generation:
                 continue
-            beside = place.up and _order_of(self._config, new) is UpdateOrder.START_FIRST
-            if beside and new.node_id == place.old[-1].node_id:
+            beside = update_slot.up and _order_of(self._config, new) is UpdateOrder.START_FIRST
+            if beside and new.node_id == update_slot.old[-1].node_id:
                 self._slots.remove(new, "prepared for stop-first, but the update is now start-first")
-                place.new = None
+                update_slot.new = None
             else:
-                place.new = self._slots.change(new, "adopted by a newer update", rollout=self._rollout.generation)
+                update_slot.new = self._slots.change(new, "adopted by a newer update", rollout=self._rollout.generation)
 
-    def _let_go(self, waiting: list[Place], free: int) -> list[Place]:
+    def _start_slots(self, waiting: list[UpdateSlot], free: int) -> list[UpdateSlot]:
         """Start updating up to `free` slots, and return the remaining ones."""
-        later: list[Place] = []
-        for place in self._draft.budgeted(self._service.id, waiting):
-            if free > 0 and _may_take_turn(self._draft, self._config, place):
-                self._take_turn(place)
+        later: list[UpdateSlot] = []
+        for update_slot in self._draft.budgeted(self._service.id, waiting):
+            if free > 0 and _may_start_slot(self._draft, self._config, update_slot):
+                self._start_slot(update_slot)
                 free -= 1
             else:
-                later.append(place)
+                later.append(update_slot)
         return later
 
-    def _take_turn(self, place: Place) -> None:
+    def _start_slot(self, update_slot: UpdateSlot) -> None:
         slots = self._slots
-        new = place.new = self._part_of_it(place.new, place.old) if place.new is not None else self._make_new(place)
-        place.moving = True
-        if place.up and _order_of(self._config, new) is UpdateOrder.START_FIRST:
+        new = update_slot.new = (
+            self._adopt_task(update_slot.new, update_slot.old)
+            if update_slot.new is not None
+            else self._create_new_task(update_slot)
+        )
+        update_slot.moving = True
+        if update_slot.up and _order_of(self._config, new) is UpdateOrder.START_FIRST:
             slots.release(new, "started by the update")
             return
-        for task in place.old:
+        for task in update_slot.old:
             slots.stop(task, "replaced by the update")
         slots.start(new, "started by the update")
 
-    def _part_of_it(self, new: Task, old: Sequence[Task]) -> Task:
+    def _adopt_task(self, new: Task, old: Sequence[Task]) -> Task:
         """Return the slot's new task. If it predates the old tasks and never ran, first mark it as their replacement."""
         if new.replaces or not old:
             return new
         generation = self._rollout.generation
         return self._slots.change(new, "adopted by the update", replaces=old[-1].id, rollout=generation)
 
-    def _make_room(self, nowhere: Sequence[Task], later: Iterable[Place]) -> None:
+    def _preempt_prepared(self, unscheduled: Sequence[Task], later: Iterable[UpdateSlot]) -> None:
         """Preempt prepared tasks once another task has waited PREEMPTION_DELAY_NS for a node, to avoid a deadlock."""
-        if not nowhere:
+        if not unscheduled:
             return
-        due = after(min(task.created_at for task in nowhere), ROOM_NS)
+        due = after(min(task.created_at for task in unscheduled), PREEMPTION_DELAY_NS)
         if due > self._draft.now:
             self._draft.wake(due, self._service.id)
             return
-        for place in later:
-            if place.held and place.up and place.new is not None and not _has_ended(self._draft, place.new):
-                self._slots.remove(place.new, "preempted by a task that is waiting for a node")
-                place.new = None
+        for update_slot in later:
+            if (
+                update_slot.held
+                and update_slot.up
+                and update_slot.new is not None
+                and not _has_ended(self._draft, update_slot.new)
+            ):
+                self._slots.remove(update_slot.new, "preempted by a task that is waiting for a node")
+                update_slot.new = None
 
-    def _prepare_ahead(self, later: list[Place], unseen: Iterator[Place], limit: int) -> None:
+    def _prepare_ahead(self, later: list[UpdateSlot], unseen: Iterator[UpdateSlot], limit: int) -> None:
         """Prepare the new tasks of the next slots, and move the rollout's cursor to the first slot that has none.
 
         A slot without a running task has priority, so while one remains, the next pass scans all slots.
         """
         generation = self._rollout.generation
-        prepared = sum(place.held and place.new is not None and place.new.rollout == generation for place in later)
-        without = sorted((place for place in later if place.new is None), key=lambda place: place.slot.key)
+        prepared = sum(
+            update_slot.held and update_slot.new is not None and update_slot.new.rollout == generation for update_slot in later
+        )
+        without = sorted(
+            (update_slot for update_slot in later if update_slot.new is None), key=lambda update_slot: update_slot.slot.key
+        )
         left = None
-        for place in self._draft.budgeted(self._service.id, merge(without, unseen, key=lambda place: place.slot.key)):
-            if not place.up:
-                left = left or place
+        for update_slot in self._draft.budgeted(
+            self._service.id, merge(without, unseen, key=lambda update_slot: update_slot.slot.key)
+        ):
+            if not update_slot.up:
+                left = left or update_slot
             elif prepared < limit:
-                self._make_new(place)
+                self._create_new_task(update_slot)
                 prepared += 1
             else:
-                left = left or place
+                left = left or update_slot
                 break
         self._rollout = put_rollout(
             self._draft,
             self._rollout,
-            cursor=left.slot.key if left is not None else BEYOND_ALL,
-            sweep=self._draft.full or any(not place.up for place in (*without, left) if place is not None),
+            cursor=left.slot.key if left is not None else END_OF_SLOTS,
+            sweep=self._draft.full or any(not update_slot.up for update_slot in (*without, left) if update_slot is not None),
         )
 
-    def _make_new(self, place: Place) -> Task:
-        replaced = place.old[-1] if place.old else place.slot.latest
-        return self._slots.make(
-            place.slot.key,
+    def _create_new_task(self, update_slot: UpdateSlot) -> Task:
+        replaced = update_slot.old[-1] if update_slot.old else update_slot.slot.latest
+        return self._slots.create_task(
+            update_slot.slot.key,
             "the service has changed",
             held=True,
             rollout=self._rollout.generation,
             replaces=replaced.id,
-            restarts=attempts_so_far(self._draft, self._service, place.slot),
+            restarts=attempts_so_far(self._draft, self._service, update_slot.slot),
             order=UpdateOrder.STOP_FIRST if self._keeps_data else None,
         )
 
@@ -294,21 +326,21 @@ def _order_of(config: UpdateConfig, new: Task) -> UpdateOrder:
     return new.order or config.order
 
 
-def _waits_for_its_node(view: View, place: Place, new: Task) -> bool:
+def _waits_for_its_node(view: View, update_slot: UpdateSlot, new: Task) -> bool:
     """Return True if the slot has no running task, and its released new task has not been accepted by a node yet."""
-    return place.moving and not place.up and view.status_of(new.id).state <= TaskState.ASSIGNED
+    return update_slot.moving and not update_slot.up and view.status_of(new.id).state <= TaskState.ASSIGNED
 
 
-def _may_take_turn(view: View, config: UpdateConfig, place: Place) -> bool:
+def _may_start_slot(view: View, config: UpdateConfig, update_slot: UpdateSlot) -> bool:
     """Return True if the slot's update may start.
 
     The new task must be READY for stop-first, or accepted by its node for start-first. A slot without a running old task has
     nothing to lose and need not wait.
     """
-    new = place.new
+    new = update_slot.new
     if new is not None and new.gate is not None and new.gate.not_before > view.now:
         return False
-    if not place.up:
+    if not update_slot.up:
         return True
     if new is None:
         return False
@@ -333,11 +365,11 @@ def _complete(draft: Draft, rollout: Rollout, config: UpdateConfig) -> None:
         rollout,
         state=RolloutState.ROLLBACK_COMPLETED if rolled_back else RolloutState.COMPLETED,
         completed_at=draft.now,
-        message=_closing_words(rollout, "rollback" if rolled_back else "update"),
+        message=_completion_message(rollout, "rollback" if rolled_back else "update"),
     )
 
 
-def _closing_words(rollout: Rollout, what: str) -> str:
+def _completion_message(rollout: Rollout, what: str) -> str:
     if rollout.cause:
         return f"{what} completed; caused by: {rollout.cause}"
     if rollout.failed:
@@ -345,7 +377,7 @@ def _closing_words(rollout: Rollout, what: str) -> str:
     return f"{what} completed"
 
 
-def describe(draft: Draft, service: Service) -> None:
+def update_rollout_message(draft: Draft, service: Service) -> None:
     """Update the rollout's message with its progress or the reason why it is blocked. This runs after scheduling."""
     rollout = draft.rollouts.get(service.id)
     if rollout is None or rollout.state not in ACTIVE:
@@ -354,9 +386,9 @@ def describe(draft: Draft, service: Service) -> None:
     going = f"{what} in progress: {rollout.cause}" if rollout.cause else f"{what} in progress"
     stuck = any(
         is_live(task) and status.reason and status.state < TaskState.ASSIGNED
-        for task in draft.tasks_in_flux(service.id)
+        for task in draft.transitioning_tasks(service.id)
         for status in (draft.status_of(task.id),)
     )
-    if resting := explain_rest(rollout, config_of(service, rollout), draft.now):
-        going = f"{going}; {resting}"
-    put_rollout(draft, rollout, message=f"{what} waits for {what_it_waits_for(draft, service)}" if stuck else going)
+    if delays := explain_rollout_delay(rollout, update_config_of(service, rollout), draft.now):
+        going = f"{going}; {delays}"
+    put_rollout(draft, rollout, message=f"{what} waits for {describe_blocking_task(draft, service)}" if stuck else going)

@@ -15,7 +15,7 @@ import msgspec
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.tasks import Slots, task_name
+from stackd.engine.slots.tasks import SlotSet, task_name
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Holder, Volume
@@ -25,17 +25,17 @@ from stackd.engine.state.view import View
 from stackd.spec.mounts import is_node_local
 from stackd.spec.stack import Mount, MountType, TaskSpec
 
-_OF_ONE_TASK = (".Task.ID", ".Task.Name")
+_PER_TASK_FIELDS = (".Task.ID", ".Task.Name")
 """Template fields that make a volume name unique to one task, so that the volume holds no persistent data."""
 
 
-def kept_volumes(spec: TaskSpec) -> tuple[str, ...]:
+def persistent_volumes(spec: TaskSpec) -> tuple[str, ...]:
     """Return the names of the spec's persistent node-local volumes, with templates unexpanded."""
-    return tuple(dict.fromkeys(mount.source for mount in spec.container.mounts if _stays(mount)))
+    return tuple(dict.fromkeys(mount.source for mount in spec.container.mounts if _is_persistent(mount)))
 
 
-def _stays(mount: Mount) -> bool:
-    if mount.type is not MountType.VOLUME or not mount.source or any(word in mount.source for word in _OF_ONE_TASK):
+def _is_persistent(mount: Mount) -> bool:
+    if mount.type is not MountType.VOLUME or not mount.source or any(word in mount.source for word in _PER_TASK_FIELDS):
         return False
     return is_node_local(mount.driver, dict(mount.driver_options))
 
@@ -43,7 +43,7 @@ def _stays(mount: Mount) -> bool:
 # Queries.
 
 
-class Home(NamedTuple):
+class VolumeAffinity(NamedTuple):
     """The volume copy that pins a task to a node. If `other` is set, it is on a different node and the task cannot be
     placed.
     """
@@ -52,12 +52,12 @@ class Home(NamedTuple):
     other: Volume | None = None
 
 
-def home_of(view: View, service: Service, task: Task, volumes: tuple[str, ...]) -> Home | None:
+def volume_affinity_of(view: View, service: Service, task: Task, volumes: tuple[str, ...]) -> VolumeAffinity | None:
     """Return the volume affinity of the task's slot, or None if the task may run on any node."""
     copies = [copy for name in volumes if (copy := _copy_for(view, _holder(service, task), name)) is not None]
     if not copies:
         return None
-    return Home(copies[0], next((copy for copy in copies if copy.node_id != copies[0].node_id), None))
+    return VolumeAffinity(copies[0], next((copy for copy in copies if copy.node_id != copies[0].node_id), None))
 
 
 def _copy_for(view: View, holder: Holder, name: str) -> Volume | None:
@@ -79,14 +79,14 @@ def _copy_for(view: View, holder: Holder, name: str) -> Volume | None:
     return min(shared, key=lambda one: one[:2])[2] if shared else None
 
 
-def stale_on(view: View, volumes: tuple[str, ...]) -> frozenset[NodeId]:
+def nodes_with_stale_copies(view: View, volumes: tuple[str, ...]) -> frozenset[NodeId]:
     """Return the nodes that have a stale copy, one without holders, of any of the volumes."""
     return frozenset(copy.node_id for name in volumes for copy in view.copies_of(name) if not copy.holders)
 
 
-def why_away(view: View, home: Home) -> str:
+def unavailable_reason(view: View, affinity: VolumeAffinity) -> str:
     """Describe why the node with a task's volume is unavailable, or return "" if it accepts tasks."""
-    node, status = view.nodes.get(home.copy.node_id), view.node_statuses.get(home.copy.node_id)
+    node, status = view.nodes.get(affinity.copy.node_id), view.node_statuses.get(affinity.copy.node_id)
     if node is None or status is None:
         return "was removed from the cluster"
     if node.availability is not Availability.ACTIVE:
@@ -101,7 +101,7 @@ def why_away(view: View, home: Home) -> str:
 # Updates.
 
 
-def hold(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -> None:
+def hold_volumes(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -> None:
     """Pin the task's slot to the copies of its volumes on the task's node."""
     status = draft.node_statuses.get(task.node_id)
     hostname = status.description.hostname if status is not None else ""
@@ -112,7 +112,7 @@ def hold(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -
         draft.put(msgspec.structs.replace(copy, holders=holders, since=copy.since or (draft.now if started else Instant(0))))
 
 
-def settle_volumes(slots: Slots) -> None:
+def reconcile_volumes(slots: SlotSet) -> None:
     """Record which volume copies now contain data, and drop those that were never written to.
 
     This includes tasks scheduled before volumes were tracked. Copies on unreachable nodes are left alone, as their state is
@@ -121,7 +121,9 @@ def settle_volumes(slots: Slots) -> None:
     draft, service = slots.draft, slots.service
     for slot in slots:
         specs = {task.id: draft.specs.get(task.spec) for task in slot.tasks if task.node_id}
-        kept = {task_id: volumes for task_id, row in specs.items() if row is not None and (volumes := kept_volumes(row.spec))}
+        kept = {
+            task_id: volumes for task_id, row in specs.items() if row is not None and (volumes := persistent_volumes(row.spec))
+        }
         if not kept:
             continue
         open_at = {task.node_id for task in slot.tasks if not is_terminal(draft.status_of(task.id).state)}
@@ -131,25 +133,25 @@ def settle_volumes(slots: Slots) -> None:
             volumes = tuple(name for name in kept[task.id] if used_on.get(name, task.node_id) == task.node_id)
             state = draft.status_of(task.id).state
             if is_live(task) and TaskState.ASSIGNED <= state <= TaskState.FAILED:
-                if not _is_away(draft, task.node_id):  # on a lost node, the copy may have been released
-                    hold(draft, service, task, volumes)
+                if not _is_node_lost(draft, task.node_id):  # on a lost node, the copy may have been released
+                    hold_volumes(draft, service, task, volumes)
                     used_on |= dict.fromkeys(volumes if state >= TaskState.STARTING else (), task.node_id)
             elif task.node_id in written or task.node_id not in open_at:
-                _settle_ended(draft, service, task, kept[task.id], has_data=task.node_id in written)
-            _leave(draft, service, task, [name for name in kept[task.id] if name not in volumes])
+                _reconcile_ended(draft, service, task, kept[task.id], has_data=task.node_id in written)
+            _release_old_copies(draft, service, task, [name for name in kept[task.id] if name not in volumes])
 
 
-def _is_away(view: View, node_id: NodeId) -> bool:
+def _is_node_lost(view: View, node_id: NodeId) -> bool:
     status = view.node_statuses.get(node_id)
     return status is None or status.state is NodeState.DOWN
 
 
-def _leave(draft: Draft, service: Service, task: Task, volumes: list[str]) -> None:
+def _release_old_copies(draft: Draft, service: Service, task: Task, volumes: list[str]) -> None:
     """Release the task's volume copies, because a newer task of its slot started with these volumes on another node."""
     holder = _holder(service, task)
     for name in volumes:
         if (copy := draft.volumes.get(f"{name}@{task.node_id}")) is not None and holder in copy.holders:
-            release(draft, copy, holder)
+            release_copy(draft, copy, holder)
 
 
 def _may_have_written(view: View, task: Task) -> bool:
@@ -163,7 +165,7 @@ def _may_have_written(view: View, task: Task) -> bool:
     return is_terminal(status.state)
 
 
-def _settle_ended(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...], *, has_data: bool) -> None:
+def _reconcile_ended(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...], *, has_data: bool) -> None:
     """Mark the volume copies of an ended task as containing data, or release them if no task of the slot ran on that node.
 
     Data is recorded immediately, because the task's record may be deleted before the slot's other tasks end.
@@ -176,22 +178,22 @@ def _settle_ended(draft: Draft, service: Service, task: Task, volumes: tuple[str
         if has_data:
             draft.put(msgspec.structs.replace(copy, since=draft.now))
         else:
-            release(draft, copy, holder)
+            release_copy(draft, copy, holder)
 
 
-def give_up_lost(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -> None:
+def release_lost_copies(draft: Draft, service: Service, task: Task, volumes: tuple[str, ...]) -> None:
     """Release the slot's volume copies on down or removed nodes, so that it can start without its data."""
     holder = _holder(service, task)
     for copy in [copy for name in volumes for copy in draft.copies_of(name) if holder in copy.holders]:
-        if _is_away(draft, copy.node_id):
-            release(draft, copy, holder)
+        if _is_node_lost(draft, copy.node_id):
+            release_copy(draft, copy, holder)
             name, where = task_name(service, task), copy.hostname or copy.node_id
             draft.event(
                 "volume.given_up", name, f"starting without the data of volume {copy.name} on {where}", stack=service.stack
             )
 
 
-def release(draft: Draft, copy: Volume, *holders: Holder) -> None:
+def release_copy(draft: Draft, copy: Volume, *holders: Holder) -> None:
     """Remove holders from a volume copy. A copy with no holders and no data is deleted."""
     left = _sorted(set(copy.holders) - set(holders))
     if left or copy.since:

@@ -26,12 +26,12 @@ def attachments_held(task: Task | None, status: TaskStatus | None) -> Attachment
     return () if over else task.attachments
 
 
-def doorways_held(status: NetworkStatus) -> Attachments:
+def proxy_attachments(status: NetworkStatus) -> Attachments:
     """Return the attachments of the ingress nodes' proxy endpoints on a network."""
-    return tuple(doorway.attachment for doorway in status.doorways)
+    return tuple(endpoint.attachment for endpoint in status.doorways)
 
 
-def texts(attachment: Attachment) -> Iterator[str]:
+def addresses_of(attachment: Attachment) -> Iterator[str]:
     """Yield the IPv4 and IPv6 addresses of an attachment."""
     if attachment.v4:
         yield attachment.v4
@@ -39,14 +39,14 @@ def texts(attachment: Attachment) -> Iterator[str]:
         yield attachment.v6
 
 
-class Addresses:
+class AddressIndex:
     """Reference counts of the IP addresses in use, by network."""
 
     def __init__(self) -> None:
         self._uses: dict[str, int] = {}
 
-    def fork(self) -> Addresses:
-        other = Addresses()
+    def fork(self) -> AddressIndex:
+        other = AddressIndex()
         other._uses = self._uses.copy()
         return other
 
@@ -57,13 +57,13 @@ class Addresses:
     def is_free(self, network: NetworkId, text: str) -> bool:
         return not self.uses(network, text)
 
-    def population(self, network: NetworkId) -> int:
+    def count_in_use(self, network: NetworkId) -> int:
         """Return the number of addresses in use on a network."""
         return self._uses.get(network) or 0
 
     def add(self, attachments: Attachments, by: int) -> None:
         for one in attachments:
-            for text in texts(one):
+            for text in addresses_of(one):
                 self._add(f"{one.network} {text}", by)
                 self._add(one.network, by)
 

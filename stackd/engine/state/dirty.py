@@ -25,14 +25,14 @@ _NO_NODE = NodeId("")
 UNFILLED: SlotKey = (0, _NO_NODE)
 """Pseudo slot key that stands for the slots that have no task yet."""
 
-EVERYWHERE = frozenset({ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB})
+GLOBAL_MODES = frozenset({ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB})
 """The service modes that have one slot per node."""
 
 
 DEADLINE: SlotKey = (-1, _NO_NODE)
 """Pseudo slot key that marks an expired deadline of the service. Most deadlines belong to slots that are in scope anyway."""
 
-JOBS = frozenset({ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB})
+JOB_MODES = frozenset({ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB})
 """The service modes whose tasks run to completion."""
 
 
@@ -40,7 +40,7 @@ CONTENT = ServiceId("")
 """Pseudo service ID whose wake-up triggers garbage collection of unreferenced specs and blobs."""
 
 
-def key_of(task: Task) -> SlotKey:
+def slot_key(task: Task) -> SlotKey:
     """Return the key of a task's slot: its slot number, or its node for a global service."""
     return (task.slot, _NO_NODE) if task.slot else (0, task.node_id)
 
@@ -48,15 +48,15 @@ def key_of(task: Task) -> SlotKey:
 REVERTING = ServiceId("<")
 """Pseudo service ID whose wake-up triggers the automatic revert of failed revisions."""
 
-_STEADYING = "~"
+_STABILITY_SUFFIX = "~"
 
 
-def steadying(service: ServiceId) -> ServiceId:
+def stability_wakeup_key(service: ServiceId) -> ServiceId:
     """Return the wake-up key for checking whether a service's running tasks have become stable.
 
     It differs from the service's own key, which fires at the earliest deadline and reconciles only the waiting slots.
     """
-    return ServiceId(service + _STEADYING)
+    return ServiceId(service + _STABILITY_SUFFIX)
 
 
 @dataclass(slots=True)
@@ -71,11 +71,11 @@ class Dirty:
     """
 
     services: dict[ServiceId, Scope] = field(default_factory=dict)
-    room: bool = False
+    capacity_changed: bool = False
     garbage: bool = False
     subnets: bool = False
     unaddressed: set[TaskId] = field(default_factory=set)
-    steadied: set[ServiceId] = field(default_factory=set)
+    stability_due: set[ServiceId] = field(default_factory=set)
     waiting: set[ServiceId] = field(default_factory=set)
 
     def mark(self, services: Iterable[ServiceId]) -> None:
@@ -97,9 +97,9 @@ class Dirty:
     def mark_due(self, services: Iterable[ServiceId]) -> None:
         """Mark services whose deadline has expired."""
         for service in services:
-            if service.endswith(_STEADYING):
-                service = ServiceId(service.removesuffix(_STEADYING))
-                self.steadied.add(service)
+            if service.endswith(_STABILITY_SUFFIX):
+                service = ServiceId(service.removesuffix(_STABILITY_SUFFIX))
+                self.stability_due.add(service)
             self.mark_slot(service, DEADLINE)
 
     def mark_dependents(self, view: View, service: ServiceId) -> list[ServiceId]:
@@ -118,12 +118,12 @@ class Dirty:
     def mark_node(self, view: View, node: NodeId) -> None:
         """Mark everything affected by a node change: its tasks, its slot in each global service, and all pending tasks."""
         for task in view.tasks_of_node(node):
-            self.mark_slot(task.service_id, key_of(task))
+            self.mark_slot(task.service_id, slot_key(task))
         for service in view.services.values():
-            if service.settings.mode in EVERYWHERE:
+            if service.settings.mode in GLOBAL_MODES:
                 self.mark_slot(service.id, (0, node))
-        self.room = True
+        self.capacity_changed = True
 
     def mark_all(self, view: View) -> None:
         self.mark(row.id for row in view.services.values())
-        self.room = self.garbage = self.subnets = True
+        self.capacity_changed = self.garbage = self.subnets = True

@@ -63,7 +63,7 @@ def drafting(state: Tables, now: Instant, entropy: Entropy) -> Iterator[Draft]:
     try:
         yield draft
     finally:
-        draft.take_back()
+        draft.undo_all()
 
 
 class Draft(Tables):
@@ -82,7 +82,7 @@ class Draft(Tables):
         vars(self).update(vars(state))  # share the state's tables, index and ledger instead of copying them
         self.next_version = state.version + 1
         self.now = now
-        self.has_aged = now > state.now
+        self.time_advanced = now > state.now
         self.level = state.cluster.feature_level if state.cluster is not None else 1
         self.wakeups: dict[ServiceId, Instant] = {}
         self.reasons: dict[str, str] = {}
@@ -113,7 +113,7 @@ class Draft(Tables):
         before = self.tables[name].get(key)
         if before == row:
             return
-        self._note(name, key, before, ROW_BYTES if type(row) not in _HEAVY else _weight(row))
+        self._save_for_undo(name, key, before, ROW_BYTES if type(row) not in _PAYLOAD_TYPES else _estimated_size(row))
         self.write(name, key, row)
         if reason:
             self.reasons[key] = reason
@@ -122,7 +122,7 @@ class Draft(Tables):
         """Delete a row if it exists."""
         name = TABLE_OF[kind]
         if (before := self.tables[name].get(key)) is not None:
-            self._note(name, key, before, len(key))
+            self._save_for_undo(name, key, before, len(key))
             self.write(name, key, None)
 
     def event(
@@ -218,7 +218,7 @@ class Draft(Tables):
         self.event_seq = to.event_seq
         self._changed, self._size = to.changed, to.size
 
-    def take_back(self) -> None:
+    def undo_all(self) -> None:
         """Restore the state to what it was before the decision."""
         for name, former in self._former.items():
             for key, before in former.items():
@@ -240,7 +240,7 @@ class Draft(Tables):
             return None
         return Transaction(now=self.now, puts=tuple(puts), deletes=tuple(deletes))
 
-    def _note(self, name: str, key: str, before: Row | None, weight: int) -> None:
+    def _save_for_undo(self, name: str, key: str, before: Row | None, weight: int) -> None:
         """Save a row's current value in the undo log before it is overwritten."""
         former = self._former[name]
         is_first = key not in former
@@ -251,9 +251,9 @@ class Draft(Tables):
         self._undo.append((name, key, before, is_first))
 
 
-def _weight(row: Row) -> int:
+def _estimated_size(row: Row) -> int:
     """Estimate how many bytes a blob or spec adds to the log entry."""
     return len(row.data) + ROW_BYTES if isinstance(row, Blob) else len(encode(row))
 
 
-_HEAVY = frozenset({Blob, SpecRow})
+_PAYLOAD_TYPES = frozenset({Blob, SpecRow})

@@ -21,14 +21,14 @@ from typing import NamedTuple
 import msgspec
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
-from stackd.engine.state.addresses import Addresses, Attachments, attachments_held
+from stackd.engine.state.addresses import AddressIndex, Attachments, attachments_held
 from stackd.engine.state.failures import Failure, Failures, failure_of
-from stackd.engine.state.fates import Fates, Run, run_of
+from stackd.engine.state.fates import JobRun, RunOutcomes, run_of
 from stackd.engine.state.model import Node, SpecRow, Task
 from stackd.engine.state.resources import NOTHING, minus, plus
 from stackd.engine.state.status import NodeStatus, TaskStatus
-from stackd.engine.state.tables import Counts, Ordered, Rows
-from stackd.engine.state.tally import Tally, running_of, underway_of
+from stackd.engine.state.tables import Counts, Rows, SortedKeys
+from stackd.engine.state.tally import TaskCounts, running_of, underway_of
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Resources, TaskSpec
@@ -46,7 +46,7 @@ def listeners(spec: TaskSpec) -> frozenset[Listener]:
     return frozenset((port.protocol, port.published) for port in spec.ports if port.published)
 
 
-def is_open(node: Node | None, status: NodeStatus | None) -> bool:
+def is_schedulable(node: Node | None, status: NodeStatus | None) -> bool:
     """Return True if the node passes the filters common to all tasks: it is ready, active and has an executor."""
     if node is None or status is None:
         return False
@@ -98,14 +98,14 @@ class Usage(NamedTuple):
 UNUSED = Usage()
 
 
-def holds(task: Task, status: TaskStatus | None) -> bool:
+def holds_resources(task: Task, status: TaskStatus | None) -> bool:
     """Return True if the task currently holds resources on its node."""
     return bool(task.node_id) and status is not None and TaskState.ASSIGNED <= status.state <= TaskState.RUNNING
 
 
 def charge_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow]) -> Charge | None:
     """Return the resources and ports that a task currently holds, or None."""
-    if task is None or not holds(task, status):
+    if task is None or not holds_resources(task, status):
         return None
     row = specs.get(task.spec)
     live = task.desired <= TaskState.COMPLETE
@@ -117,7 +117,7 @@ def charge_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow]
     return Charge(task.service_id, task.node_id, reserved, listeners(row.spec) if row.spec.ports else frozenset(), live)
 
 
-class Account(NamedTuple):
+class TaskAccount(NamedTuple):
     """One task's contribution to each index of the ledger."""
 
     charge: Charge | None = None
@@ -125,17 +125,17 @@ class Account(NamedTuple):
     failure: Failure | None = None
     underway: ServiceId | None = None
     running: ServiceId | None = None
-    run: Run | None = None
+    run: JobRun | None = None
 
 
-NOTHING_KNOWN = Account()
+EMPTY_ACCOUNT = TaskAccount()
 
 
-def account_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow]) -> Account:
+def account_of(task: Task | None, status: TaskStatus | None, specs: Rows[SpecRow]) -> TaskAccount:
     """Compute a task's current contribution to the ledger."""
     if task is None:
-        return NOTHING_KNOWN
-    return Account(
+        return EMPTY_ACCOUNT
+    return TaskAccount(
         charge_of(task, status, specs),
         attachments_held(task, status) if task.attachments else (),
         failure_of(task, status) if status is not None and status.state > TaskState.RUNNING else None,
@@ -153,18 +153,18 @@ class Ledger:
     """
 
     def __init__(self) -> None:
-        self.addresses = Addresses()
+        self.addresses = AddressIndex()
         self.failures = Failures()
-        self.underway = Tally()
-        self.running = Tally()
-        self.fates = Fates()
-        self._accounts: dict[str, Account] = {}
+        self.underway = TaskCounts()
+        self.running = TaskCounts()
+        self.run_outcomes = RunOutcomes()
+        self._accounts: dict[str, TaskAccount] = {}
         self._usage: dict[str, Usage] = {}
         self._members = Counts()
-        self._by_load = Ordered()
+        self._by_load = SortedKeys()
         self._moved: dict[str, int] = {}
         """Nodes whose position in `by_load` is outdated, with the load under which they are still listed."""
-        self.by_id = Ordered()
+        self.by_id = SortedKeys()
 
     def fork(self) -> Ledger:
         other = Ledger()
@@ -172,7 +172,7 @@ class Ledger:
         other.failures = self.failures.fork()
         other.underway = self.underway.fork()
         other.running = self.running.fork()
-        other.fates = self.fates.fork()
+        other.run_outcomes = self.run_outcomes.fork()
         other._by_load = self.by_load.fork()
         other.by_id = self.by_id.fork()
         other._members = self._members.fork()
@@ -181,7 +181,7 @@ class Ledger:
         return other
 
     @property
-    def by_load(self) -> Ordered:
+    def by_load(self) -> SortedKeys:
         """Return the schedulable nodes ordered by load. Sorting is lazy, because a node often gets several tasks between
         reads.
         """
@@ -194,28 +194,35 @@ class Ledger:
     def usage(self, node_id: NodeId) -> Usage:
         return self._usage.get(node_id) or UNUSED
 
-    def members(self, service_id: ServiceId, node_id: NodeId) -> int:
+    def live_tasks(self, service_id: ServiceId, node_id: NodeId) -> int:
         """Return the number of live tasks of a service on a node."""
         return self._members.of(service_id).get(node_id, 0)
 
-    def members_of(self, service_id: ServiceId) -> Mapping[str, int]:
+    def live_tasks_by_node(self, service_id: ServiceId) -> Mapping[str, int]:
         """Return the number of live tasks of a service on each node that has any."""
         return self._members.of(service_id)
 
     def charge(self, task_id: TaskId) -> Charge | None:
         """Return the resources and ports currently charged for a task, or None."""
-        return (self._accounts.get(task_id) or NOTHING_KNOWN).charge
+        return (self._accounts.get(task_id) or EMPTY_ACCOUNT).charge
 
-    def settle(self, task_id: str, account: Account) -> None:
+    def update_task(self, task_id: str, account: TaskAccount) -> None:
         """Replace a task's previous contribution to the ledger with `account`."""
-        before = self._accounts.get(task_id) or NOTHING_KNOWN
+        before = self._accounts.get(task_id) or EMPTY_ACCOUNT
         if before == account:
             return
-        if account == NOTHING_KNOWN:
+        if account == EMPTY_ACCOUNT:
             self._accounts.pop(task_id, None)
         else:
             self._accounts[task_id] = account
-        counts = (self._charge, self.addresses.add, self.failures.add, self.underway.add, self.running.add, self.fates.add)
+        counts = (
+            self._charge,
+            self.addresses.add,
+            self.failures.add,
+            self.underway.add,
+            self.running.add,
+            self.run_outcomes.add,
+        )
         for count, old, new in zip(counts, before, account, strict=True):
             if old == new:
                 continue
@@ -224,9 +231,9 @@ class Ledger:
             if new:
                 count(new, 1)  # type: ignore[operator]
 
-    def list_node(self, node_id: NodeId, *, is_there: bool, is_open: bool) -> None:
+    def list_node(self, node_id: NodeId, *, exists: bool, is_open: bool) -> None:
         """Add a node to, or remove it from, the list of all nodes and the list of schedulable nodes."""
-        if is_there:
+        if exists:
             self.by_id.add(0, node_id)
         else:
             self.by_id.discard(0, node_id)

@@ -40,7 +40,7 @@ from stackd.engine.state.values import (
     Availability,
     BackupTarget,
     Change,
-    Evidence,
+    FailureEvidence,
     FileKey,
     Hold,
     NextVersion,
@@ -60,7 +60,7 @@ from stackd.engine.state.values import (
 )
 from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, GenericResource, NetworkSpec, ServiceSettings, TaskSpec, UpdateOrder
 
-TURNS_LEVEL = 4
+UPDATE_ORDER_LEVEL = 4
 """Feature level from which a service update can wait for its dependencies. Below it, every change is applied at once."""
 
 
@@ -162,7 +162,7 @@ class Service(Record, tag="service"):
     override: bool = False
     iteration: int = 0
     allowed: Annotated[tuple[str, ...], since(2)] = EVERYTHING
-    next: Annotated[NextVersion | None, since(TURNS_LEVEL)] = None
+    next: Annotated[NextVersion | None, since(UPDATE_ORDER_LEVEL)] = None
 
     @property
     def key(self) -> str:
@@ -320,7 +320,7 @@ class Revision(Record, tag="revision"):
     approved_by: Annotated[str, since(2)] = ""
     left: Annotated[tuple[str, ...], since(4)] = ()
     reverts: Annotated[bool, since(4)] = False
-    evidence: Annotated[tuple[Evidence, ...], since(4)] = ()
+    evidence: Annotated[tuple[FailureEvidence, ...], since(4)] = ()
 
     @property
     def key(self) -> str:
@@ -415,7 +415,7 @@ class Secret(Record, tag="secret"):
         return self.name
 
 
-class Authority(Record, tag="authority"):
+class CertificateAuthority(Record, tag="authority"):
     """The cluster's certificate authority. The table has a single record with the key "default".
 
     The root key and the join token secrets are sealed with the cluster key. `sealed_key` is b"" if the cluster lacks the root
@@ -451,7 +451,7 @@ class User(Record, tag="user"):
         return self.name
 
 
-class Guest(Record, tag="guest"):
+class AttachedContainer(Record, tag="guest"):
     """A standalone container that is attached to cluster networks.
 
     `id` is its Docker container ID, and `runs` is reported by its node. It keeps its `attachments` while stopped, until it is
@@ -495,7 +495,7 @@ class Certificate(Record, tag="certificate"):
         return f"Certificate(host={self.host!r}, until={self.until})"
 
 
-class NameOrder(Record, tag="name-order"):
+class CertificateOrder(Record, tag="name-order"):
     """A pending ACME order for a host name.
 
     Ingress nodes serve `answer` for the challenge `token`. `url` is the order's URL, or "" before it is created, and
@@ -542,12 +542,12 @@ Row = (
     | Endpoint
     | Config
     | Secret
-    | Authority
+    | CertificateAuthority
     | User
     | Volume
     | Manifest
-    | Guest
+    | AttachedContainer
     | Certificate
-    | NameOrder
+    | CertificateOrder
 )
 """Union of all stored record types."""

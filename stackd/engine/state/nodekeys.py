@@ -23,39 +23,39 @@ READY = "wireguard-ready:"
 ROUND = "wireguard-round:"
 """Prefix of the feature flag with the rotation round of the node's current key."""
 
-_BEGINNING = 8
+_KEY_PREFIX_LENGTH = 8
 """Number of leading characters that identify a WireGuard key."""
 
 
-def said_after(status: NodeStatus | None, prefix: str) -> str:
+def feature_value(status: NodeStatus | None, prefix: str) -> str:
     """Return the value of the node's feature flag with the given prefix, or ""."""
     words = status.description.features if status is not None else ()
     return next((word.removeprefix(prefix) for word in words if word.startswith(prefix)), "")
 
 
-def key_of(status: NodeStatus | None) -> str:
+def active_key(status: NodeStatus | None) -> str:
     """Return the node's active WireGuard public key, or "" if it does not support encryption."""
-    coming = said_after(status, NEXT)
-    return coming if coming and status is not None and coming == status.next_key else said_after(status, KEY)
+    announced = feature_value(status, NEXT)
+    return announced if announced and status is not None and announced == status.next_key else feature_value(status, KEY)
 
 
-def next_key_of(status: NodeStatus | None) -> str:
+def pending_key(status: NodeStatus | None) -> str:
     """Return the WireGuard key that a node has announced but not yet activated, or ""."""
-    coming = said_after(status, NEXT)
-    return "" if status is None or coming == status.next_key else coming
+    announced = feature_value(status, NEXT)
+    return "" if status is None or announced == status.next_key else announced
 
 
-def ready_for(keys: Iterable[str]) -> str:
+def ready_feature(keys: Iterable[str]) -> str:
     """Return the feature flag that reports readiness for the given next keys, or "" if there are none."""
-    beginnings = sorted(key[:_BEGINNING] for key in keys if key)
-    return f"{READY}{','.join(beginnings)}" if beginnings else ""
+    prefixes = sorted(key[:_KEY_PREFIX_LENGTH] for key in keys if key)
+    return f"{READY}{','.join(prefixes)}" if prefixes else ""
 
 
 def is_ready_for(status: NodeStatus, key: str) -> bool:
-    return key[:_BEGINNING] in said_after(status, READY).split(",")
+    return key[:_KEY_PREFIX_LENGTH] in feature_value(status, READY).split(",")
 
 
-def round_of(status: NodeStatus) -> int:
+def key_round_of(status: NodeStatus) -> int:
     """Return the rotation round of the node's WireGuard key."""
-    text = said_after(status, ROUND)
+    text = feature_value(status, ROUND)
     return int(text) if text.isdecimal() else 0

@@ -28,11 +28,13 @@ VARIABLE = "env:"
 
 _VARIABLE = re.compile(r"env:[A-Za-z_][A-Za-z0-9_]*")
 
-_TOLD_TO_ALL = frozenset({"/etc/localtime", "/etc/timezone", "/etc/hostname", "/etc/machine-id"})
+_PUBLIC_FILES = frozenset({"/etc/localtime", "/etc/timezone", "/etc/hostname", "/etc/machine-id"})
 """Host files that any task may mount read-only."""
 
-_USUAL = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT"
-_USUAL_CAPABILITIES = frozenset(f"CAP_{name}" for name in _USUAL.split())
+_DEFAULT_CAPABILITY_NAMES = (
+    "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT"
+)
+_DEFAULT_CAPABILITIES = frozenset(f"CAP_{name}" for name in _DEFAULT_CAPABILITY_NAMES.split())
 """Docker's default capabilities except MKNOD, because no cgroup stops process tasks from using devices that they create."""
 
 _CONFINED = ("no-new-privileges", "seccomp=builtin", "apparmor=docker-default", "systempaths=confined")
@@ -45,7 +47,7 @@ _ON_DEVICES = frozenset({"btrfs", "ext2", "ext3", "ext4", "f2fs", "xfs"})
 """File system types that expose the contents of a host device."""
 
 
-class Wish(NamedTuple):
+class HostAccess(NamedTuple):
     """One kind of host access that a task requests.
 
     `what` describes it in a phrase that follows the service name, and `key` is the stack file key under the service. `path` is
@@ -58,28 +60,32 @@ class Wish(NamedTuple):
     secret: str = ""
 
 
-def wishes_of(spec: TaskSpec) -> Iterator[Wish]:
+def host_access_of(spec: TaskSpec) -> Iterator[HostAccess]:
     """Yield all host access that a task spec requests.
 
     Settings of the task's own namespaces do not count. Neither do runtimes, which the host's administrator installs.
     """
     container = spec.container
     for mount in container.mounts:
-        yield from _wish_of(mount)
+        yield from _mount_access(mount)
     for device in container.devices:
-        yield Wish(f"uses the device {device.source}", f"devices.{device.target}", device.source)
-    yield from _rights_asked(container)
+        yield HostAccess(f"uses the device {device.source}", f"devices.{device.target}", device.source)
+    yield from _privilege_access(container)
     if any(attachment.network == "host" for attachment in spec.networks):
-        yield Wish("uses the host network", "networks")
+        yield HostAccess("uses the host network", "networks")
 
 
-def refused(wishes: Iterable[Wish], allowed: Iterable[str]) -> list[Wish]:
+def denied_access(requests: Iterable[HostAccess], allowed: Iterable[str]) -> list[HostAccess]:
     """Return the host access requests that the allowlist does not cover."""
     entries = tuple(allowed)
-    return [] if HOST in entries else [wish for wish in wishes if not any(lies_in(wish.path, entry) for entry in entries)]
+    return (
+        []
+        if HOST in entries
+        else [access for access in requests if not any(is_within(access.path, entry) for entry in entries)]
+    )
 
 
-def entry_of(text: str) -> str:
+def normalize_entry(text: str) -> str:
     """Return the normalized form of an allowlist entry. Raises ValueError if it is invalid."""
     if _VARIABLE.fullmatch(text):
         return text
@@ -97,45 +103,45 @@ def variables_of(allowed: Iterable[str], environment: Mapping[str, str]) -> Mapp
     return {name: environment[name] for name in names if name in environment}
 
 
-def in_words(allowed: tuple[str, ...]) -> str:
+def format_allowlist(allowed: tuple[str, ...]) -> str:
     """Format an allowlist for display."""
     return "everything" if HOST in allowed else ", ".join(allowed) or "nothing"
 
 
-def lies_in(path: str, folder: str) -> bool:
+def is_within(path: str, folder: str) -> bool:
     """Return True if `path` is `folder` or lies below it. Relative paths and paths with `..` never match."""
     is_plain = path.startswith("/") and ".." not in path.split("/")
     return is_plain and f"{path}/".startswith(f"{folder.rstrip('/')}/")
 
 
-def _wish_of(mount: Mount) -> Iterator[Wish]:
+def _mount_access(mount: Mount) -> Iterator[HostAccess]:
     if mount.content:
         return  # files from the stack's own repository
     key = f"volumes.{mount.target}"
     if mount.type in (MountType.BIND, MountType.NPIPE) or mount.source.startswith("/"):
-        if not (mount.read_only and mount.source in _TOLD_TO_ALL):
-            yield Wish(f"bind-mounts {mount.source}", key, mount.source)
+        if not (mount.read_only and mount.source in _PUBLIC_FILES):
+            yield HostAccess(f"bind-mounts {mount.source}", key, mount.source)
     elif mount.driver in ("", "local") and mount.driver_options:
-        yield from _behind_volume(mount, key)
+        yield from _volume_access(mount, key)
 
 
-def _behind_volume(mount: Mount, key: str) -> Iterator[Wish]:
+def _volume_access(mount: Mount, key: str) -> Iterator[HostAccess]:
     """Yield the host access of a local volume whose mount(8) options expose a host path or device."""
     options = dict(mount.driver_options)
     kind, device, flags = options.get("type", ""), options.get("device", ""), options.get("o", "").split(",")
     if "bind" in flags or "rbind" in flags or kind in _ON_DEVICES:
-        yield Wish(f"uses the volume {mount.source}, which mounts {device} from the host", key, device)
+        yield HostAccess(f"uses the volume {mount.source}, which mounts {device} from the host", key, device)
     elif device and kind not in _REMOTE:
-        yield Wish(f"uses the volume {mount.source}, which mounts {kind or device} from the host", key)
+        yield HostAccess(f"uses the volume {mount.source}, which mounts {kind or device} from the host", key)
 
 
-def _rights_asked(container: ContainerSpec) -> Iterator[Wish]:
+def _privilege_access(container: ContainerSpec) -> Iterator[HostAccess]:
     if container.privileged:
-        yield Wish("requests privileged mode", "privileged")
+        yield HostAccess("requests privileged mode", "privileged")
     for name in container.cap_add:
-        if name not in _USUAL_CAPABILITIES:
+        if name not in _DEFAULT_CAPABILITIES:
             short = name.removeprefix("CAP_")
-            yield Wish(f"requests the capability {short}", f"cap_add.{short}")
+            yield HostAccess(f"requests the capability {short}", f"cap_add.{short}")
     for option in container.security_options:
         if not option.replace(":", "=", 1).startswith(_CONFINED):
-            yield Wish(f"requests the security option {option}", f"security_opt.{option}")
+            yield HostAccess(f"requests the security option {option}", f"security_opt.{option}")

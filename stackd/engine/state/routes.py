@@ -10,31 +10,31 @@ from stackd.engine.state.view import View
 from stackd.spec.labels import LabelRoutes, routes_in
 from stackd.spec.stack import Route
 
-USUAL_PORTS = 80, 443
+DEFAULT_INGRESS_PORTS = 80, 443
 
 _OFF = ("", "off", "false", "no")
 
 
-def entry_ports(node: Node | None) -> tuple[int, int] | None:
+def ingress_ports(node: Node | None) -> tuple[int, int] | None:
     """Return the HTTP and HTTPS ports of an ingress node, or None if the node is not one."""
     value = next((value for name, value in node.labels if name == ENTRY_LABEL), "") if node is not None else ""
     if value.lower() in _OFF:
         return None
     http, colon, https = value.partition(":")
-    return (int(http), int(https)) if colon and http.isdecimal() and https.isdecimal() else USUAL_PORTS
+    return (int(http), int(https)) if colon and http.isdecimal() and https.isdecimal() else DEFAULT_INGRESS_PORTS
 
 
-def has_entry(view: View) -> bool:
+def has_ingress_node(view: View) -> bool:
     """Return True if the cluster has an ingress node. Without one, routing labels meant for other proxies are ignored."""
-    return any(entry_ports(node) is not None for node in view.entry_nodes())
+    return any(ingress_ports(node) is not None for node in view.ingress_nodes())
 
 
 def routes_of(view: View, service: Service) -> tuple[Route, ...]:
     """Return the HTTP routes of a service: those in its stack file, or else those derived from its labels."""
-    return service.settings.routes or labelled(view, service).routes
+    return service.settings.routes or routes_from_labels(view, service).routes
 
 
-def labelled(view: View, service: Service) -> LabelRoutes:
+def routes_from_labels(view: View, service: Service) -> LabelRoutes:
     """Parse the routing labels for other proxies, from the service's labels or else from its container labels."""
     found = _read(service.settings.labels)
     if found != _NOTHING:

@@ -20,15 +20,15 @@ from stackd.engine.state.values import (
     NodeCertificate,
     NodeDescription,
     NodeState,
-    Outlets,
-    PassedCommit,
+    NotificationSettings,
     RolloutState,
-    Told,
+    SentNotification,
+    SkippedCommit,
     Wait,
 )
 from stackd.spec.stack import ROUTES_LEVEL, Pool, Port
 
-TROUBLE_LEVEL = 2
+NODE_CONDITION_LEVEL = 2
 """Feature level from which managers support `NodeStatus.trouble`. Below it, an unhealthy node keeps its tasks."""
 
 
@@ -52,7 +52,7 @@ class NodeStatus(Record, tag="node-status"):
     certificate: NodeCertificate | None = None
     manager: ManagerStatus | None = None
     version: Annotated[str, since(2)] = ""
-    trouble: Annotated[str, since(TROUBLE_LEVEL)] = ""
+    trouble: Annotated[str, since(NODE_CONDITION_LEVEL)] = ""
     next_key: Annotated[str, since(5)] = ""
 
     @property
@@ -193,17 +193,17 @@ class SourceStatus(Record, tag="source-status"):
     held_prune: tuple[str, ...] = ()
     warnings: Annotated[tuple[str, ...], since(2)] = ()
     waits: Annotated[tuple[Wait, ...], since(4)] = ()
-    outlets: Annotated[Outlets, since(4)] = Outlets()
-    told: Annotated[tuple[Told, ...], since(4)] = ()
+    outlets: Annotated[NotificationSettings, since(4)] = NotificationSettings()
+    told: Annotated[tuple[SentNotification, ...], since(4)] = ()
     untold: Annotated[str, since(4)] = ""
-    passed: Annotated[tuple[PassedCommit, ...], since(5)] = ()
+    passed: Annotated[tuple[SkippedCommit, ...], since(5)] = ()
 
     @property
     def key(self) -> str:
         return self.name
 
 
-class Doorway(Record):
+class ProxyEndpoint(Record):
     """The address of an ingress node on a network, from which its proxy reaches the tasks there."""
 
     needs_level: ClassVar[int] = ROUTES_LEVEL
@@ -234,7 +234,7 @@ class NetworkStatus(Record, tag="network-status"):
     error: str = ""
     crowded: bool = False
     removed: bool = False
-    doorways: Annotated[tuple[Doorway, ...], since(ROUTES_LEVEL)] = ()
+    doorways: Annotated[tuple[ProxyEndpoint, ...], since(ROUTES_LEVEL)] = ()
 
     @property
     def key(self) -> str:

@@ -16,15 +16,15 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.records import Record, decoder, encode
 from stackd.base.time import Instant
-from stackd.engine.state.addresses import doorways_held
+from stackd.engine.state.addresses import proxy_attachments
 from stackd.engine.state.entry import pack, unpack
-from stackd.engine.state.ledger import Ledger, account_of, is_open
-from stackd.engine.state.model import Event, Guest, Node, Row, Task
+from stackd.engine.state.ledger import Ledger, account_of, is_schedulable
+from stackd.engine.state.model import AttachedContainer, Event, Node, Row, Task
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, TaskStatus
 from stackd.engine.state.tables import Index
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 
-__all__ = ["Changes", "Frozen", "Store", "Transaction", "View", "encode_transaction"]
+__all__ = ["Changes", "FrozenState", "Store", "Transaction", "View", "encode_transaction"]
 
 SNAPSHOT_MAGIC = b"stackd-state\n"
 SNAPSHOT_FORMAT = 1
@@ -32,7 +32,7 @@ ROWS_PER_FRAME = 500
 """Number of rows per snapshot frame. Small frames let other threads run while a snapshot is written."""
 
 
-UNSETTLED_MAX = 1_000
+UNINDEXED_MAX = 1_000
 """Maximum number of rows with deferred index updates, about 20 ms of work. Followers rarely read, so they need this bound."""
 
 
@@ -82,10 +82,10 @@ class Tables(View):
     """
 
     def __init__(self) -> None:
-        self.hold({name: {} for name in TABLE_OF.values()})
+        self.set_tables({name: {} for name in TABLE_OF.values()})
         self._index = Index()
         self._ledger = Ledger()
-        self._unsettled: dict[str, dict[str, Row | None]] = {name: {} for name in TABLE_OF.values()}
+        self._unindexed: dict[str, dict[str, Row | None]] = {name: {} for name in TABLE_OF.values()}
         self._uncharged: dict[str, None] = {}
         self.index = 0
         self.version = 0
@@ -94,11 +94,11 @@ class Tables(View):
 
     def fork(self) -> Tables:
         other = Tables.__new__(Tables)
-        other.hold({name: table.copy() for name, table in self.tables.items()})
-        self.settle()  # the fork may be read in another thread
+        other.set_tables({name: table.copy() for name, table in self.tables.items()})
+        self.flush_indexes()  # the fork may be read in another thread
         other._index = self._index.fork()
         other._ledger = self._ledger.fork()
-        other._unsettled = {name: {} for name in TABLE_OF.values()}
+        other._unindexed = {name: {} for name in TABLE_OF.values()}
         other._uncharged = {}
         other.index, other.version, other.now = self.index, self.version, self.now
         other.event_seq = self.event_seq
@@ -106,22 +106,22 @@ class Tables(View):
 
     def keys(self, kind: type[Row], bucket: str) -> Iterable[str]:
         name = TABLE_OF[kind]
-        if self._unsettled[name]:
-            self._settle(name)
+        if self._unindexed[name]:
+            self._flush_table(name)
         return self._index.keys(bucket)
 
     @property
     def ledger(self) -> Ledger:
         for name in _CHARGED:
-            if self._unsettled[name]:
-                self._settle(name)
+            if self._unindexed[name]:
+                self._flush_table(name)
         for task_id in self._uncharged:
             account = account_of(self.tasks.get(task_id), self.statuses.get(task_id), self.specs)
-            self._ledger.settle(task_id, account)
+            self._ledger.update_task(task_id, account)
         self._uncharged.clear()
         return self._ledger
 
-    def hold(self, tables: dict[str, dict[str, Any]]) -> None:
+    def set_tables(self, tables: dict[str, dict[str, Any]]) -> None:
         """Use the given tables, and expose each as an attribute with its name."""
         self.tables = tables
         vars(self).update(tables)
@@ -134,7 +134,7 @@ class Tables(View):
             table[key] = row
         elif previous is not None:
             del table[key]
-        self._unsettled[name].setdefault(key, previous)
+        self._unindexed[name].setdefault(key, previous)
         if name in _LISTED:
             self._list(NodeId(key))
         elif name in _ADDRESSED:
@@ -146,28 +146,28 @@ class Tables(View):
     def _count_addresses(self, row: Row | None, by: int) -> None:
         """Adjust the address counts for a service endpoint, an attached container or a network's proxy endpoints."""
         match row:
-            case Endpoint(virtual=held) | Guest(attachments=held):
+            case Endpoint(virtual=held) | AttachedContainer(attachments=held):
                 self._ledger.addresses.add(held, by)
             case NetworkStatus() if row.doorways:
-                self._ledger.addresses.add(doorways_held(row), by)
+                self._ledger.addresses.add(proxy_attachments(row), by)
             case _:
                 pass
 
     def _list(self, node_id: NodeId) -> None:
         node = self.nodes.get(node_id)
-        self._ledger.list_node(node_id, is_there=node is not None, is_open=is_open(node, self.node_statuses.get(node_id)))
+        self._ledger.list_node(node_id, exists=node is not None, is_open=is_schedulable(node, self.node_statuses.get(node_id)))
 
-    def settle(self, spared: int = 0) -> None:
+    def flush_indexes(self, max_pending: int = 0) -> None:
         """Apply the deferred index and ledger updates if more than `max_pending` rows have changed."""
-        if sum(map(len, self._unsettled.values())) + len(self._uncharged) > spared:
+        if sum(map(len, self._unindexed.values())) + len(self._uncharged) > max_pending:
             for name in TABLE_OF.values():
-                self._settle(name)
+                self._flush_table(name)
             _ = self.ledger
 
-    def _settle(self, name: str) -> None:
+    def _flush_table(self, name: str) -> None:
         """Apply the deferred index updates of one table."""
-        table, unsettled = self.tables[name], self._unsettled[name]
-        for key, before in unsettled.items():
+        table, unindexed = self.tables[name], self._unindexed[name]
+        for key, before in unindexed.items():
             after = table.get(key)
             if after is before or after == before:  # common: a decision's writes are undone, then applied again on commit
                 continue
@@ -177,16 +177,16 @@ class Tables(View):
                 self._index.move(key, source, target)
             if name in _CHARGED:
                 self._uncharged[key] = None
-        unsettled.clear()
+        unindexed.clear()
 
 
 _CHARGED = (TABLE_OF[Task], TABLE_OF[TaskStatus])
 _LISTED = frozenset({TABLE_OF[Node], TABLE_OF[NodeStatus]})
-_ADDRESSED = frozenset({TABLE_OF[Endpoint], TABLE_OF[Guest], TABLE_OF[NetworkStatus]})
+_ADDRESSED = frozenset({TABLE_OF[Endpoint], TABLE_OF[AttachedContainer], TABLE_OF[NetworkStatus]})
 
 
 @dataclass(frozen=True, slots=True)
-class Frozen:
+class FrozenState:
     """An immutable copy of the state at log position `index`, which may be read in another thread."""
 
     index: int
@@ -243,7 +243,7 @@ class Store:
         for name, key in transaction.deletes:
             if name in tables.tables:  # skip tables that only a newer version knows
                 tables.write(name, key, None)
-        tables.settle(UNSETTLED_MAX)
+        tables.flush_indexes(UNINDEXED_MAX)
         tables.version += 1
         tables.now = max(tables.now, transaction.now)
         return Changes(index, tables.now, transaction.puts, transaction.deletes)
@@ -281,9 +281,9 @@ class Store:
         other.undecodable = self.undecodable
         return other
 
-    def freeze(self) -> Frozen:
+    def freeze(self) -> FrozenState:
         """Return an immutable copy of the current state for a snapshot."""
-        return Frozen(index=self.index, view=self._tables.fork(), undecodable=self.undecodable)
+        return FrozenState(index=self.index, view=self._tables.fork(), undecodable=self.undecodable)
 
     @classmethod
     def restore(cls, data: bytes) -> Store:

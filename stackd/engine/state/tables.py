@@ -104,7 +104,7 @@ class Counts(_Buckets[int]):
             del self._buckets[bucket]
 
 
-class Ordered:
+class SortedKeys:
     """A set of keys sorted by an associated number, and then by key.
 
     The keys are stored in immutable blocks that forks share. A fork costs the number of blocks, and a change the length of one
@@ -122,8 +122,8 @@ class Ordered:
     def __init__(self) -> None:
         self._blocks: list[tuple[Position, ...]] = []
 
-    def fork(self) -> Ordered:
-        other = Ordered()
+    def fork(self) -> SortedKeys:
+        other = SortedKeys()
         other._blocks = self._blocks.copy()
         return other
 
@@ -143,10 +143,10 @@ class Ordered:
         """Insert `key` with the given number, unless it is already present."""
         one, at = (number, key), self._block_of((number, key))
         block = self._blocks[at] if self._blocks else ()
-        place = bisect_left(block, one)
-        if block[place : place + 1] == (one,):
+        offset = bisect_left(block, one)
+        if block[offset : offset + 1] == (one,):
             return
-        block = (*block[:place], one, *block[place:])
+        block = (*block[:offset], one, *block[offset:])
         half = len(block) // 2
         self._blocks[at : at + 1] = (block[:half], block[half:]) if len(block) > 2 * self.BLOCK else (block,)
 
@@ -156,10 +156,10 @@ class Ordered:
             return False
         one, at = (number, key), self._block_of((number, key))
         block = self._blocks[at]
-        place = bisect_left(block, one)
-        if block[place : place + 1] != (one,):
+        offset = bisect_left(block, one)
+        if block[offset : offset + 1] != (one,):
             return False
-        rest = (*block[:place], *block[place + 1 :])
+        rest = (*block[:offset], *block[offset + 1 :])
         first, last = at, at + 1
         if at and len(self._blocks[at - 1]) + len(rest) <= self.BLOCK:
             first, rest = at - 1, self._blocks[at - 1] + rest

@@ -29,14 +29,14 @@ def running_of(task: Task | None, status: TaskStatus | None) -> ServiceId | None
     return task.service_id if status.state is TaskState.RUNNING else None
 
 
-class Tally:
+class TaskCounts:
     """Task counts by service."""
 
     def __init__(self) -> None:
         self._counts: dict[str, int] = {}
 
-    def fork(self) -> Tally:
-        other = Tally()
+    def fork(self) -> TaskCounts:
+        other = TaskCounts()
         other._counts = self._counts.copy()
         return other
 

@@ -39,7 +39,7 @@ DESIRED = frozenset(
 """The task states that are valid as a desired state."""
 
 
-BY_ITSELF = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE})
+SELF_TERMINATED = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE})
 """The terminal states of a task that ended without being asked to stop."""
 
 
@@ -72,7 +72,7 @@ def is_terminal(state: TaskState) -> bool:
     return state > TaskState.RUNNING
 
 
-def may_move(old: TaskState, new: TaskState) -> bool:
+def is_valid_transition(old: TaskState, new: TaskState) -> bool:
     """Return True if a task may go from state `old` to state `new`. States only move forward."""
     return new > old
 

@@ -41,7 +41,7 @@ class Principal(Record):
 SYSTEM = Principal(kind=PrincipalKind.SYSTEM, name="stackd")
 
 
-class VolumeHome(Record):
+class VolumeLocation(Record):
     """The node that already had a slot's volume data before the service was deployed to the cluster."""
 
     volume: str
@@ -85,7 +85,7 @@ class NodeDescription(Record):
     features: tuple[str, ...] = ()
 
 
-class NodeTrouble(Record):
+class NodeCondition(Record):
     """A condition that prevents a node from running tasks although its agent is connected, such as an unresponsive dockerd.
 
     `reason` is a clause that describes it. If `unattended` is set, the running tasks are unsupervised too; otherwise only new
@@ -267,7 +267,7 @@ class Recipients(Record):
     secrets: tuple[str, ...]
 
 
-class Outlets(Record):
+class NotificationSettings(Record):
     """The notification settings of a source.
 
     `forge` is the type of git host for commit statuses: None disables them, and "" detects it from the host name. `token` names
@@ -281,7 +281,7 @@ class Outlets(Record):
     token: str = ""
 
 
-class Told(Record):
+class SentNotification(Record):
     """A notification or commit status that was sent. `is_over` is True if its resolution was sent too."""
 
     needs_level: ClassVar[int] = 4
@@ -292,7 +292,7 @@ class Told(Record):
     is_over: bool = False
 
 
-class PassedCommit(Record):
+class SkippedCommit(Record):
     """A commit of a source that was not deployed: it was rejected (`error`), superseded (`newer`), or is still waiting."""
 
     needs_level: ClassVar[int] = 5
@@ -305,7 +305,7 @@ class PassedCommit(Record):
     at: Instant = Instant(0)
 
 
-class Evidence(Record):
+class FailureEvidence(Record):
     """The status and last log lines of a failed task. `message` includes health check output and out-of-memory kills."""
 
     needs_level: ClassVar[int] = 4

@@ -15,14 +15,14 @@ from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.manifest import Manifest
 from stackd.engine.state.model import (
     ENTRY_LABEL,
-    Authority,
+    AttachedContainer,
     Blob,
     Certificate,
+    CertificateAuthority,
+    CertificateOrder,
     Cluster,
     Config,
     Event,
-    Guest,
-    NameOrder,
     Network,
     Node,
     Revision,
@@ -62,13 +62,13 @@ TABLE_OF: dict[type[Row], str] = {
     Endpoint: "endpoints",
     Config: "configs",
     Secret: "secrets",
-    Authority: "authorities",
+    CertificateAuthority: "authorities",
     User: "users",
     Volume: "volumes",
     Manifest: "manifests",
-    Guest: "guests",
+    AttachedContainer: "guests",
     Certificate: "certificates",
-    NameOrder: "name_orders",
+    CertificateOrder: "name_orders",
 }
 """Table name for each record type. It is both an attribute of `View` and the name stored in a transaction's deletes."""
 
@@ -89,10 +89,10 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             block = slot_block(row.service_id, row.slot, row.node_id)
             leaving = (f"leaving:{row.service_id}",) if row.desired is TaskState.REMOVE else ()
             unplaced = (f"unplaced:{row.service_id}",) if not row.node_id and row.desired <= TaskState.COMPLETE else ()
-            places = (f"service:{row.service_id}", f"node:{row.node_id}", block, *leaving, *unplaced)
+            buckets = (f"service:{row.service_id}", f"node:{row.node_id}", block, *leaving, *unplaced)
             if row.replaces or row.gate is not None:
-                return (*places, "succeeding", f"succeeding:{row.node_id}", f"flux:{row.service_id}")
-            return (*places, f"flux:{row.service_id}") if row.desired is TaskState.READY else places
+                return (*buckets, "succeeding", f"succeeding:{row.node_id}", f"flux:{row.service_id}")
+            return (*buckets, f"flux:{row.service_id}") if row.desired is TaskState.READY else buckets
         case TaskStatus():
             if row.state >= TaskState.ASSIGNED:
                 return ()
@@ -115,7 +115,7 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             return f"configs:{row.stack}", f"config-name:{row.name.lower()}"
         case Volume():
             return f"copies:{row.name}", f"volumes-on:{row.node_id}"
-        case Guest():
+        case AttachedContainer():
             return (f"guests-on:{row.node_id}",)
         case Secret():
             return f"secrets:{row.stack}", f"secret-name:{row.name.lower()}"
@@ -154,13 +154,13 @@ class View:
     endpoints: Rows[Endpoint]
     configs: Rows[Config]
     secrets: Rows[Secret]
-    authorities: Rows[Authority]
+    authorities: Rows[CertificateAuthority]
     users: Rows[User]
     volumes: Rows[Volume]
     manifests: Rows[Manifest]
-    guests: Rows[Guest]
+    guests: Rows[AttachedContainer]
     certificates: Rows[Certificate]
-    name_orders: Rows[NameOrder]
+    name_orders: Rows[CertificateOrder]
     index: int
     version: int
     now: Instant
@@ -181,7 +181,7 @@ class View:
         return self.clusters.get("default")
 
     @property
-    def authority(self) -> Authority | None:
+    def authority(self) -> CertificateAuthority | None:
         """Return the cluster's certificate authority, or None if this is a standalone node."""
         return self.authorities.get("default")
 
@@ -206,9 +206,9 @@ class View:
         """Return the volume copies on a node."""
         return self._rows(Volume, f"volumes-on:{node}")
 
-    def guests_on(self, node: NodeId) -> list[Guest]:
+    def attached_containers_on(self, node: NodeId) -> list[AttachedContainer]:
         """Return the node's standalone containers that are attached to cluster networks."""
-        return self._rows(Guest, f"guests-on:{node}")
+        return self._rows(AttachedContainer, f"guests-on:{node}")
 
     def has_tasks(self, service: ServiceId) -> bool:
         """Return True if the service has any stored task."""
@@ -228,7 +228,7 @@ class View:
         """Return all stored tasks in one index block of a service's numbered slots."""
         return self._tasks(slot_block(service, block * SLOTS_PER_BLOCK or 1, NodeId("")))
 
-    def tasks_in_flux(self, service: ServiceId) -> list[Task]:
+    def transitioning_tasks(self, service: ServiceId) -> list[Task]:
         """Return the service's tasks that are replacing another task or waiting to start."""
         return self._tasks(f"flux:{service}")
 
@@ -244,11 +244,11 @@ class View:
         """Return the number of the service's live tasks that have no node."""
         return sum(1 for _ in self.keys(Task, f"unplaced:{service}"))
 
-    def succeeding_tasks(self) -> list[Task]:
+    def replacement_tasks(self) -> list[Task]:
         """Return all tasks that are replacing another task or have a start gate."""
         return self._tasks("succeeding")
 
-    def succeeding_on(self, node: NodeId) -> list[Task]:
+    def replacement_tasks_on(self, node: NodeId) -> list[Task]:
         """Return the node's tasks that are replacing another task or have a start gate."""
         return self._tasks(f"succeeding:{node}")
 
@@ -260,7 +260,7 @@ class View:
         """Return the networks that have no subnet yet."""
         return self._rows(NetworkStatus, "subnetless")
 
-    def leaving_networks(self) -> list[NetworkStatus]:
+    def removed_networks(self) -> list[NetworkStatus]:
         """Return the removed networks whose subnets have not been released yet."""
         return self._rows(NetworkStatus, "leaving")
 
@@ -298,7 +298,7 @@ class View:
         alone = self._rows(Service, f"name:{short}") if name == f"{short}_{short}" else []
         return alone[0] if alone and alone[0].stack == short else None
 
-    def called(self, stack: str, key: str) -> str:
+    def full_service_name(self, stack: str, key: str) -> str:
         """Return the current or future full name of the service defined under `key` in a stack file."""
         service = self.service_named(f"{stack}_{key}")
         return service.name if service is not None else f"{stack}_{key}"
@@ -307,7 +307,7 @@ class View:
         """Return the revisions in the given state."""
         return self._rows(Revision, f"revision:{state}")
 
-    def entry_nodes(self) -> list[Node]:
+    def ingress_nodes(self) -> list[Node]:
         """Return the nodes that have the ingress node label, with any value."""
         return self._rows(Node, "entry-nodes")
 

@@ -16,6 +16,6 @@ def base_version(view: View) -> int:
 
     It is never 0, which in a request means that any state is acceptable.
     """
-    written = sorted((row.key, row.version) for row in view.services.values() if not row.removing)
-    written += sorted((row.key, row.version) for row in view.stacks.values())
-    return int.from_bytes(hashlib.sha256(encode(written)).digest()[:_BYTES], "big") | 1
+    versions = sorted((row.key, row.version) for row in view.services.values() if not row.removing)
+    versions += sorted((row.key, row.version) for row in view.stacks.values())
+    return int.from_bytes(hashlib.sha256(encode(versions)).digest()[:_BYTES], "big") | 1

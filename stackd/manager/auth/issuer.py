@@ -15,7 +15,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.records import Record, decoder, encode
 from stackd.base.time import Clock, Duration, Instant
-from stackd.engine.state.model import Authority
+from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.values import Role, RootRotation, UserRole
 from stackd.engine.state.view import View
 from stackd.raft.sealing import Sealer
@@ -41,7 +41,7 @@ _decode_secrets = decoder(_Secrets).decode
 class Issuer:
     """Signs certificates with the CA record that `row` returns. `sealer` is the cluster key's for `Purpose.AUTHORITY`."""
 
-    def __init__(self, row: Callable[[], Authority | None], sealer: Sealer, clock: Clock) -> None:
+    def __init__(self, row: Callable[[], CertificateAuthority | None], sealer: Sealer, clock: Clock) -> None:
         self._row = row
         self._sealer = sealer
         self._clock = clock
@@ -49,7 +49,7 @@ class Issuer:
         """The last unsealed signer and its sealed key. Cached because unsealing costs more than signing."""
 
     @property
-    def row(self) -> Authority:
+    def row(self) -> CertificateAuthority:
         """Return the CA record. Raises Refused("cluster.authority.missing") if the cluster has no CA yet."""
         row = self._row()
         if row is None:
@@ -125,7 +125,7 @@ class Issuer:
             started_at=now,
         )
 
-    def _open(self, row: Authority) -> Signer:
+    def _open(self, row: CertificateAuthority) -> Signer:
         """Return the current signer. During a rotation this is the new root, cross-signed by the old root."""
         new = row.rotation
         if new is not None:
@@ -144,7 +144,7 @@ class Issuer:
             self._signer = sealed_key, Signer.load(RootCertificate(root), key, crossed)
         return self._signer[1]
 
-    def _secrets(self, row: Authority) -> JoinSecrets:
+    def _secrets(self, row: CertificateAuthority) -> JoinSecrets:
         opened = self._sealer.open(row.sealed_secrets, _SECRETS)
         try:
             secrets: _Secrets = _decode_secrets(opened)
@@ -153,13 +153,13 @@ class Issuer:
         return JoinSecrets(worker=secrets.worker, manager=secrets.manager)
 
 
-def new_authority(sealer: Sealer, cluster: str, now: Instant, *, root: bytes = b"", key: bytes = b"") -> Authority:
+def new_authority(sealer: Sealer, cluster: str, now: Instant, *, root: bytes = b"", key: bytes = b"") -> CertificateAuthority:
     """Create the CA record that lets nodes join, from the given root and key (PEM) or from new ones.
 
     Raises StackdError as `Signer.given` does.
     """
     signer = _given_or_new(root, key, now)
-    return Authority(
+    return CertificateAuthority(
         cluster=cluster,
         root_pem=signer.root.pem,
         issuer=signer.root.public_key_id,
@@ -175,7 +175,7 @@ def check_root(root: bytes, key: bytes, now: Instant) -> None:
     Signer.from_user_root(root, key, now)
 
 
-def roots_of(row: Authority) -> bytes:
+def roots_of(row: CertificateAuthority) -> bytes:
     """Return the trusted roots (PEM) of a CA record, starting with the root that join tokens name."""
     return row.root_pem + (row.rotation.root_pem if row.rotation is not None else b"")
 

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable
 
 from stackd.base.errors import Refused
-from stackd.engine.admit.authority import nodes_behind
+from stackd.engine.admit.authority import nodes_with_old_root
 from stackd.engine.admit.inputs import FinishRootRotation, Rejected
 from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import Issuer
@@ -30,7 +30,7 @@ class RootRotation:
     async def look(self) -> None:
         """Finish the rotation if all nodes have renewed. Raises Refused on a concurrent change; the next pass retries."""
         authority = self._view().authority
-        if authority is None or authority.rotation is None or nodes_behind(self._view()):
+        if authority is None or authority.rotation is None or nodes_with_old_root(self._view()):
             return
         finish = FinishRootRotation(sealed_secrets=self._issuer.with_new_tokens(), version=authority.version)
         reply = await self._submit(finish)

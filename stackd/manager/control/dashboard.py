@@ -27,7 +27,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import answers
 from stackd.api.views import EventView, NodeView, ServiceView, StatusView, TaskView
 from stackd.base.ids import NodeId, TaskId
-from stackd.engine.slots.explain import Trouble, service_trouble
+from stackd.engine.slots.explain import ServiceCondition, service_condition
 from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
@@ -52,7 +52,7 @@ ALIVE_SECONDS = 15.0
 class _KnownService(NamedTuple):
     service: Service
     rollout: Rollout | None
-    trouble: Trouble | None
+    trouble: ServiceCondition | None
     shown: ServiceView
 
 
@@ -202,7 +202,7 @@ class PictureDesk:
                 and one.rollout is rollout
                 and one.trouble is None
             ):
-                trouble = service_trouble(view, service)
+                trouble = service_condition(view, service)
                 one = _KnownService(service, rollout, trouble, present.service_view(view, service, {service.id: trouble}))
             self._services[service.id] = one
 

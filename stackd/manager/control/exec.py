@@ -12,7 +12,7 @@ from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecPiec
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import answers
 from stackd.base.errors import NotFound, Refused
-from stackd.engine.admit.inputs import NoteCommand
+from stackd.engine.admit.inputs import RecordTaskAction
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import TaskState
@@ -54,7 +54,7 @@ class ExecDesk:
             )
         commands = self._session_of(task.node_id).commands
         if deed:
-            await self._command(NoteCommand(task=task.id, deed=deed, principal=caller.principal))
+            await self._command(RecordTaskAction(task=task.id, deed=deed, principal=caller.principal))
         wanted = CommandRequest(
             task_id=task.id,
             argv=request.command,

@@ -16,12 +16,12 @@ from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import BlobDigest
 from stackd.base.records import pairs
 from stackd.engine.admit.inputs import CreateFile, CreateNetwork, RemoveObject, RenewNetworkKeys, StageContent, UpdateFile
-from stackd.engine.admit.nodekeys import encrypting
+from stackd.engine.admit.nodekeys import nodes_on_encrypted_networks
 from stackd.engine.admit.references import names_in
-from stackd.engine.allocate.ipmath import space_of
+from stackd.engine.allocate.ipmath import address_space
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Config, Network, Secret
-from stackd.engine.state.nodekeys import round_of
+from stackd.engine.state.nodekeys import key_round_of
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.store import View
 from stackd.engine.state.values import NodeState, Principal
@@ -181,8 +181,8 @@ def network_view(view: View, network: Network, users: Users) -> NetworkView:
         internal=spec.internal,
         attachable=spec.attachable,
         ipv6=spec.ipv6,
-        addresses=view.ledger.addresses.population(network.id),
-        capacity=sum(space_of(pool).capacity for pool in status.pools),
+        addresses=view.ledger.addresses.count_in_use(network.id),
+        capacity=sum(address_space(pool).capacity for pool in status.pools),
         services=users.of(network.name),
         labels=dict(spec.labels),
         driver_options=dict(spec.driver_options),
@@ -194,8 +194,8 @@ def network_view(view: View, network: Network, users: Users) -> NetworkView:
 def network_keys_view(view: View) -> NetworkKeysView:
     """Return the progress of a network key rotation. Down nodes are omitted: they get a new key when they return."""
     key_round = view.cluster.key_round if view.cluster is not None else 0
-    nodes = [status for status in encrypting(view) if status.state is not NodeState.DOWN]
-    waiting = (node_name(view, status.id) for status in nodes if round_of(status) < key_round)
+    nodes = [status for status in nodes_on_encrypted_networks(view) if status.state is not NodeState.DOWN]
+    waiting = (node_name(view, status.id) for status in nodes if key_round_of(status) < key_round)
     return NetworkKeysView(nodes=len(nodes), waiting=tuple(sorted(waiting)))
 
 

@@ -65,7 +65,9 @@ class DeployDesk:
             homes=request.homes,
         )
         reply = accepted(await deploy(self._writer, prepared, command))
-        names = [self._view.called(stack.name, service.name) for stack in request.stacks for service in stack.services]
+        names = [
+            self._view.full_service_name(stack.name, service.name) for stack in request.stacks for service in stack.services
+        ]
         submissions = tuple(self._submission(name, reply) for name in names)
         return ApplyResponse(revision=reply.revision, changed=reply.changed, services=tuple(names), submissions=submissions)
 

@@ -12,7 +12,7 @@ from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView
 from stackd.base.ids import ServiceId
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import DeployRevision, Rejected, StageContent
-from stackd.engine.forecast import RUNNING, STOPPED, Forecast, Moment, forecast
+from stackd.engine.forecast import RUNNING, STOPPED, Forecast, ForecastEvent, forecast
 from stackd.engine.slots.explain import service_health
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service
@@ -85,7 +85,7 @@ def make_plan(
 
 def _service_plans(before: View, result: Forecast, stacks: set[str], asked: Asked) -> list[ServicePlanView]:
     old, new = _services(before, stacks), _services(result.view, stacks)
-    moments: dict[ServiceId, list[Moment]] = {}
+    moments: dict[ServiceId, list[ForecastEvent]] = {}
     for moment in result.moments:
         moments.setdefault(moment.service_id, []).append(moment)
     return [
@@ -103,7 +103,7 @@ def _service_plan(
     result: Forecast,
     old: Service | None,
     new: Service | None,
-    moments: dict[ServiceId, list[Moment]],
+    moments: dict[ServiceId, list[ForecastEvent]],
     asked: Asked,
 ) -> ServicePlanView:
     """Return the plan for one service name. A change of mode replaces the service, so two services can share the name."""
@@ -178,7 +178,7 @@ def _on_node_files(view: View, service: Service) -> tuple[str, ...]:
     return tuple(sorted(one.description.hostname for one in statuses if "process" in one.description.executors))
 
 
-def _step(after: View, service: str, moment: Moment) -> PlanStepView:
+def _step(after: View, service: str, moment: ForecastEvent) -> PlanStepView:
     node = node_name(after, moment.task.node_id)
     return PlanStepView(
         at_seconds=round(moment.after / SECOND, 2),

@@ -9,8 +9,8 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import answers
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import DeployRevision
-from stackd.engine.admit.revisions import last_good, latest_of
-from stackd.engine.state.dirty import JOBS
+from stackd.engine.admit.revisions import last_good_revision, latest_revision
+from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision
 from stackd.engine.state.view import View
@@ -45,7 +45,7 @@ class RevisionDesk:
     @answers(DIFF)
     async def diff(self, request: DiffRequest, caller: Caller) -> DiffView:
         before = revision_named(self._view, request.before) if request.before else _last_good(self._view, "")
-        after = revision_named(self._view, request.after) if request.after else latest_of(self._view, before.source)
+        after = revision_named(self._view, request.after) if request.after else latest_revision(self._view, before.source)
         assert after is not None  # at least `before` exists
         old, new = (_manifests(self._view, row) for row in (before, after))
         if not (before.source and before.source == after.source):  # a manual deployment covers only some stacks
@@ -74,12 +74,12 @@ class RevisionDesk:
             )
             raise Refused("revision.prune", what, hint="pass --approve-prune to remove them (volumes are kept)")
         services = tuple(
-            view.called(stack.name, service.name)
+            view.full_service_name(stack.name, service.name)
             for stack in manifests.values()
             for service in stack.services
-            if service.settings.mode not in JOBS  # jobs are left unchanged
+            if service.settings.mode not in JOB_MODES  # jobs are left unchanged
         )
-        kept = {view.called(stack.name, service.name) for stack in manifests.values() for service in stack.services}
+        kept = {view.full_service_name(stack.name, service.name) for stack in manifests.values() for service in stack.services}
         leaving = {service.name for stack in (*gone, *manifests) for service in view.services_of_stack(stack)} - kept
         left = _present_commit(view, target.source)
         command = DeployRevision(
@@ -127,7 +127,7 @@ def revision_named(view: View, name: str, source: str = "") -> Revision:
 
 def _present_commit(view: View, source: str) -> str:
     """Return the source's current commit, as of its last poll."""
-    row, status, latest = view.sources.get(source), view.source_statuses.get(source), latest_of(view, source)
+    row, status, latest = view.sources.get(source), view.source_statuses.get(source), latest_revision(view, source)
     if row is not None and row.hold is not None and (status is None or status.seen in ("", row.hold.commit)):
         return row.hold.commit
     return status.seen if status is not None and status.seen else latest.label if latest is not None else ""
@@ -141,7 +141,7 @@ def _last_good(view: View, source: str) -> Revision:
         why = f"there are revisions of several sources: {names}" if sources else "no source has deployed anything"
         raise Refused("revision.whose", why, hint=f"choose a source with --source, or specify a revision: {_LIST_HINT}")
     (source,) = sources
-    good = last_good(view, source)
+    good = last_good_revision(view, source)
     if good is None:
         why = f"source {source} has no earlier converged revision to roll back to"
         raise NotFound("revision.unknown", why, hint=f"specify a revision: {_LIST_HINT}")

@@ -19,7 +19,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.allocate.networks import PREDEFINED
-from stackd.engine.slots.rollout import config_of
+from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState, is_terminal
@@ -244,7 +244,7 @@ class NodeAssignments:
         endpoint, row = self._view.endpoints.get(service.id), self._view.specs.get(task.spec)
         if endpoint is None or row is None or all(port.published for port in row.spec.ports):
             return ()
-        order = task.order or config_of(service, self._view.rollouts.get(service.id)).order
+        order = task.order or update_config_of(service, self._view.rollouts.get(service.id)).order
         if task.replaces and order is UpdateOrder.START_FIRST:
             return ()
         unnumbered = {(port.protocol, port.target) for port in row.spec.ports if not port.published}

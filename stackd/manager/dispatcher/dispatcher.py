@@ -18,7 +18,7 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import RegisterNode, Rejected
-from stackd.engine.state.model import Authority, Cluster, Guest, Node, Task
+from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Task
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import NodeState
@@ -136,7 +136,7 @@ class Dispatcher:
         """Mark the sessions that an applied entry affects."""
         for row in changes.puts:
             match row:
-                case Task() | Guest() if row.node_id:
+                case Task() | AttachedContainer() if row.node_id:
                     self._node_of[row.id] = row.node_id
                     self._touch(row.node_id, row.id)
                 case NodeStatus() if row.state is NodeState.UNKNOWN and (session := self._sessions.get(row.id)):
@@ -191,7 +191,7 @@ class Dispatcher:
 
     def _review(self, changes: Changes) -> None:
         """Send updated node configuration (managers, roots, certificate renewal) to the nodes that it affects."""
-        rows = [row for row in changes.puts if isinstance(row, Authority | Node | NodeStatus)]
+        rows = [row for row in changes.puts if isinstance(row, CertificateAuthority | Node | NodeStatus)]
         for row in rows:
             if isinstance(row, NodeStatus):
                 self._look_at_manager(row)
@@ -200,10 +200,10 @@ class Dispatcher:
             everyone = former != self._managers
         else:
             everyone = False
-        if everyone or any(isinstance(row, Authority) for row in rows):
+        if everyone or any(isinstance(row, CertificateAuthority) for row in rows):
             concerned = set(self._sessions)
         else:
-            concerned = {row.id for row in rows if not isinstance(row, Authority)}
+            concerned = {row.id for row in rows if not isinstance(row, CertificateAuthority)}
         for node_id in concerned & self._sessions.keys():
             self._sessions[node_id].stand(standing_of(self._view, node_id, self._managers))
 

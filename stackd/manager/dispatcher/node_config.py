@@ -8,7 +8,7 @@ from __future__ import annotations
 from stackd.api.agent.messages import Standing
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Duration
-from stackd.engine.state.model import Authority
+from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import role_now, roots_of
 
@@ -30,7 +30,7 @@ def managers_of(view: View) -> tuple[str, ...]:
     return tuple(one.address for one in sorted(found, key=lambda one: (not one.leader, one.address)))
 
 
-def _renew_within(view: View, authority: Authority, node_id: NodeId) -> Duration | None:
+def _renew_within(view: View, authority: CertificateAuthority, node_id: NodeId) -> Duration | None:
     """Return the time within which a node must renew its certificate, or None if it is current or the node has none."""
     status = view.node_statuses.get(node_id)
     if status is None or status.certificate is None:

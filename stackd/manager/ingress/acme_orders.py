@@ -21,8 +21,8 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.time import DAY, MINUTE, SECOND, Clock, Duration, Instant
 from stackd.engine.admit.inputs import PutCertificates
-from stackd.engine.state.model import Certificate, NameOrder
-from stackd.engine.state.routes import entry_ports
+from stackd.engine.state.model import Certificate, CertificateOrder
+from stackd.engine.state.routes import ingress_ports
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
 from stackd.ingress import dns_check as zone
@@ -151,7 +151,7 @@ class Claims:
             return
         async with self._records[record_of(host)], self._turns:
             try:
-                certificate = await self._certificate(acme, order or NameOrder(host=host), challenge)
+                certificate = await self._certificate(acme, order or CertificateOrder(host=host), challenge)
                 await self._submit(PutCertificates(certificates=(certificate,), finished=(host,)))
             except StackdError as error:
                 await self._note(acme, host, error)
@@ -161,7 +161,7 @@ class Claims:
                     acme, host, AcmeError(f"the ACME server timed out or sent an invalid response ({type(error).__name__})")
                 )
 
-    async def _certificate(self, acme: Acme, order: NameOrder, challenge: str) -> Certificate:
+    async def _certificate(self, acme: Acme, order: CertificateOrder, challenge: str) -> Certificate:
         """Take an order from its current state to an issued certificate."""
         client = self._client(acme)
         if order.url:
@@ -175,16 +175,16 @@ class Claims:
         async with self._record(acme.hook, order):
             return await self._finish(client, order, challenge)
 
-    async def _check_way(self, order: NameOrder, challenge: str) -> None:
+    async def _check_way(self, order: CertificateOrder, challenge: str) -> None:
         """Check that the host name reaches an ingress node. Raises Elsewhere if it does not."""
         token, answer = secrets.token_urlsafe(16), secrets.token_urlsafe(16)
         await self._show(msgspec.structs.replace(order, token=token, answer=answer))
         view = self._view()
-        statuses = [view.node_statuses.get(node.id) for node in view.entry_nodes() if entry_ports(node) is not None]
+        statuses = [view.node_statuses.get(node.id) for node in view.ingress_nodes() if ingress_ports(node) is not None]
         entries = {address for status in statuses if status is not None and (address := address_of(status))}
         await self._off_loop(reach.check, order.host, token, answer, entries, challenge, self._resolve)
 
-    async def _begin(self, client: AcmeClient, acme: Acme, order: NameOrder, kind: str) -> NameOrder:
+    async def _begin(self, client: AcmeClient, acme: Acme, order: CertificateOrder, kind: str) -> CertificateOrder:
         """Place an order and publish its challenge response on the ingress nodes, unless it uses dns-01."""
         await self._off_loop(client.register, acme.email)
         former = self._view().certificates.get(order.host)
@@ -197,7 +197,7 @@ class Claims:
         return begun
 
     @asynccontextmanager
-    async def _record(self, program: str, order: NameOrder) -> AsyncIterator[None]:
+    async def _record(self, program: str, order: CertificateOrder) -> AsyncIterator[None]:
         """Keep the dns-01 TXT record published inside the block. Raises HookFailed, or Elsewhere if the record does not
         appear.
         """
@@ -228,7 +228,7 @@ class Claims:
         except TimeoutError:
             raise reach.Elsewhere(f"waiting for DNS: the new TXT record of {name} has not reached all name servers") from None
 
-    async def _finish(self, client: AcmeClient, order: NameOrder, kind: str) -> Certificate:
+    async def _finish(self, client: AcmeClient, order: CertificateOrder, kind: str) -> Certificate:
         """Validate and finalize a placed order, and download its certificate. Raises AcmeError."""
         placed: Order = await self._off_loop(client.look, order.url)
         if placed.status == "pending":
@@ -261,7 +261,7 @@ class Claims:
                 await asyncio.sleep(_PAUSE_SECONDS)
         return found  # type: ignore[no-any-return]  # `_off_loop` returns Any
 
-    async def _show(self, order: NameOrder) -> None:
+    async def _show(self, order: CertificateOrder) -> None:
         """Store an order and wait until the ingress nodes serve its challenge, because the CA may validate through any of them.
 
         The wait is bounded, so that a down node does not block the order.
@@ -277,7 +277,7 @@ class Claims:
 
     async def _note(self, acme: Acme, host: str, error: StackdError) -> None:
         """Store an order's error and its next retry time. An order that the ACME server rejected starts over."""
-        order = self._view().name_orders.get(host) or NameOrder(host=host)
+        order = self._view().name_orders.get(host) or CertificateOrder(host=host)
         now, trouble = self._clock.now(), error.message
         if isinstance(error, AcmeError) and error.kind:
             pause = max(PAUSES_NS[min(order.attempts, len(PAUSES_NS) - 1)], error.after_seconds * SECOND)

@@ -12,8 +12,8 @@ from typing import Any
 from stackd.base.errors import StackdError
 from stackd.base.time import Clock, Instant
 from stackd.engine.admit.inputs import PutCertificates
-from stackd.engine.state.model import Certificate, NameOrder
-from stackd.engine.state.routes import has_entry, routes_of
+from stackd.engine.state.model import Certificate, CertificateOrder
+from stackd.engine.state.routes import has_ingress_node, routes_of
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import FileKeeper, Submit
 from stackd.manager.ingress.acme_orders import Claims
@@ -35,7 +35,7 @@ OffLoop = Callable[..., Awaitable[Any]]
 
 def wanted_hosts(view: View) -> set[str]:
     """Return the host names that need a certificate."""
-    if not has_entry(view):
+    if not has_ingress_node(view):
         return set()
     return set(_hosts(view))
 
@@ -84,14 +84,14 @@ class NameCertificates:
             sorted(host for host in wanted if not names.is_private_name(host) and _is_due(view.certificates.get(host), now))
         )
 
-    def _bad_secrets(self, view: View) -> Iterator[NameOrder]:
+    def _bad_secrets(self, view: View) -> Iterator[CertificateOrder]:
         """Yield an error record for each host name whose custom certificate is unusable."""
-        for service in view.services.values() if has_entry(view) else ():
+        for service in view.services.values() if has_ingress_node(view) else ():
             for route in service.settings.routes if not service.removing else ():
                 try:
                     given_chain(view, service, route, self._keeper.open_blob)
                 except StackdError as error:
-                    yield NameOrder(host=route.host, trouble=f"secret {route.tls}: {error.message}")
+                    yield CertificateOrder(host=route.host, trouble=f"secret {route.tls}: {error.message}")
 
     async def _sign(self, view: View, hosts: Sequence[str], now: Instant) -> None:
         """Sign certificates in batches, so that each log entry stays small and early names need not wait for later ones."""

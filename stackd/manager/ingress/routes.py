@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, ServiceId, TaskId
-from stackd.engine.state.model import Certificate, Cluster, NameOrder, Node, Secret, Service, Task
-from stackd.engine.state.routes import entry_ports, routes_of
+from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, Node, Secret, Service, Task
+from stackd.engine.state.routes import ingress_ports, routes_of
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.taskstate import TaskState
@@ -64,7 +64,7 @@ class Sites:
 
     def takes_requests(self, node_id: NodeId) -> bool:
         """Return True if the node is an ingress node."""
-        return entry_ports(self._view.nodes.get(node_id)) is not None
+        return ingress_ports(self._view.nodes.get(node_id)) is not None
 
     def notice(self, changes: Changes) -> set[str]:
         """Update the table from an applied entry, and return the route keys and host names that changed."""
@@ -77,7 +77,7 @@ class Sites:
                     tasks[row.id] = None
                 case Service():
                     services[row.id] = None
-                case Certificate() | NameOrder() if row.host:
+                case Certificate() | CertificateOrder() if row.host:
                     changed.add(row.host)
                 case Secret():
                     changed |= {
@@ -111,7 +111,7 @@ class Sites:
 
     def told(self, node_id: NodeId, names: Iterable[str] = (ALL,)) -> Iterator[NodeEntry]:
         """Yield the messages that send these routes to a node, split to fit the message size limit."""
-        ports = entry_ports(self._view.nodes.get(node_id))
+        ports = ingress_ports(self._view.nodes.get(node_id))
         if ports is None:
             yield NodeEntry(ports=None)
             return

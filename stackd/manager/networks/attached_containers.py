@@ -9,7 +9,7 @@ from stackd.api.views import AttachmentView
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.admit.inputs import AttachContainer, DetachContainer
-from stackd.engine.state.model import Guest, Network
+from stackd.engine.state.model import AttachedContainer, Network
 from stackd.engine.state.values import PrincipalKind
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
@@ -64,7 +64,7 @@ def attachments_to(view: View, network: Network) -> tuple[AttachmentView, ...]:
     return tuple(_view(view, guest, network) for guest in found if any(one.network == network.id for one in guest.attachments))
 
 
-def _view(view: View, guest: Guest, network: Network) -> AttachmentView:
+def _view(view: View, guest: AttachedContainer, network: Network) -> AttachmentView:
     held = next(one for one in guest.attachments if one.network == network.id)
     return AttachmentView(
         network=network.name,

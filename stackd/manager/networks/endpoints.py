@@ -15,8 +15,8 @@ import msgspec
 from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.addresses import attachments_held
-from stackd.engine.state.model import Guest, Task
-from stackd.engine.state.nodekeys import key_of, next_key_of
+from stackd.engine.state.model import AttachedContainer, Task
+from stackd.engine.state.nodekeys import active_key, pending_key
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.taskstate import TaskState
@@ -138,7 +138,7 @@ class Everywhere:
         tasks: dict[TaskId, None] = {}
         for row in changes.puts:
             match row:
-                case Task() | TaskStatus() | Guest():
+                case Task() | TaskStatus() | AttachedContainer():
                     tasks[row.id] = None
                 case NodeStatus():
                     changed |= self._look_at_node(row.id)
@@ -168,7 +168,7 @@ class Everywhere:
 
     def _look_at_node(self, node_id: NodeId) -> set[Change]:
         status = self._view.node_statuses.get(node_id)
-        host, keys, down = host_of(status), (key_of(status), next_key_of(status)), is_down(status)
+        host, keys, down = host_of(status), (active_key(status), pending_key(status)), is_down(status)
         former = self._keys.get(node_id, ("", ""))
         rekeyed = {(network, KEYS) for network in self._members.networks if keys != former and self._is_encrypted(network)}
         if (self._hosts.get(node_id, ""), bool(former[0]), node_id in self._down) == (host, bool(keys[0]), down):
@@ -224,14 +224,14 @@ def address_of(status: NodeStatus) -> str:
     return "" if address.is_loopback or address.is_unspecified else str(address)
 
 
-def holder(view: View, id: TaskId) -> Task | Guest | None:
+def holder(view: View, id: TaskId) -> Task | AttachedContainer | None:
     """Return the task or attached container with this ID. An attached container counts as a service of its own."""
     return view.tasks.get(id) or view.guests.get(id)
 
 
-def holders_on(view: View, node_id: NodeId) -> Iterable[Task | Guest]:
+def holders_on(view: View, node_id: NodeId) -> Iterable[Task | AttachedContainer]:
     """Return all tasks and attached containers of a node."""
-    return (*view.tasks_of_node(node_id), *view.guests_on(node_id))
+    return (*view.tasks_of_node(node_id), *view.attached_containers_on(node_id))
 
 
 def is_running(view: View, id: TaskId) -> bool:
@@ -239,9 +239,9 @@ def is_running(view: View, id: TaskId) -> bool:
     return guest.runs if guest is not None else view.status_of(id).state is TaskState.RUNNING
 
 
-def memberships(view: View, task: Task | Guest) -> dict[Place, Member]:
+def memberships(view: View, task: Task | AttachedContainer) -> dict[Place, Member]:
     """Return a task's network memberships, as they are sent to its own node."""
-    if isinstance(task, Guest):
+    if isinstance(task, AttachedContainer):
         return {(one.network, ServiceId(task.id)): _guest_member(task, one) for one in task.attachments}
     if not task.attachments or not task.node_id:
         return {}
@@ -260,7 +260,7 @@ def _hostname(view: View, task: Task) -> str:
     return "" if "{{" in name else name
 
 
-def _guest_member(guest: Guest, attachment: Attachment) -> Member:
+def _guest_member(guest: AttachedContainer, attachment: Attachment) -> Member:
     v4, v6 = bare(attachment)
     return Member(task_id=guest.id, node_id=guest.node_id, slot=0, v4=v4, v6=v6, balanced=guest.runs)
 

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping, Set
 import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
-from stackd.engine.allocate.networks import is_addressed
-from stackd.engine.state.model import Guest, Network, Service
+from stackd.engine.allocate.networks import has_managed_addresses
+from stackd.engine.state.model import AttachedContainer, Network, Service
 from stackd.engine.state.status import Endpoint, NetworkStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
@@ -78,7 +78,7 @@ class Directory:
                     services[row.id] = None
                 case Endpoint():
                     services[row.service_id] = None
-                case Guest():
+                case AttachedContainer():
                     services[ServiceId(row.id)] = None
                 case _:
                     pass
@@ -149,7 +149,7 @@ class Directory:
         virtual = {one.network: one for one in endpoint.virtual} if endpoint is not None else {}
         for attachment in row.spec.networks:
             network = self._view.networks.get(attachment.network)
-            if network is None or not is_addressed(network.spec):
+            if network is None or not has_managed_addresses(network.spec):
                 continue
             v4, v6 = bare(virtual.get(network.id))
             yield (
@@ -168,7 +168,7 @@ class NodeNews:
         self._generation = 0
         self._own = Members()
         self._told_peers: tuple[tuple[Peer, ...], int] = ((), 0)
-        self._told_guests: tuple[Guest, ...] = ()
+        self._told_guests: tuple[AttachedContainer, ...] = ()
         self._told: set[NetworkId] = set()
         self._changed: set[Change] = set()
 
@@ -220,8 +220,8 @@ class NodeNews:
             return (), 0
         return self._directory.everywhere.peers, self._view.cluster.key_round if self._view.cluster is not None else 0
 
-    def _guests(self) -> tuple[Guest, ...]:
-        return tuple(sorted(self._view.guests_on(self._node_id), key=lambda guest: guest.id))
+    def _guests(self) -> tuple[AttachedContainer, ...]:
+        return tuple(sorted(self._view.attached_containers_on(self._node_id), key=lambda guest: guest.id))
 
     def knows(self, task_id: TaskId) -> bool:
         """Return True if the ID is that of an attached container that was sent to the agent."""

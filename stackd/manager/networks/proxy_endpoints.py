@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
-from stackd.engine.state.status import Doorway, NetworkStatus
+from stackd.engine.state.status import NetworkStatus, ProxyEndpoint
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import Attachment
 from stackd.engine.state.view import View
@@ -26,7 +26,7 @@ class Doorways:
     def __init__(self, view: View) -> None:
         self._known = {status.id: status.doorways for status in view.network_statuses.values() if status.doorways}
 
-    def on(self, network: NetworkId) -> tuple[Doorway, ...]:
+    def on(self, network: NetworkId) -> tuple[ProxyEndpoint, ...]:
         return self._known.get(network, ())
 
     def of(self, node_id: NodeId) -> tuple[Attachment, ...]:

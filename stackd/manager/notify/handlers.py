@@ -9,7 +9,7 @@ from stackd.api.control import sources as api
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import answers
 from stackd.base.errors import NotFound, StackdError
-from stackd.engine.admit.inputs import ReportNews
+from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.state.view import View
 from stackd.manager.notify.sender import Keys, contained, secret_named
 from stackd.notify.message import News
@@ -48,7 +48,7 @@ class NewsDesk:
         items = tuple(await asyncio.gather(*(self._try(name, request.name, news) for name in names)))
         status = self._view().source_statuses.get(request.name)
         if status is not None and status.untold and not any(one.error for one in items):
-            await self._carry_out(ReportNews(name=request.name, told=status.told))
+            await self._carry_out(ReportNotifications(name=request.name, told=status.told))
         return api.TryNewsView(items=items)
 
     async def _try(self, name: str, source: str, news: News) -> api.ToldView:

@@ -13,11 +13,11 @@ import msgspec
 
 from stackd.api.views import ProblemView
 from stackd.base.time import HOUR, Instant
-from stackd.engine.admit.revisions import latest_of
-from stackd.engine.slots.explain import service_trouble
+from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.slots.explain import service_condition
 from stackd.engine.state.model import Source
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import RevisionState, SourceKind, Told, WaitReason
+from stackd.engine.state.values import RevisionState, SentNotification, SourceKind, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.views.problems import ACT, service_problem, source_problems
 from stackd.manager.views.stacks import source_view
@@ -60,7 +60,7 @@ class Situation(NamedTuple):
 
 def situation(view: View, source: Source) -> Situation:
     """Return the current problems of a source and of the services in its stacks."""
-    latest = latest_of(view, source.name)
+    latest = latest_revision(view, source.name)
     is_open = source.suspension is not None or (latest is not None and latest.state is RevisionState.ROLLING)
     topics, unsettled = [], {f"source {source.name}"} if is_open else set()
     shown = source_view(view, source, (), None)
@@ -75,7 +75,7 @@ def situation(view: View, source: Source) -> Situation:
                 topics.append(_topic(f"{found.kind}:{found.code}{name}", f"source {source.name}", event, one))
     for stack in view.stacks.values():
         for service in view.services_of_stack(stack.name) if stack.owner.source == source.name else ():
-            trouble = service_trouble(view, service)
+            trouble = service_condition(view, service)
             problem = service_problem(view, service, trouble)
             if problem is not None and (problem.level == ACT or problem.kind == "rolled-back"):
                 topics.append(_topic(problem.kind, service.name, "problem", problem))
@@ -109,21 +109,21 @@ def _topic(kind: str, subject: str, event: str, problem: ProblemView) -> Topic:
 class Due(NamedTuple):
     """Notifications to send, each with the record to store afterwards, and existing records to keep."""
 
-    news: tuple[tuple[News, Told], ...]
-    kept: tuple[Told, ...]
+    news: tuple[tuple[News, SentNotification], ...]
+    kept: tuple[SentNotification, ...]
 
 
-def due(present: Situation, told: Iterable[Told], now: Instant) -> Due:
+def due(present: Situation, told: Iterable[SentNotification], now: Instant) -> Due:
     """Return the notifications that are due: each failure once, a recurrence at most hourly, and each recovery."""
     before = {one.key: one for one in told}
-    news: list[tuple[News, Told]] = []
-    kept: list[Told] = []
+    news: list[tuple[News, SentNotification]] = []
+    kept: list[SentNotification] = []
     for topic in present.topics:
         known = before.pop(topic.key, None)
         if known is not None and (not known.is_over or now - known.at < REPEAT_NS):
             kept.append(known)
         else:
-            news.append((topic.news, Told(key=topic.key, subject=topic.subject, at=now)))
+            news.append((topic.news, SentNotification(key=topic.key, subject=topic.subject, at=now)))
     troubled = {topic.subject for topic in present.topics}
     for one in before.values():
         over = msgspec.structs.replace(one, is_over=True)
@@ -143,12 +143,14 @@ def due(present: Situation, told: Iterable[Told], now: Instant) -> Due:
 # Commit statuses.
 
 
-def statuses_due(view: View, source: Source, told: Iterable[Told]) -> tuple[tuple[CommitStatus, Told], ...]:
+def statuses_due(
+    view: View, source: Source, told: Iterable[SentNotification]
+) -> tuple[tuple[CommitStatus, SentNotification], ...]:
     """Return the commit statuses that the forge does not have yet, each with the record to store after posting it."""
     if source.kind is not SourceKind.GIT:
         return ()
     known = {one.subject: one for one in told if one.key.startswith(_STATUS)}
-    latest, status = latest_of(view, source.name), view.source_statuses.get(source.name)
+    latest, status = latest_revision(view, source.name), view.source_statuses.get(source.name)
     commits = [one.subject for one in known.values() if not one.is_over]
     commits += [latest.label if latest is not None else "", status.seen if status is not None else ""]
     found = []
@@ -157,18 +159,18 @@ def statuses_due(view: View, source: Source, told: Iterable[Told]) -> tuple[tupl
         key = f"{_STATUS}{one.outcome}"
         if commit not in known or known[commit].key != key:
             is_over = one.outcome in (Outcome.DONE, Outcome.FAILED, Outcome.SUPERSEDED)
-            found.append((one, Told(key=key, subject=commit, at=Instant(0), is_over=is_over)))
+            found.append((one, SentNotification(key=key, subject=commit, at=Instant(0), is_over=is_over)))
     return tuple(found)
 
 
 _STATUS = "status:"
 
 
-def without_statuses(told: Iterable[Told]) -> tuple[Told, ...]:
+def without_statuses(told: Iterable[SentNotification]) -> tuple[SentNotification, ...]:
     return tuple(one for one in told if not one.key.startswith(_STATUS))
 
 
-def with_statuses(told: Iterable[Told], new: Iterable[Told]) -> tuple[Told, ...]:
+def with_statuses(told: Iterable[SentNotification], new: Iterable[SentNotification]) -> tuple[SentNotification, ...]:
     """Merge new commit status records into the stored ones, oldest first, keeping only the most recent commits."""
     records = {one.subject: one for one in told if one.key.startswith(_STATUS)}
     for one in new:

@@ -14,10 +14,10 @@ from typing import Protocol
 from stackd.base.errors import Retry, StackdError
 from stackd.base.ids import BlobDigest
 from stackd.base.time import HOUR, MINUTE, Clock, Instant, after
-from stackd.engine.admit.inputs import ReportNews
+from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.state.model import Revision, Service, Source
 from stackd.engine.state.status import Rollout, SourceStatus, TaskStatus
-from stackd.engine.state.values import Outlets, Told
+from stackd.engine.state.values import NotificationSettings, SentNotification
 from stackd.engine.state.view import View
 from stackd.manager.core.writer import Writer
 from stackd.manager.notify.pending import Due, due, situation, statuses_due, with_statuses, without_statuses
@@ -56,7 +56,7 @@ class _Attempts:
         self._began: dict[str, Instant] = {}
         self._had: set[tuple[str, str]] = set()
 
-    def begin(self, records: Iterable[Told], now: Instant) -> None:
+    def begin(self, records: Iterable[SentNotification], now: Instant) -> None:
         """Set the records that are due, and forget attempts for any others."""
         self._began = {key: self._began.get(key, now) for key in map(_key, records)}
         self._had = {(target, key) for target, key in self._had if key in self._began}
@@ -102,13 +102,13 @@ class Telling:
 
     async def look(self) -> None:
         """Send all due notifications. Raises StackdError if the results cannot be stored."""
-        if not any(status.outlets != Outlets() for status in self._view.source_statuses.values()):
+        if not any(status.outlets != NotificationSettings() for status in self._view.source_statuses.values()):
             return
         await asyncio.sleep(SETTLE_SECONDS)
         for source in list(self._view.sources.values()):
             status = self._view.source_statuses.get(source.name)
             is_due = self._clock.now() >= self._attempts[source.name].not_before
-            if status is not None and status.outlets != Outlets() and is_due:
+            if status is not None and status.outlets != NotificationSettings() and is_due:
                 await self._tell(source, status)
 
     @property
@@ -133,7 +133,7 @@ class Telling:
         if troubles:
             log.warning("notification failed: source=%s reason=%s", source.name, untold)
         if (told, untold) != (status.told, status.untold):
-            await self._writer.submit(ReportNews(name=source.name, told=told, untold=untold))
+            await self._writer.submit(ReportNotifications(name=source.name, told=told, untold=untold))
 
     async def _tell_people(
         self, source: Source, status: SourceStatus, found: Due, attempts: _Attempts
@@ -168,7 +168,7 @@ class Telling:
             return StackdError(error.code, f"{target}: {error.message}", hint=error.hint, retry=error.retry)
         return None
 
-    async def _tell_forge(self, source: Source, outlets: Outlets, status: CommitStatus) -> None:
+    async def _tell_forge(self, source: Source, outlets: NotificationSettings, status: CommitStatus) -> None:
         credentials = opened_credentials(source, self._keys)
         token = secret_named(self._view, self._keys, outlets.token) if outlets.token else credentials.token
         if not token:
@@ -186,8 +186,11 @@ class Telling:
 
 
 def _remembered(
-    before: tuple[Told, ...], found: Due, statuses: tuple[tuple[CommitStatus, Told], ...], done: Container[str]
-) -> tuple[Told, ...]:
+    before: tuple[SentNotification, ...],
+    found: Due,
+    statuses: tuple[tuple[CommitStatus, SentNotification], ...],
+    done: Container[str],
+) -> tuple[SentNotification, ...]:
     """Return the records to store after the keys in `done` finished. An undelivered recovery keeps its old record."""
     new = [record for _, record in found.news if _key(record) in done]
     waiting = {record.key for _, record in found.news if _key(record) not in done}
@@ -219,6 +222,6 @@ def secret_named(view: View, keys: Keys, name: str) -> str:
     return keys.open_blob(blob.data, blob.digest).decode(errors="replace").strip()
 
 
-def _key(record: Told) -> str:
+def _key(record: SentNotification) -> str:
     """Return the key that identifies a record's event: a failure, a recovery or a commit status."""
     return f"{record.key}:{record.subject}:{record.is_over}"

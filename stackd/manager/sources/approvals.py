@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from stackd.base.time import Instant
-from stackd.engine.admit.revisions import latest_of
+from stackd.engine.admit.revisions import latest_revision
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import Approval, Wait, WaitReason
@@ -31,7 +31,7 @@ def share_of(
     view: View, source: str, label: str, settings: SourceSettings, wanted: Share, now: Instant
 ) -> Share | tuple[Wait, ...]:
     """Return the part of commit `label` that may be deployed now, or only the waits if nothing may be deployed."""
-    latest = latest_of(view, source)
+    latest = latest_revision(view, source)
     owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
     rows = (view.manifests.get(digest) for digest in (latest.manifests if latest is not None else ()))
     present = {row.stack.name: row.stack for row in rows if row is not None and row.stack.name in owned}

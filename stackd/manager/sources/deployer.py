@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import DeployRevision, Rejected, ReportSource
-from stackd.engine.admit.sources import UNAPPROVED, WAITING, patience_for
+from stackd.engine.admit.sources import UNAPPROVED, WAITING, deferral_code
 from stackd.engine.state.manifest import manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult
@@ -60,7 +60,7 @@ class Proposals:
     async def deploy(
         self, source: str, snapshot: SourceSnapshot, prune: tuple[str, ...], now: Instant, *, adopt: bool = False
     ) -> DeployResult:
-        if code := patience_for(self._writer.view.sources.get(source), snapshot.label):
+        if code := deferral_code(self._writer.view.sources.get(source), snapshot.label):
             waits = (Wait(stack="", reason=WaitReason.APPROVAL),) if code == UNAPPROVED else ()
             return DeployResult(_waiting(code), waits)  # skip preparing a commit that must wait
         specs = self._files.opened(stack.spec for stack in snapshot.stacks)

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from stackd.api.agent.messages import TAKES_NAMES
 from stackd.api.views import NameView, ProblemView, rfc3339
 from stackd.base.time import Instant
-from stackd.engine.state.model import Certificate, NameOrder, Service
-from stackd.engine.state.routes import entry_ports, has_entry, routes_of
+from stackd.engine.state.model import Certificate, CertificateOrder, Service
+from stackd.engine.state.routes import has_ingress_node, ingress_ports, routes_of
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import challenge_for
@@ -21,7 +21,7 @@ _NO_ENTRY = "the cluster has no entry node to serve host names"
 
 def name_views(view: View) -> tuple[NameView, ...]:
     """Return all routes, sorted by name. Routes from other proxies' labels are included once there is an ingress node."""
-    with_labels = has_entry(view)
+    with_labels = has_ingress_node(view)
     named = [
         (str(route), service, route)
         for service in view.services.values()
@@ -53,7 +53,7 @@ def _shown(view: View, route: Route, service: Service, owner: Service) -> NameVi
 
 def _lacking(view: View, service: Service, owner: Service) -> str:
     """Return the reason why a route does not reach its service, or "" if it does."""
-    if not has_entry(view):
+    if not has_ingress_node(view):
         return _NO_ENTRY
     if owner is not service:
         return f"the route is already used by {owner.name}"
@@ -65,14 +65,14 @@ def _lacking(view: View, service: Service, owner: Service) -> str:
     return "" if view.ledger.running.count(service.id) else f"{service.name} has no running task"
 
 
-def _why_old(certificate: Certificate | None, order: NameOrder | None) -> str:
+def _why_old(certificate: Certificate | None, order: CertificateOrder | None) -> str:
     """Return the reason why a due certificate renewal is failing, or ""."""
     if certificate is None or order is None or not order.trouble:
         return ""
     return f"certificate renewal failed: {_trouble(order)}. The current certificate is valid until {_day(certificate.until)}"
 
 
-def _why_http(view: View, route: Route, order: NameOrder | None) -> str:
+def _why_http(view: View, route: Route, order: CertificateOrder | None) -> str:
     if route.tls == TLS_OFF:
         return "HTTP only, as set in the stack file"
     if route.tls != TLS_AUTO:
@@ -87,7 +87,7 @@ def _why_http(view: View, route: Route, order: NameOrder | None) -> str:
     return _trouble(order) if order is not None and order.trouble else "the certificate is being ordered"
 
 
-def _trouble(order: NameOrder) -> str:
+def _trouble(order: CertificateOrder) -> str:
     return f"{order.trouble}. Next try {_minute(order.next_try)}"
 
 
@@ -101,9 +101,9 @@ def _minute(at: Instant) -> str:
 
 def name_problems(view: View) -> Iterator[ProblemView]:
     """Yield a problem for each unusable ingress node or port conflict, and one if routes exist but no ingress node does."""
-    for node in view.entry_nodes():
+    for node in view.ingress_nodes():
         status = view.node_statuses.get(node.id)
-        if entry_ports(node) is None or status is None or status.state is not NodeState.READY:
+        if ingress_ports(node) is None or status is None or status.state is not NodeState.READY:
             continue
         if TAKES_NAMES not in status.description.features:
             name = node_name(view, node.id)
@@ -131,7 +131,7 @@ def name_problems(view: View) -> Iterator[ProblemView]:
 
 def _published_beside(view: View) -> Iterator[ProblemView]:
     """Yield a problem for each service that publishes a port of the ingress proxy and so receives all of its traffic."""
-    taken = {port for node in view.entry_nodes() for port in entry_ports(node) or ()}
+    taken = {port for node in view.ingress_nodes() for port in ingress_ports(node) or ()}
     for endpoint in view.endpoints.values() if taken else ():
         service = view.services.get(endpoint.service_id)
         for port in endpoint.ports:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.api.views import ClusterInfoView, ClusterView, NodeView, RootRotationView, UserView, rfc3339
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
-from stackd.engine.admit.authority import nodes_behind
+from stackd.engine.admit.authority import nodes_with_old_root
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Cluster, Node, User
 from stackd.engine.state.taskstate import is_terminal
@@ -95,7 +95,7 @@ def cluster_info_view(
         else RootRotationView(
             digest=next_root_digest,
             started_at=rfc3339(rotation.started_at),
-            behind=tuple(node_name(view, NodeId(node_id)) for node_id in nodes_behind(view)),
+            behind=tuple(node_name(view, NodeId(node_id)) for node_id in nodes_with_old_root(view)),
         ),
     )
 

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from stackd.api.control.why import NodeVerdictView
 from stackd.base.sizes import format_binary_size
-from stackd.engine.schedule.nodes import Demand, NodeInfo
-from stackd.engine.schedule.objections import Comparison, compare_nodes
+from stackd.engine.schedule.nodes import NodeInfo, TaskRequirements
+from stackd.engine.schedule.objections import FilterReport, build_filter_report
 from stackd.engine.state.constraints import matches, parsed, value_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.values import Availability, NodeState
@@ -63,7 +63,7 @@ class Verdict(NamedTuple):
 
 def verdicts_on(view: View, service: Service, task: Task | None = None) -> tuple[Verdict, ...]:
     """Return a verdict for each node, with the easiest to fix first."""
-    comparison = compare_nodes(view, service, task)
+    comparison = build_filter_report(view, service, task)
     found = [
         Verdict(node_name(view, each.info.id), tuple(_reasons(view, comparison, each.info, [one.code for one in each.filters])))
         for each in comparison.nodes
@@ -85,7 +85,7 @@ def change_for(view: View, service: Service, task: Task) -> str:
     return nearest_change(verdicts_on(view, service, task)) if len(view.nodes) <= NODES_COMPARED else ""
 
 
-def _reasons(view: View, comparison: Comparison, info: NodeInfo, codes: Iterable[str]) -> Iterator[Reason]:
+def _reasons(view: View, comparison: FilterReport, info: NodeInfo, codes: Iterable[str]) -> Iterator[Reason]:
     home = comparison.home
     if home is not None and info.id != home.copy.node_id:
         name, where = home.copy.name, home.copy.hostname or home.copy.node_id
@@ -104,7 +104,7 @@ def _reasons(view: View, comparison: Comparison, info: NodeInfo, codes: Iterable
             yield from _REASONS[code](comparison.demand, info)
 
 
-def _availability(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
+def _availability(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
     status, name = info.status, info.status.description.hostname or info.id
     if status.state is not NodeState.READY:
         told = status.trouble or status.message
@@ -114,7 +114,7 @@ def _availability(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
         yield Reason(f"the node is {word}", 1, options="--availability active")
 
 
-def _constraints(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
+def _constraints(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
     for text in demand.constraints:
         if matches((text,), info.node, info.status):
             continue
@@ -132,7 +132,7 @@ def _constraints(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
             yield Reason(f"{text}: {here}", 3, options=f"--label-rm {shlex.quote(constraint.label)}")
 
 
-def _resources(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
+def _resources(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
     """Yield a reason for each resource that the node is short of, with the free amount."""
     whole = info.status.description.resources
     wanted, free = demand.reservations, info.available
@@ -161,7 +161,7 @@ def _resources(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
         yield Reason(why, 5, change=change)
 
 
-def _port(view: View, demand: Demand, info: NodeInfo) -> Reason:
+def _port(view: View, demand: TaskRequirements, info: NodeInfo) -> Reason:
     """Return the reason that lists the conflicting ports and the tasks that use them."""
     taken = sorted(demand.ports & info.used_ports)
     holders: dict[tuple[str, int], str] = {}
@@ -174,11 +174,11 @@ def _port(view: View, demand: Demand, info: NodeInfo) -> Reason:
     return Reason(" and ".join(told), 4, change=f"publish a port other than {ports}")
 
 
-Tell = Callable[[Demand, NodeInfo], Iterator[Reason]]
+Tell = Callable[[TaskRequirements, NodeInfo], Iterator[Reason]]
 
 
-def _one(why: Callable[[Demand, NodeInfo], str], effort: int, change: str = "") -> Tell:
-    def reason(demand: Demand, info: NodeInfo) -> Iterator[Reason]:
+def _one(why: Callable[[TaskRequirements, NodeInfo], str], effort: int, change: str = "") -> Tell:
+    def reason(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
         name = info.status.description.hostname or info.id
         changed = change.format(node=name, executor=demand.executor, one_more=info.slots_of_service + 1)
         yield Reason(why(demand, info), effort, change=changed)
@@ -186,7 +186,7 @@ def _one(why: Callable[[Demand, NodeInfo], str], effort: int, change: str = "") 
     return reason
 
 
-def _platform(demand: Demand, info: NodeInfo) -> str:
+def _platform(demand: TaskRequirements, info: NodeInfo) -> str:
     description = info.status.description
     here = "/".join(filter(None, (description.os, description.arch))) or "of an unknown platform"
     return f"the node is {here}, and the task requires {'/'.join(filter(None, demand.platform))}"

@@ -12,8 +12,8 @@ from stackd.api.agent.messages import TAKES_NO_NAMES
 from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
 from stackd.base.ids import ServiceId
 from stackd.base.time import Instant
-from stackd.engine.schedule.refused import refusal_of
-from stackd.engine.slots.explain import DEGRADED, FAILED, PROGRESSING, Kind, Trouble
+from stackd.engine.schedule.refused import find_stuck_task
+from stackd.engine.slots.explain import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState
@@ -27,7 +27,7 @@ from stackd.manager.views.replica_counts import tasks_that_run
 from stackd.manager.views.revisions import place_in, revision_label
 from stackd.manager.views.tasks import named
 
-Troubles = Mapping[ServiceId, Trouble | None]
+Troubles = Mapping[ServiceId, ServiceCondition | None]
 """The reason why each service has not converged, or None if it has."""
 
 COMMIT_DIGITS = 12
@@ -68,22 +68,22 @@ def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
 # Services.
 
 
-def service_problem(view: View, service: Service, trouble: Trouble | None) -> ProblemView | None:
+def service_problem(view: View, service: Service, trouble: ServiceCondition | None) -> ProblemView | None:
     """Return the problem of a service that has not converged or differs from its file.
 
     Return None if the service is healthy or is progressing normally.
     """
     if service.removing:
         return None
-    if trouble is not None and trouble.health == PROGRESSING and trouble.kind is Kind.UNDERWAY:
+    if trouble is not None and trouble.health == PROGRESSING and trouble.kind is ConditionKind.UNDERWAY:
         trouble = _held_up(view, service)
-    if trouble is None or (trouble.health == PROGRESSING and trouble.kind is not Kind.PAUSED):
+    if trouble is None or (trouble.health == PROGRESSING and trouble.kind is not ConditionKind.PAUSED):
         return _difference(view, service)
     task = trouble.task
     file, line = place_in(view, service.revision, service.name)
-    is_lasting = trouble.kind is Kind.FAILING and task is not None and task.failures + 1 >= LASTING_FROM
-    needs_somebody = is_lasting or trouble.health == FAILED or refusal_of(view, service) is not None
-    needs_somebody = needs_somebody or (trouble.kind is Kind.UNDERWAY and advice_on(trouble.why) is not None)
+    is_lasting = trouble.kind is ConditionKind.FAILING and task is not None and task.failures + 1 >= LASTING_FROM
+    needs_somebody = is_lasting or trouble.health == FAILED or find_stuck_task(view, service) is not None
+    needs_somebody = needs_somebody or (trouble.kind is ConditionKind.UNDERWAY and advice_on(trouble.why) is not None)
     return ProblemView(
         level=ACT if needs_somebody else KNOW,
         kind=trouble.kind.value,
@@ -102,30 +102,32 @@ def service_problem(view: View, service: Service, trouble: Trouble | None) -> Pr
     )
 
 
-def _held_up(view: View, service: Service) -> Trouble | None:
+def _held_up(view: View, service: Service) -> ServiceCondition | None:
     """Return the trouble of a task that its node keeps retrying to start, and that therefore has not failed yet."""
     if not view.ledger.underway.count(service.id):
         return None
     for task in view.tasks_of_service(service.id):
         status = view.status_of(task.id)
         if is_live(task) and status.error and TaskState.ASSIGNED <= status.state < TaskState.RUNNING:
-            return Trouble(DEGRADED, Kind.UNDERWAY, f"{named(view, service.name, task)} is stuck", status.error, task)
+            return ServiceCondition(
+                DEGRADED, ConditionKind.UNDERWAY, f"{named(view, service.name, task)} is stuck", status.error, task
+            )
     return None
 
 
-def _what(service: Service, trouble: Trouble) -> str:
+def _what(service: Service, trouble: ServiceCondition) -> str:
     """Return the problem's summary, prefixed with the service name unless it already names a task."""
-    if trouble.kind is Kind.WAITING:
+    if trouble.kind is ConditionKind.WAITING:
         return f"{trouble.what} can't be placed"
     return trouble.what if trouble.what.startswith(f"{service.name}.") else f"{service.name}: {trouble.what}"
 
 
-def _since(view: View, service: Service, trouble: Trouble) -> Instant:
+def _since(view: View, service: Service, trouble: ServiceCondition) -> Instant:
     """Return when the problem began. For a repeatedly failing task, that is its first failure."""
     if (task := trouble.task) is not None:
-        return (task.failing_since if trouble.kind is Kind.FAILING else None) or view.status_of(task.id).at
+        return (task.failing_since if trouble.kind is ConditionKind.FAILING else None) or view.status_of(task.id).at
     rollout = view.rollouts.get(service.id)
-    if trouble.kind is Kind.PAUSED and rollout is not None:
+    if trouble.kind is ConditionKind.PAUSED and rollout is not None:
         return rollout.progress_at  # when the rollout was paused
     return _last_event(view, "service.frozen", service.name)
 
@@ -140,23 +142,27 @@ def _evidence(view: View, task: Task | None) -> tuple[str, ...]:
     return view.status_of(task.id).last_lines if task is not None else ()
 
 
-def _next(view: View, service: Service, trouble: Trouble) -> str:
+def _next(view: View, service: Service, trouble: ServiceCondition) -> str:
     logs = f"run `stackd service logs {service.name}` to see the log"
-    advice = advice_on(trouble.why) if trouble.kind in (Kind.FAILING, Kind.GIVEN_UP, Kind.UNDERWAY) else None
+    advice = (
+        advice_on(trouble.why)
+        if trouble.kind in (ConditionKind.FAILING, ConditionKind.GIVEN_UP, ConditionKind.UNDERWAY)
+        else None
+    )
     if advice is not None:
         return told(advice, service, node_name(view, trouble.task.node_id) if trouble.task is not None else "")
     match trouble.kind:
-        case Kind.WAITING if trouble.task is not None:
+        case ConditionKind.WAITING if trouble.task is not None:
             return _next_for_no_node(view, service, trouble.task)
-        case Kind.PAUSED if trouble.health != FAILED:
+        case ConditionKind.PAUSED if trouble.health != FAILED:
             return f"run `stackd service resume {service.name}` to continue the update"
-        case Kind.PAUSED:
+        case ConditionKind.PAUSED:
             return f"deploy a version that works, or roll back with `{_way_back(view, service)}`"
-        case Kind.TURN:
+        case ConditionKind.TURN:
             return "fix the service that it depends on, or deploy a version that works"
-        case Kind.FROZEN:
+        case ConditionKind.FROZEN:
             return "deploy the service again; stackd failed to process its current state"
-        case Kind.GIVEN_UP:
+        case ConditionKind.GIVEN_UP:
             return f"{logs}; run `stackd service update --force {service.name}` to restart it"
         case _ if trouble.task is not None and view.status_of(trouble.task.id).state is TaskState.REJECTED:
             return f"fix the reported error; run `stackd service ps {service.name}` to see which nodes were tried"

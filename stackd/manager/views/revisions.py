@@ -8,9 +8,9 @@ from stackd.api.control.revisions import EvidenceView, RevisionChangeView, Revis
 from stackd.api.views import rfc3339
 from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND
-from stackd.engine.slots.turns import in_the_way
+from stackd.engine.slots.turns import update_blockers
 from stackd.engine.state.model import Revision
-from stackd.engine.state.values import Change, Evidence, PassedCommit, RevisionState
+from stackd.engine.state.values import Change, FailureEvidence, RevisionState, SkippedCommit
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 
@@ -39,7 +39,7 @@ def _with_passed(view: View, source: str, shown: list[RevisionView], limit: int)
         waiting += reversed(overtaken.pop(row.commit, []))
 
 
-def _passed_view(source: str, one: PassedCommit) -> RevisionView:
+def _passed_view(source: str, one: SkippedCommit) -> RevisionView:
     reasons = (("refused", one.error), ("overtaken", one.newer and f"superseded by {one.newer} before it was deployed"))
     result, message = next((known for known in reasons if known[1]), ("waiting", "run `stackd status` for the reason"))
     return RevisionView(
@@ -67,7 +67,7 @@ def _message(view: View, revision: Revision) -> str:
     if revision.state is not RevisionState.ROLLING:
         return revision.message
     rows = (view.services.get(service) for service in revision.services)
-    waiting = (f"{row.name} {found[0].why}" for row in rows if row is not None and (found := in_the_way(view, row)))
+    waiting = (f"{row.name} {found[0].why}" for row in rows if row is not None and (found := update_blockers(view, row)))
     return next(waiting, revision.message)
 
 
@@ -96,7 +96,7 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
     )
 
 
-def _evidence_view(view: View, one: Evidence) -> EvidenceView:
+def _evidence_view(view: View, one: FailureEvidence) -> EvidenceView:
     return EvidenceView(
         task=one.task,
         node=node_name(view, one.node) if one.node else "",

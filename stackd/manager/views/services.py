@@ -7,8 +7,8 @@ from typing import Any
 
 from stackd.api.views import PortView, RefusalView, RolloutView, ServiceView, rfc3339
 from stackd.base.ids import SpecDigest
-from stackd.engine.schedule.refused import refusal_of
-from stackd.engine.slots.explain import HEALTHY, service_trouble
+from stackd.engine.schedule.refused import find_stuck_task
+from stackd.engine.slots.explain import HEALTHY, service_condition
 from stackd.engine.slots.runs import runs_of
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
@@ -28,7 +28,7 @@ def service_view(view: View, service: Service, troubles: Troubles | None = None)
     row = view.specs.get(service.spec)
     live = [task for task in view.tasks_of_service(service.id) if is_live(task)]
     running = [task for task in live if view.status_of(task.id).state == TaskState.RUNNING]
-    trouble = service_trouble(view, service) if troubles is None else troubles[service.id]
+    trouble = service_condition(view, service) if troubles is None else troubles[service.id]
     rollout = view.rollouts.get(service.id)
     return ServiceView(
         id=service.id,
@@ -41,7 +41,7 @@ def service_view(view: View, service: Service, troubles: Troubles | None = None)
         updated=sum(task.spec == service.spec for task in running),
         converged=trouble is None,
         health=trouble.health if trouble else HEALTHY,
-        message=trouble.sentence if trouble else "",
+        message=trouble.message if trouble else "",
         ports=tuple(_ports(view, row.spec, running)) if row else (),
         version=service.version,
         spec_version=service.submitted.spec_version,
@@ -62,7 +62,7 @@ def service_view(view: View, service: Service, troubles: Troubles | None = None)
 
 
 def _refusal_view(view: View, service: Service) -> RefusalView | None:
-    refusal = refusal_of(view, service)
+    refusal = find_stuck_task(view, service)
     return RefusalView(reason=refusal.reason, at=rfc3339(refusal.at)) if refusal else None
 
 

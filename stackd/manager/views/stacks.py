@@ -6,9 +6,9 @@ from collections.abc import Iterable, Sequence
 
 from stackd.api.views import HoldView, SourceView, StackView, SuspensionView, WaitView, rfc3339
 from stackd.base.time import SECOND, Instant
-from stackd.engine.admit.revisions import latest_of
-from stackd.engine.admit.sources import UNAPPROVED, patience_for
-from stackd.engine.slots.explain import HEALTHY, Kind, Trouble, service_trouble
+from stackd.engine.admit.revisions import latest_revision
+from stackd.engine.admit.sources import UNAPPROVED, deferral_code
+from stackd.engine.slots.explain import HEALTHY, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.model import Revision, Source, Stack
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
@@ -33,10 +33,10 @@ def shown_stacks(view: View) -> list[Stack]:
     return [stack for stack in stacks if stack.owner.source or view.services_of_stack(stack.name)]
 
 
-def stack_view(view: View, stack: Stack, troubles: Sequence[Trouble | None] | None = None) -> StackView:
+def stack_view(view: View, stack: Stack, troubles: Sequence[ServiceCondition | None] | None = None) -> StackView:
     """Return the public view of a stack. `troubles` supplies its services' diagnoses if they are already computed."""
     if troubles is None:
-        troubles = [service_trouble(view, service) for service in view.services_of_stack(stack.name)]
+        troubles = [service_condition(view, service) for service in view.services_of_stack(stack.name)]
     return StackView(
         name=stack.name,
         source=stack.owner.source,
@@ -52,11 +52,11 @@ def stack_view(view: View, stack: Stack, troubles: Sequence[Trouble | None] | No
     )
 
 
-def _message(troubles: Iterable[Trouble | None]) -> str:
+def _message(troubles: Iterable[ServiceCondition | None]) -> str:
     """Return the reason why a stack has not converged, preferring a service that waits for a dependency."""
     found = [trouble for trouble in troubles if trouble is not None]
-    found.sort(key=lambda trouble: trouble.kind is not Kind.TURN)
-    return found[0].sentence if found else ""
+    found.sort(key=lambda trouble: trouble.kind is not ConditionKind.TURN)
+    return found[0].message if found else ""
 
 
 def _stack_sync(view: View, stack: Stack) -> str:
@@ -77,7 +77,7 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
     revision: Revision | None = view.revisions.get(status.revision) if status else None
     reverts = source.reverts or (revision is not None and revision.reverts)  # enabled in the source's settings file
     if source.hold is not None:  # the latest revision is a rollback
-        revision = latest_of(view, source.name)
+        revision = latest_revision(view, source.name)
     stacks = list(stacks)
     return SourceView(
         name=source.name,
@@ -118,7 +118,7 @@ def _awaits(source: Source, status: SourceStatus | None) -> str:
         return ""
     approved = source.approval is not None and source.approval.commit == status.seen
     waits = not approved and any(wait.reason is WaitReason.APPROVAL for wait in status.waits)
-    return status.seen if patience_for(source, status.seen) == UNAPPROVED or waits else ""
+    return status.seen if deferral_code(source, status.seen) == UNAPPROVED or waits else ""
 
 
 def _wait_view(wait: Wait) -> WaitView:

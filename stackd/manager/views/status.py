@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from stackd.api.views import EventView, SourceView, StackView, StatusView, rfc3339
 from stackd.base.time import Instant
-from stackd.engine.slots.explain import service_trouble
+from stackd.engine.slots.explain import service_condition
 from stackd.engine.state.model import Event
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
@@ -22,7 +22,7 @@ def status_view(
 ) -> StatusView:
     """Return the cluster status. `looks` has each source's last poll time; `troubles` has any precomputed diagnoses."""
     if troubles is None:
-        troubles = {service.id: service_trouble(view, service) for service in view.services.values()}
+        troubles = {service.id: service_condition(view, service) for service in view.services.values()}
     stacks = tuple(
         stack_view(view, stack, [troubles[service.id] for service in view.services_of_stack(stack.name)])
         for stack in shown_stacks(view)

@@ -13,9 +13,9 @@ from stackd.api.views import WarningView
 from stackd.base.ids import NodeId
 from stackd.engine.admit.policy import foreign_secrets
 from stackd.engine.state.model import OVERLAY, Service
-from stackd.engine.state.nodekeys import key_of
+from stackd.engine.state.nodekeys import active_key
 from stackd.engine.state.policy import HOST
-from stackd.engine.state.routes import has_entry, labelled
+from stackd.engine.state.routes import has_ingress_node, routes_from_labels
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.networks.endpoints import host_of
@@ -34,8 +34,8 @@ def warnings_of(view: View, stack: str) -> tuple[WarningView, ...]:
 
 def _labels(view: View, stack: str) -> Iterator[WarningView]:
     """Yield a warning for each service whose labels for another proxy use unsupported features and so create no route."""
-    for service in view.services_of_stack(stack) if has_entry(view) else ():
-        if unread := labelled(view, service).unread if not service.removing and not service.settings.routes else ():
+    for service in view.services_of_stack(stack) if has_ingress_node(view) else ():
+        if unread := routes_from_labels(view, service).unread if not service.removing and not service.settings.routes else ():
             message = f"{service.name}: not served by entry nodes, which do not support these labels: {', '.join(unread)}"
             yield WarningView(message=message, hint="if a plain route is enough, use x-stackd: {route: HOST:PORT}")
 
@@ -52,7 +52,7 @@ def _secrets_of_others(view: View, stack: str) -> tuple[WarningView, ...]:
 
 def _apart(view: View, stack: str) -> tuple[WarningView, ...]:
     for network, services in _by_network(view, stack).items():
-        places = {service.name: frozenset(view.ledger.members_of(service.id)) for service in services}
+        places = {service.name: frozenset(view.ledger.live_tasks_by_node(service.id)) for service in services}
         places = {name: nodes for name, nodes in places.items() if nodes}
         if len(set(places.values())) > 1 and not _is_spanned(view, network, frozenset().union(*places.values())):
             told = _first(SERVICES_TOLD, (f"{name} on {_nodes(view, nodes)}" for name, nodes in sorted(places.items())), "; ")
@@ -65,7 +65,7 @@ def _is_spanned(view: View, name: str, nodes: Iterable[str]) -> bool:
     """Return True if the network connects all of these nodes."""
     network = view.networks.get(name)
     statuses = [view.node_statuses.get(NodeId(node)) for node in nodes]
-    if network is None or (network.spec.is_encrypted and not all(map(key_of, statuses))):
+    if network is None or (network.spec.is_encrypted and not all(map(active_key, statuses))):
         return False
     return all(map(host_of, statuses))
 

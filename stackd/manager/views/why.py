@@ -9,9 +9,9 @@ import msgspec
 
 from stackd.api.control.why import StepView, WaitingView, WhyView
 from stackd.api.views import rfc3339
-from stackd.engine.slots.explain import HEALTHY, explain_task, service_trouble
+from stackd.engine.slots.explain import HEALTHY, explain_task, service_condition
 from stackd.engine.slots.slots import is_live, slots_of
-from stackd.engine.state.dirty import EVERYWHERE, key_of
+from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.engine.state.view import View
@@ -30,15 +30,15 @@ STEPS_SHOWN = 30
 
 def why_view(view: View, service: Service, task: Task | None = None) -> WhyView:
     """Explain a service, or one `task` together with its predecessors in the same slot."""
-    trouble = service_trouble(view, service)
-    slots = slots_of(view, service, None if task is None else {key_of(task)}).values()
+    trouble = service_condition(view, service)
+    slots = slots_of(view, service, None if task is None else {slot_key(task)}).values()
     name = service.name if task is None else named(view, service.name, task)
     if task is not None:
         sentence = f"{name}: {explain_task(view, task)}"
     elif trouble is None:
         sentence = f"{name} has converged: {tasks_that_run(view, service)}"
     else:
-        sentence = trouble.sentence if trouble.what.startswith(f"{service.name}.") else f"{name}: {trouble.sentence}"
+        sentence = trouble.message if trouble.what.startswith(f"{service.name}.") else f"{name}: {trouble.message}"
     steps = sorted(
         (step for slot in slots for step in _folded(_steps(view, service, slot.tasks))), key=lambda step: step.at or ""
     )
@@ -70,7 +70,7 @@ def _waiting(view: View, service: Service, live: Iterable[Task], *, is_whole: bo
             nearest=nearest_change(verdicts),
             more=len(tasks) - 1,
         )
-    if is_whole and service.settings.mode in EVERYWHERE and not service.removing:
+    if is_whole and service.settings.mode in GLOBAL_MODES and not service.removing:
         yield from _left_out(view, service)
 
 

@@ -14,7 +14,7 @@ from stackd.api.agent.volumes import MAKES_BACKUPS
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Clock, Instant, after
-from stackd.engine.slots.slots import node_suits
+from stackd.engine.slots.slots import node_matches
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, Availability, NodeState
@@ -72,7 +72,7 @@ def refuge(view: View, services: list[Service]) -> NodeId | None:
         and MAKES_BACKUPS in status.description.features
         and (node := view.nodes.get(status.id)) is not None
         and node.availability is Availability.ACTIVE
-        and all(node_suits(view, spec, status.id) for spec in specs)
+        and all(node_matches(view, spec, status.id) for spec in specs)
     ]
     return min(found)[1] if found else None
 

@@ -13,7 +13,7 @@ from stackd.api.agent.volumes import MAKES_BACKUPS
 from stackd.api.views import WarningView
 from stackd.base.time import HOUR, MINUTE, Instant, after
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.volumes import kept_volumes
+from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.view import View
@@ -40,7 +40,7 @@ def scheduled(view: View) -> Iterator[Scheduled]:
         settings, row = service.settings.backup, view.specs.get(service.spec)
         if settings is None or row is None or service.removing:
             continue
-        for name in kept_volumes(row.spec):
+        for name in persistent_volumes(row.spec):
             for copy in view.copies_of(name):
                 if copy.key not in seen and any(holder.service == service.name for holder in copy.holders):
                     seen.add(copy.key)
@@ -70,7 +70,7 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
         settings, row = service.settings.backup, view.specs.get(service.spec)
         if settings is None or row is None or service.removing:
             continue
-        if not kept_volumes(row.spec):
+        if not persistent_volumes(row.spec):
             yield WarningView(
                 message=f"{service.name} has a backup schedule but no volume",
                 hint="mount a named volume, or remove the backup setting",

@@ -16,8 +16,8 @@ from stackd.backup.snapshots import Snapshot, whole_ones
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import decoder
-from stackd.engine.admit.inputs import NoteRestored, ReleaseVolume, ReportBackup, RestartUsers
-from stackd.engine.admit.volumes import user_of
+from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, RestartVolumeUsers
+from stackd.engine.admit.volumes import task_using
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import SYSTEM, BackupTarget, Principal
 from stackd.engine.state.view import View
@@ -160,7 +160,7 @@ class VolumeBackups:
         """
         view = self._view
         for copy in view.copies_of(name):
-            if not beside and copy.node_id != node_id and user_of(view, copy) is not None:
+            if not beside and copy.node_id != node_id and task_using(view, copy) is not None:
                 hint = "scale the service to 0 first, or restore on that node"
                 raise Refused("volume.in_use", f"volume {name} is in use by a task on {copy.hostname}", hint=hint)
         into = beside or unused_name(view, f"{name}.before-{snapshot.id}")
@@ -174,7 +174,7 @@ class VolumeBackups:
                     yield report.step
                 kept = into if report.kept else ""
         backup = VolumeBackup(target=target.name, at=snapshot.at, snapshot=snapshot.id)
-        await self._command(NoteRestored(name=beside or name, node=node_id, backup=backup, kept=kept, principal=principal))
+        await self._command(RecordRestore(name=beside or name, node=node_id, backup=backup, kept=kept, principal=principal))
         if not beside:
             await self._have_it_count(name, node_id, principal)
         yield kept
@@ -192,7 +192,7 @@ class VolumeBackups:
 
     async def _stop_users(self, report: VolumeReport, name: str, node_id: NodeId, why: str, principal: Principal) -> None:
         if report.stops:
-            await self._command(RestartUsers(name=name, node=node_id, reason=why, principal=principal))
+            await self._command(RestartVolumeUsers(name=name, node=node_id, reason=why, principal=principal))
 
 
 def unused_name(view: View, name: str) -> str:

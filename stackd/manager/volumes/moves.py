@@ -12,9 +12,9 @@ from contextlib import AsyncExitStack, aclosing
 from stackd.api.agent.volumes import BackUp, BackupMade, Restore, VolumeReport
 from stackd.base.errors import Refused, Unavailable
 from stackd.base.ids import NodeId
-from stackd.engine.admit.inputs import MoveVolumes, NoteRestored, RestartUsers
-from stackd.engine.slots.slots import node_suits
-from stackd.engine.slots.volumes import kept_volumes
+from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, RestartVolumeUsers
+from stackd.engine.slots.slots import node_matches
+from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import Availability, BackupTarget, Principal
@@ -35,7 +35,7 @@ def company_of(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]:
             if service is None or row is None or service.name in services:
                 continue
             services[service.name] = service
-            for name in kept_volumes(row.spec):
+            for name in persistent_volumes(row.spec):
                 other = view.volumes.get(f"{name}@{copy.node_id}")
                 if other is not None and other.holders and other.key not in copies:
                     copies[other.key] = other
@@ -60,7 +60,7 @@ def check_move(view: View, copies: list[Volume], services: list[Service], to: No
         )
     for service in services:
         row = view.specs.get(service.spec)
-        if row is not None and not node_suits(view, row.spec, to):
+        if row is not None and not node_matches(view, row.spec, to):
             hint = "change the constraints first, or choose another node"
             raise Refused("volume.unsuitable", f"{where} doesn't satisfy the constraints of {service.name}", hint=hint)
 
@@ -97,7 +97,7 @@ class VolumeMoves:
                 async for report in _until_made(reports):
                     if report.stops:
                         why = "its volume is being moved to another node"
-                        await self._command(RestartUsers(name=copy.name, node=source, reason=why, principal=principal))
+                        await self._command(RestartVolumeUsers(name=copy.name, node=source, reason=why, principal=principal))
                     if report.step:
                         yield f"{copy.name}: {report.step}"
                     if report.made is not None:
@@ -120,7 +120,7 @@ class VolumeMoves:
         report = await self._backups.works(to).result(self._backups.opened(target), order)
         backup = VolumeBackup(target=target.name, at=view.now, snapshot=made.snapshot, size_bytes=made.size_bytes)
         kept = into if report.kept else ""
-        await self._command(NoteRestored(name=name, node=to, backup=backup, kept=kept, principal=principal))
+        await self._command(RecordRestore(name=name, node=to, backup=backup, kept=kept, principal=principal))
 
 
 async def _until_made(reports: AsyncGenerator[VolumeReport]) -> AsyncIterator[VolumeReport]:

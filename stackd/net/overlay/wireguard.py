@@ -118,7 +118,7 @@ class WireGuard:
         if not self.key:
             return ()
         coming = (f"{nodekeys.NEXT}{self._next}",) if self._next else ()
-        ready = nodekeys.ready_for(peer.next for peer in self._peers if peer.next != self._next)
+        ready = nodekeys.ready_feature(peer.next for peer in self._peers if peer.next != self._next)
         number = self._round()
         done = (f"{nodekeys.ROUND}{number}",) if number else ()
         return (f"{nodekeys.KEY}{self.key}", *coming, *((ready,) if ready else ()), *done)

@@ -15,7 +15,7 @@ from stackd.daemon.clock import SystemClock
 from stackd.daemon.docker_api.router import DockerApi
 from stackd.daemon.listeners.docker_tls import DockerPort
 from stackd.daemon.roles.base import MANAGER
-from stackd.engine.admit.inputs import FoundAuthority, PutUser, RemoveUser
+from stackd.engine.admit.inputs import CreateAuthority, PutUser, RemoveUser
 from stackd.engine.state.values import SYSTEM, UserRole
 from stackd.http.server import serve_tcp
 from stackd.manager.auth.authorization import Access
@@ -59,7 +59,7 @@ def test_docker_tls_port_enforces_user_roles(tmp_path: Path) -> None:
         async with docker_host(engine) as host:
             manager, clock = host.manager, SystemClock()
             sealer = manager.key.sealer(Purpose.AUTHORITY)
-            await manager.submit(FoundAuthority(authority=new_authority(sealer, "shop", clock.now()), principal=SYSTEM))
+            await manager.submit(CreateAuthority(authority=new_authority(sealer, "shop", clock.now()), principal=SYSTEM))
             issuer, access = Issuer(lambda: manager.view.authority, sealer, clock), Access(lambda: manager.view)
             port = DockerPort(lambda: issuer, lambda: access, lambda: NODE, lambda: ("127.0.0.1",), clock)
             role: Any = SimpleNamespace(state=MANAGER, calls=manager.calls)

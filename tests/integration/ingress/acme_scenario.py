@@ -33,8 +33,8 @@ from stackd.manager.ingress.key_labels import ACCOUNT
 from stackd.manager.ingress.routes import Sites
 from stackd.security.keys import RootKey
 from stackd.spec.stack import Route
-from tests.support.builders.engine import SOMEBODY, ToyCluster, settings
-from tests.support.builders.network import FRONT, joining
+from tests.support.builders.engine import TEST_USER, ToyCluster, settings
+from tests.support.builders.network import FRONT, a_spec_on
 from tests.support.fakes.ingress_namespace import Place
 from tests.support.servers.pebble import PublicAuthority, public_authority
 
@@ -73,14 +73,14 @@ class Story:
             roots=authority.roots.read_bytes(),
         )
         self.prove()
-        self.cluster.submit(UpdateNode(id=NodeId("node1"), labels=pairs({ENTRY_LABEL: "on"}), principal=SOMEBODY))
+        self.cluster.submit(UpdateNode(id=NodeId("node1"), labels=pairs({ENTRY_LABEL: "on"}), principal=TEST_USER))
         wanted = settings(routes=tuple(Route(host=host, port=80) for host in HOSTS))
-        self.cluster.deploy(("web", joining("shop_front"), wanted), objects={"networks": (FRONT,)})
+        self.cluster.deploy(("web", a_spec_on("shop_front"), wanted), objects={"networks": (FRONT,)})
         self.tell()
 
     def prove(self, **how: str) -> None:
         """Change the cluster's ACME challenge settings."""
-        self.cluster.submit(UpdateCluster(acme=msgspec.structs.replace(self.account, **how), principal=SOMEBODY))
+        self.cluster.submit(UpdateCluster(acme=msgspec.structs.replace(self.account, **how), principal=TEST_USER))
 
     def tell(self) -> None:
         """Send the current routes and certificates to the ingress proxy, as the dispatcher would."""

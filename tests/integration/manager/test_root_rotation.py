@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.cluster import RotateRootRequest
-from stackd.engine.state.model import Authority
+from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.values import Role
 from stackd.manager.dispatcher.node_config import managers_of, standing_of
 from stackd.manager.manager import Manager
@@ -11,7 +11,7 @@ from stackd.security.identity import verify_certificate
 from tests.support.fakes.manager_cluster import ANN, Host, Hosts, SystemClock, play
 
 
-def authority(manager: Manager) -> Authority:
+def authority(manager: Manager) -> CertificateAuthority:
     found = manager.writer.view.authority
     assert found is not None
     return found

@@ -11,7 +11,7 @@ from stackd.engine.admit.inputs import PutSource, ReportSource, ScaleService
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
 from stackd.spec.stack import FailureAction, Placement, UpdateConfig
-from tests.support.builders.engine import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.clients.browser import Browser
 from tests.support.fakes.dashboard_cluster import a_cluster_of_today, on_stage
 
@@ -47,7 +47,7 @@ def a_day(cluster: ToyCluster) -> None:
     cluster.rounds(40)
     cluster.deploy(("loop", a_spec(FLAPPING), settings()), stack="bad")
     cluster.rounds(20)
-    cluster.submit(ScaleService(name="blog_app", replicas=2, principal=SOMEBODY, override=True))
+    cluster.submit(ScaleService(name="blog_app", replicas=2, principal=TEST_USER, override=True))
     cluster.rounds(10)
     error = f'shop.yaml:6:7: unknown key "{MARKUP}" in {"a1" * 40}'
     cluster.submit(ReportSource(name="main", seen="6" * 40, error=error, error_code="spec.key.unknown"))
@@ -106,7 +106,9 @@ def test_dashboard_search_works_by_keyboard_and_updates_keep_the_focus(browser: 
         assert browser.run("document.activeElement.id") == "main"
 
         browser.run("document.querySelector('header .home').focus()")
-        stage.play(lambda cluster: cluster.submit(ScaleService(name="blog_app", replicas=4, principal=SOMEBODY, override=True)))
+        stage.play(
+            lambda cluster: cluster.submit(ScaleService(name="blog_app", replicas=4, principal=TEST_USER, override=True))
+        )
         stage.play(lambda cluster: cluster.rounds(10))
         browser.wait_for("4 running")
         assert browser.run("document.activeElement.className") == "home"

@@ -15,7 +15,7 @@ from stackd.api.node import Invitation, InviteRequest
 from stackd.base.errors import NotFound, Refused
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.listeners.dashboard import Node, PagePort
-from stackd.engine.admit.inputs import FoundAuthority, PutUser, RemoveUser
+from stackd.engine.admit.inputs import CreateAuthority, PutUser, RemoveUser
 from stackd.engine.state.values import SYSTEM, UserRole
 from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.security.keys import Purpose
@@ -72,7 +72,7 @@ def on_a_manager(address: str, story: Callable[[LiveManager, PagePort, int, Issu
         async with LiveManager().running() as manager:
             clock = SystemClock()
             sealer = manager.key.sealer(Purpose.AUTHORITY)
-            await manager.submit(FoundAuthority(authority=new_authority(sealer, "shop", clock.now()), principal=SYSTEM))
+            await manager.submit(CreateAuthority(authority=new_authority(sealer, "shop", clock.now()), principal=SYSTEM))
             issuer = Issuer(lambda: manager.view.authority, sealer, clock)
             node = Node(
                 calls=lambda: manager.calls,

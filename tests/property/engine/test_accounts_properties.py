@@ -16,13 +16,13 @@ from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.records import encode
 from stackd.base.time import MINUTE, SECOND, Instant
 from stackd.engine.schedule import assign
-from stackd.engine.schedule.accounts import FAILURE_WINDOW, Accounts, shared_with_predecessor, takes_over
+from stackd.engine.schedule.accounts import FAILURE_WINDOW, NodeSet, replaces_in_place, shared_with_predecessor
 from stackd.engine.schedule.nodes import NodeInfo
 from stackd.engine.schedule.spread import Candidate, candidate
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.failures import failure_of
-from stackd.engine.state.ledger import UNUSED, Charge, Usage, charge_of, is_open
+from stackd.engine.state.ledger import UNUSED, Charge, Usage, charge_of, is_schedulable
 from stackd.engine.state.model import Node, Row, Service, SpecRow, Task
 from stackd.engine.state.resources import NOTHING, minus, unreserved
 from stackd.engine.state.status import NodeStatus, TaskStatus
@@ -60,7 +60,7 @@ SPECS: tuple[TaskSpec, ...] = (
 DIGESTS = tuple(map(spec_digest, SPECS))
 
 
-class PlainAccounts:
+class FullScanNodeSet:
     """Reference implementation of `NodeSet` that counts all tasks and scans all nodes."""
 
     def __init__(self, draft: Draft) -> None:
@@ -73,7 +73,7 @@ class PlainAccounts:
         for charge in self._charges:
             used = used.plus(charge) if charge.node_id == node.id else used
         reserved = used.reserved
-        for task in draft.succeeding_tasks():
+        for task in draft.replacement_tasks():
             if task.node_id == node.id:
                 reserved = minus(reserved, shared_with_predecessor(draft, task) or NOTHING)
         status = draft.node_statuses.get(node.id)
@@ -81,13 +81,15 @@ class PlainAccounts:
         available = unreserved(status.description.resources, reserved)
         return NodeInfo(node, status, available, set(used.ports), used.live, stopping=used.stopping)
 
-    def count_for(self, service: Service, digest: SpecDigest) -> None:
+    def start_group(self, service: Service, digest: SpecDigest) -> None:
         draft = self._draft
         charges = [charge_of(task, draft.statuses.get(task.id), draft.specs) for task in draft.tasks.values()]
         self._charges = [charge for charge in charges if charge is not None]
         self._by_id = {node.id: self._account(node) for node in draft.nodes.values() if draft.node_statuses.get(node.id)}
         members = Counter(charge.node_id for charge in self._charges if charge.live and charge.service_id == service.id)
-        members.subtract(task.node_id for task in draft.tasks_in_flux(service.id) if takes_over(draft, service, task))
+        members.subtract(
+            task.node_id for task in draft.transitioning_tasks(service.id) if replaces_in_place(draft, service, task)
+        )
         failures = [failure_of(task, draft.statuses.get(task.id)) for task in draft.tasks.values()]
         recent = [one for one in failures if one is not None and one.spec == digest and one.at > draft.now - FAILURE_WINDOW]
         counts = Counter(one.node_id for one in recent)
@@ -105,7 +107,7 @@ class PlainAccounts:
         return iter(sorted(map(candidate, self._by_id.values())))
 
 
-class Chance:
+class RandomState:
     """Generator of random rows for a few nodes and services."""
 
     def __init__(self, chance: random.Random) -> None:
@@ -215,7 +217,7 @@ def decide(store: Store, changes: Sequence[tuple[Row, bool]], accounts: Callable
                 draft.put(row)
         dirty = Dirty()
         dirty.mark_all(draft)
-        patch.setattr(assign, "Accounts", accounts)
+        patch.setattr(assign, "NodeSet", accounts)
         assign.assign(draft, dirty, lambda _, work: work())
         return draft.transaction()
 
@@ -223,15 +225,15 @@ def decide(store: Store, changes: Sequence[tuple[Row, bool]], accounts: Callable
 @given(st.integers(0, 2**32))
 @options(max_examples=150, deadline=None)
 def test_scheduler_with_lazy_node_set_matches_a_full_scan(seed: int) -> None:
-    drawn = Chance(random.Random(seed))
+    drawn = RandomState(random.Random(seed))
     store, changes = a_store(drawn.rows()), drawn.changes()
-    assert decide(store, changes, Accounts) == decide(store, changes, PlainAccounts)
+    assert decide(store, changes, NodeSet) == decide(store, changes, FullScanNodeSet)
 
 
 @given(st.integers(0, 2**32))
 @options(max_examples=80, deadline=None)
 def test_incremental_ledger_matches_a_full_recount(seed: int) -> None:
-    drawn = Chance(random.Random(seed))
+    drawn = RandomState(random.Random(seed))
     store = a_store(drawn.rows())
     fork = store.fork()
     for index, (row, deleted) in enumerate(drawn.changes(), start=2):
@@ -249,12 +251,12 @@ def assert_counted(view: View) -> None:
     used: dict[NodeId, Usage] = {}
     for charge in charges:
         used[charge.node_id] = used.get(charge.node_id, UNUSED).plus(charge)
-    opened = [node.id for node in view.nodes.values() if is_open(node, view.node_statuses.get(node.id))]
+    opened = [node.id for node in view.nodes.values() if is_schedulable(node, view.node_statuses.get(node.id))]
     assert list(view.ledger.by_load) == sorted((used.get(node_id, UNUSED).live, node_id) for node_id in opened)
     assert [node.id for node in view.nodes_from(NodeId(""))] == sorted(node.id for node in view.nodes.values())
     underway, running = (Counter(of(task, status) for task, status in tasks) for of in (underway_of, running_of))
     for service in view.services.values():
         members = Counter(charge.node_id for charge in charges if charge.live and charge.service_id == service.id)
-        assert view.ledger.members_of(service.id) == members
+        assert view.ledger.live_tasks_by_node(service.id) == members
         assert view.ledger.underway.count(service.id) == underway[service.id]
         assert view.ledger.running.count(service.id) == running[service.id]

@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import RemoveService, RemoveStack, ScaleService
-from stackd.engine.allocate.ipmath import Range, TakenRanges, subnet_range
+from stackd.engine.allocate.ipmath import AddressRange, UsedRanges, subnet_range
 from stackd.engine.state.status import NetworkStatus
 from stackd.spec.stack import EndpointMode, NetworkAttachment, NetworkSpec, Pool, Port, ServiceMode, TaskSpec
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import addresses_in_use
 
 NODES = 3
@@ -50,9 +50,9 @@ def change(draw: st.DrawFn, cluster: ToyCluster) -> None:
                 spec = type(spec)(container=spec.container, networks=spec.networks, restart=spec.restart)
             cluster.deploy((draw(st.sampled_from(["web", "db"])), spec, wanted), objects={"networks": NETWORKS})
         case "scale":
-            cluster.submit(ScaleService(name="shop_web", replicas=draw(st.integers(0, 6)), principal=SOMEBODY))
+            cluster.submit(ScaleService(name="shop_web", replicas=draw(st.integers(0, 6)), principal=TEST_USER))
         case "remove":
-            cluster.submit(RemoveService(name="shop_web", principal=SOMEBODY))
+            cluster.submit(RemoveService(name="shop_web", principal=TEST_USER))
         case "crash":
             number = draw(st.integers(1, NODES))
             if NodeId(f"node{number}") in cluster.alive:
@@ -75,7 +75,7 @@ def test_allocator_never_duplicates_or_leaks_an_address(data: st.DataObject) -> 
         assert len(in_use) == len(set(in_use))
     for number in range(1, NODES + 1):
         cluster.recover(number)
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY)) if "shop" in cluster.view.stacks else None
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER)) if "shop" in cluster.view.stacks else None
     cluster.until(lambda: not cluster.view.tasks and not cluster.view.services)
     cluster.round()
     assert len(cluster.view.endpoints) == 0
@@ -91,7 +91,7 @@ prefixes = st.integers(20, 26)
 
 
 @st.composite
-def taken_ranges(draw: st.DrawFn) -> list[Range]:
+def taken_ranges(draw: st.DrawFn) -> list[AddressRange]:
     """Generate a list of possibly overlapping subnets of 10.0.0.0/18."""
     network = ipaddress.ip_network("10.0.0.0/18")
     found = []
@@ -103,10 +103,10 @@ def taken_ranges(draw: st.DrawFn) -> list[Range]:
 
 @given(taken_ranges(), prefixes)
 @options(max_examples=60, deadline=None)
-def test_first_free_returns_the_lowest_non_overlapping_subnet(taken: list[Range], prefix: int) -> None:
+def test_first_free_returns_the_lowest_non_overlapping_subnet(taken: list[AddressRange], prefix: int) -> None:
     candidates = [subnet_range(str(one)) for one in ipaddress.ip_network("10.0.0.0/18").subnets(new_prefix=prefix)]
     free = [one for one in candidates if not any(one.overlaps(other) for other in taken)]
-    ranges = TakenRanges(taken)
+    ranges = UsedRanges(taken)
     found = ranges.first_free(subnet_range("10.0.0.0/18"), prefix)
     assert (subnet_range(found) if found is not None else None) == (free[0] if free else None)
     assert [one for one in candidates if not ranges.overlapping(one)] == free

@@ -33,7 +33,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 
 NODES = 3
 SERVICES = ("web", "db")
@@ -174,17 +174,17 @@ class History:
                 self.wanted[service] = (service, spec, wanted)
                 cluster.deploy(*self.wanted.values())
             case Scale(service, replicas):
-                cluster.submit(ScaleService(name=f"shop_{service}", replicas=replicas, principal=SOMEBODY))
+                cluster.submit(ScaleService(name=f"shop_{service}", replicas=replicas, principal=TEST_USER))
             case Command("force", service):
-                cluster.submit(ForceUpdate(name=f"shop_{service}", principal=SOMEBODY))
+                cluster.submit(ForceUpdate(name=f"shop_{service}", principal=TEST_USER))
             case Command("rollback", service):
-                cluster.submit(RollbackService(name=f"shop_{service}", principal=SOMEBODY))
+                cluster.submit(RollbackService(name=f"shop_{service}", principal=TEST_USER))
             case Command("remove", service):
                 self.wanted.pop(service, None)
-                cluster.submit(RemoveService(name=f"shop_{service}", principal=SOMEBODY))
+                cluster.submit(RemoveService(name=f"shop_{service}", principal=TEST_USER))
             case Command():
                 self.wanted.clear()
-                cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+                cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
             case NodeAction(name, node):
                 self._act_on_node(name, node)
             case Pass(steps):
@@ -263,9 +263,9 @@ def test_removing_a_stack_leaves_no_records_after_any_history(history: list[obje
 
 
 commands = st.one_of(
-    st.builds(ScaleService, name=st.just("shop_web"), replicas=st.integers(0, 6), principal=st.just(SOMEBODY)),
-    st.builds(ForceUpdate, name=st.just("shop_web"), principal=st.just(SOMEBODY)),
-    st.builds(RollbackService, name=st.just("shop_web"), principal=st.just(SOMEBODY)),
+    st.builds(ScaleService, name=st.just("shop_web"), replicas=st.integers(0, 6), principal=st.just(TEST_USER)),
+    st.builds(ForceUpdate, name=st.just("shop_web"), principal=st.just(TEST_USER)),
+    st.builds(RollbackService, name=st.just("shop_web"), principal=st.just(TEST_USER)),
 )
 
 

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import SECOND, Instant
-from stackd.engine.slots.runs import Runs, runs_of
-from stackd.engine.state.dirty import SlotKey, key_of
+from stackd.engine.slots.runs import JobRuns, runs_of
+from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.model import Service, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
@@ -30,7 +30,7 @@ SPECS = (
 NODES = tuple(NodeId(f"n{number}") for number in range(6))
 
 
-class Drawn:
+class RandomJob:
     """Generator of a random job, with runs of its current and previous iteration and changes to them."""
 
     def __init__(self, seed: int) -> None:
@@ -55,7 +55,7 @@ class Drawn:
     def task(self, number: int) -> Task:
         """Create the next run in a random slot, and stop the earlier runs there."""
         slot, node_id = key = self._chance.choice(self.slots)
-        self.tasks = [self._stopped(task) if key_of(task) == key else task for task in self.tasks]
+        self.tasks = [self._stopped(task) if slot_key(task) == key else task for task in self.tasks]
         return Task(
             id=TaskId(f"t{number}"),
             service_id=self.job.id,
@@ -93,27 +93,27 @@ class Drawn:
         return set(self._chance.sample(self.slots, self._chance.randint(0, 3)))
 
 
-def facts(runs: Runs, slots: list[SlotKey]) -> tuple[int, int, int, list[bool]]:
-    return len(runs), runs.number_active, runs.number_completed, [runs.have(key) for key in slots]
+def facts(runs: JobRuns, slots: list[SlotKey]) -> tuple[int, int, int, list[bool]]:
+    return len(runs), runs.number_active, runs.number_completed, [runs.has_run(key) for key in slots]
 
 
 @given(st.integers(0, 2**32))
 @options(max_examples=200, deadline=None)
 def test_job_progress_from_a_partial_scope_matches_a_full_scan(seed: int) -> None:
-    drawn = Drawn(seed)
+    drawn = RandomJob(seed)
     store = Store()
     specs = [SpecRow(digest=spec_digest(spec), spec=spec) for spec in SPECS]
     rows = [row for task in drawn.tasks for row in (task, drawn.status(task))]
     store.apply(1, encode(Transaction(now=NOW, puts=(drawn.job, *specs, *rows))))
     with drafting(store.view, NOW, random.Random(1)) as draft:
         drawn.change(draft)
-        told = facts(runs_of(draft, drawn.job, drawn.scope()), drawn.slots)
-        assert told == facts(runs_of(draft, drawn.job), drawn.slots)
+        partial = facts(runs_of(draft, drawn.job, drawn.scope()), drawn.slots)
+        assert partial == facts(runs_of(draft, drawn.job), drawn.slots)
         transaction = draft.transaction()
     if transaction is not None:
         store.apply(2, encode(transaction))
     deletes = tuple(("tasks", task.id) for task in drawn.tasks[::3])
     store.apply(3, encode(Transaction(now=NOW, deletes=deletes)))
     for view in (store.view, store.fork().view, Store.restore(b"".join(store.freeze().chunks())).view):
-        told = facts(runs_of(view, drawn.job, drawn.scope()), drawn.slots)
-        assert told == facts(runs_of(view, drawn.job), drawn.slots)
+        partial = facts(runs_of(view, drawn.job, drawn.scope()), drawn.slots)
+        assert partial == facts(runs_of(view, drawn.job), drawn.slots)

@@ -17,7 +17,7 @@ from stackd.engine.admit.inputs import RollbackService, ScaleService
 from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import FailureAction, UpdateConfig, UpdateOrder
-from tests.support.builders.engine import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 
 LIMITS = options(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 
@@ -53,14 +53,14 @@ def submit(cluster: ToyCluster, change: Change, replicas: int) -> None:
         cluster.report(running[change.failing % len(running)], TaskState.FAILED, error="killed")
 
 
-def a_mixture(history: list[Change], replicas: int, nodes: int) -> ToyCluster:
+def a_cluster_after(history: list[Change], replicas: int, nodes: int) -> ToyCluster:
     cluster = ToyCluster(nodes=nodes)
     for change in history:
         submit(cluster, change, replicas)
     return cluster
 
 
-def as_wanted(cluster: ToyCluster) -> list[Task]:
+def up_to_date_tasks(cluster: ToyCluster) -> list[Task]:
     """Return one running, up-to-date task for each slot that has one."""
     wanted = cluster.service().spec
     found = [task for task in cluster.running() if task.spec == wanted and task.desired is TaskState.RUNNING]
@@ -78,11 +78,11 @@ def as_wanted(cluster: ToyCluster) -> list[Task]:
 def test_new_spec_during_an_update_keeps_tasks_that_already_match(
     history: list[Change], image: str, update: UpdateConfig, replicas: int, nodes: int
 ) -> None:
-    cluster = a_mixture(history, replicas, nodes)
+    cluster = a_cluster_after(history, replicas, nodes)
     before = cluster.service().version
     cluster.run(a_spec(image), settings(replicas, update=update, rollback=update))
     assume(cluster.service().version != before)  # otherwise nothing was submitted, and a paused update stays paused
-    kept = {task.id for task in as_wanted(cluster)}
+    kept = {task.id for task in up_to_date_tasks(cluster)}
     cluster.settle()
     assert kept <= {task.id for task in cluster.running()}
     assert cluster.images() == [image] * replicas
@@ -93,9 +93,9 @@ def test_new_spec_during_an_update_keeps_tasks_that_already_match(
 def test_service_converges_after_rollback_and_scaling_from_any_mix_of_specs(
     history: list[Change], replicas: int, scaled: int
 ) -> None:
-    cluster = a_mixture(history, replicas, 2)
-    cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY))
-    cluster.submit(ScaleService(name="shop_web", replicas=scaled, principal=SOMEBODY))
+    cluster = a_cluster_after(history, replicas, 2)
+    cluster.submit(RollbackService(name="shop_web", principal=TEST_USER))
+    cluster.submit(ScaleService(name="shop_web", replicas=scaled, principal=TEST_USER))
     cluster.rounds(3)
     cluster.new_leader()
     cluster.run(a_spec("v9"), settings(scaled))
@@ -106,7 +106,7 @@ def test_service_converges_after_rollback_and_scaling_from_any_mix_of_specs(
 @LIMITS
 @given(st.lists(changes, min_size=1, max_size=4), st.integers(1, 4))
 def test_last_submitted_spec_wins_after_any_update_history(history: list[Change], replicas: int) -> None:
-    cluster = a_mixture(history, replicas, 2)
+    cluster = a_cluster_after(history, replicas, 2)
     wanted = cluster.service().spec
     cluster.run(a_spec("v7"), settings(replicas))
     cluster.run(a_spec("v8"), settings(replicas))

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import settings as options
 from hypothesis import strategies as st
 
-from stackd.engine.state.tables import Counts, Ordered
+from stackd.engine.state.tables import Counts, SortedKeys
 
 keys = st.sampled_from([f"n{number:03d}" for number in range(300)])
 moves = st.lists(st.tuples(st.sampled_from(["add", "add", "add", "discard", "fork"]), st.integers(0, 3), keys), max_size=600)
@@ -17,7 +17,7 @@ moves = st.lists(st.tuples(st.sampled_from(["add", "add", "add", "discard", "for
 @given(moves)
 @options(max_examples=60, deadline=None)
 def test_sorted_keys_match_a_sorted_list_and_forks_are_isolated(steps: list[tuple[str, int, str]]) -> None:
-    ordered, model = Ordered(), set()
+    ordered, model = SortedKeys(), set()
     forks = []
     for what, number, key in steps:
         match what:
@@ -37,10 +37,10 @@ def test_sorted_keys_match_a_sorted_list_and_forks_are_isolated(steps: list[tupl
 
 
 def test_sorted_keys_merge_blocks_after_most_keys_are_removed() -> None:
-    ordered = Ordered()
+    ordered = SortedKeys()
     for number in range(5_000):
         ordered.add(number, "n")
-    assert len(ordered._blocks) <= 5_000 / Ordered.BLOCK + 1
+    assert len(ordered._blocks) <= 5_000 / SortedKeys.BLOCK + 1
     for number in range(5_000):
         if number % 50:
             ordered.discard(number, "n")

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stackd.base.ids import NodeId
-from stackd.engine.schedule.placement import Discount, Group, NodeInfo
+from stackd.engine.schedule.placement import NodeInfo, ReusableResources, TaskGroup
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Resources
 from tests.support.builders.scheduler import a_group, a_node, a_spec, a_task, listeners, place
@@ -32,7 +32,7 @@ def clusters(draw: st.DrawFn) -> list[NodeInfo]:
 
 
 @st.composite
-def groups(draw: st.DrawFn) -> list[Group]:
+def groups(draw: st.DrawFn) -> list[TaskGroup]:
     return [
         a_group(
             draw(st.integers(0, 8)),
@@ -44,12 +44,12 @@ def groups(draw: st.DrawFn) -> list[Group]:
 
 
 def a_copy(nodes: list[NodeInfo]) -> list[NodeInfo]:
-    return [info.freed(Discount(info.id)) for info in nodes]
+    return [info.freed(ReusableResources(info.id)) for info in nodes]
 
 
 @given(clusters(), groups())
 @settings(max_examples=150, deadline=None)
-def test_placement_never_exceeds_capacity_or_binds_a_port_twice(nodes: list[NodeInfo], work: list[Group]) -> None:
+def test_placement_never_exceeds_capacity_or_binds_a_port_twice(nodes: list[NodeInfo], work: list[TaskGroup]) -> None:
     before = {info.id: info for info in a_copy(nodes)}
     placed: Counter[tuple[str, str, int]] = Counter()
     used: Counter[str] = Counter()
@@ -66,7 +66,7 @@ def test_placement_never_exceeds_capacity_or_binds_a_port_twice(nodes: list[Node
 
 @given(clusters(), groups())
 @settings(max_examples=100, deadline=None)
-def test_placement_leaves_a_task_unplaced_only_if_no_node_has_capacity(nodes: list[NodeInfo], work: list[Group]) -> None:
+def test_placement_leaves_a_task_unplaced_only_if_no_node_has_capacity(nodes: list[NodeInfo], work: list[TaskGroup]) -> None:
     for group in work:
         result = place(group, nodes, {})
         assert result.assigned.keys() | result.unplaced.keys() == {task.id for task in group.tasks}
@@ -87,7 +87,7 @@ def test_task_counts_on_equal_nodes_differ_by_at_most_one(nodes: int, tasks: int
 
 @given(clusters(), groups(), st.integers(0, 1 << 30))
 @settings(max_examples=100, deadline=None)
-def test_placement_is_independent_of_input_order(nodes: list[NodeInfo], work: list[Group], seed: int) -> None:
+def test_placement_is_independent_of_input_order(nodes: list[NodeInfo], work: list[TaskGroup], seed: int) -> None:
     shuffler = random.Random(seed)
     shuffled = a_copy(nodes)
     shuffler.shuffle(shuffled)
@@ -104,7 +104,7 @@ def test_replacement_tasks_reuse_reservations_on_a_full_cluster(nodes: int, each
     cluster = [a_node(f"n{number}", tasks_total=each, tasks_of_service=each) for number in range(nodes)]
     tasks = [a_task(slot) for slot in range(1, nodes * each + 1)]
     homes = {task.id: NodeId(f"n{slot % nodes}") for slot, task in enumerate(tasks)}
-    held = {task_id: Discount(home, Resources(nano_cpus=CORE)) for task_id, home in homes.items()}
+    held = {task_id: ReusableResources(home, Resources(nano_cpus=CORE)) for task_id, home in homes.items()}
     result = place(a_group(tasks, a_spec(cpus=1)), cluster, held)
     assert result.assigned == homes
     assert all(info.available.nano_cpus == 0 for info in cluster)

@@ -10,7 +10,7 @@ import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stackd.engine.schedule.placement import Group, NodeInfo
+from stackd.engine.schedule.placement import NodeInfo, TaskGroup
 from stackd.engine.state.resources import claim, minus, overlap, plus, returned, unreserved
 from stackd.spec.stack import GenericResource, Placement, Resources
 from tests.support.builders.scheduler import a_group, a_node, a_spec, place
@@ -56,7 +56,7 @@ def clusters(draw: st.DrawFn) -> list[NodeInfo]:
 
 
 @st.composite
-def groups(draw: st.DrawFn) -> Group:
+def groups(draw: st.DrawFn) -> TaskGroup:
     placement = Placement(max_per_node=draw(st.integers(0, 4)), spread=draw(st.sampled_from([(), ("node.labels.rack",)])))
     spec = msgspec.structs.replace(a_spec(), placement=placement, reservations=Resources(generic=draw(asks())))
     return a_group(draw(st.integers(0, 9)), spec)
@@ -78,7 +78,7 @@ def copies(nodes: list[NodeInfo]) -> list[NodeInfo]:
 
 @given(clusters(), groups())
 @settings(max_examples=120, deadline=None)
-def test_generic_resources_are_never_assigned_twice_or_overcommitted(nodes: list[NodeInfo], group: Group) -> None:
+def test_generic_resources_are_never_assigned_twice_or_overcommitted(nodes: list[NodeInfo], group: TaskGroup) -> None:
     offered = {info.id: {one.kind: one for one in info.available.generic} for info in nodes}
     result = place(group, nodes, {})
     given: dict[tuple[str, str], list[GenericResource]] = {}
@@ -95,7 +95,7 @@ def test_generic_resources_are_never_assigned_twice_or_overcommitted(nodes: list
 
 @given(clusters(), groups())
 @settings(max_examples=120, deadline=None)
-def test_scheduler_respects_max_replicas_per_node(nodes: list[NodeInfo], group: Group) -> None:
+def test_scheduler_respects_max_replicas_per_node(nodes: list[NodeInfo], group: TaskGroup) -> None:
     present = {info.id: info.tasks_of_service for info in nodes}
     most = group.spec.placement.max_per_node
     for node_id, count in Counter(place(group, nodes, {}).assigned.values()).items():
@@ -105,12 +105,12 @@ def test_scheduler_respects_max_replicas_per_node(nodes: list[NodeInfo], group: 
 @given(clusters(), groups(), st.randoms(use_true_random=False))
 @settings(max_examples=80, deadline=None)
 def test_scheduling_result_is_independent_of_node_and_task_order(
-    nodes: list[NodeInfo], group: Group, chance: random.Random
+    nodes: list[NodeInfo], group: TaskGroup, chance: random.Random
 ) -> None:
     shuffled, tasks = copies(nodes), list(group.tasks)
     chance.shuffle(shuffled)
     chance.shuffle(tasks)
-    other = place(Group(service=group.service, spec=group.spec, tasks=tasks), shuffled, {})
+    other = place(TaskGroup(service=group.service, spec=group.spec, tasks=tasks), shuffled, {})
     result = place(group, nodes, {})
     assert (result.assigned, result.given, set(result.unplaced)) == (other.assigned, other.given, set(other.unplaced))
 

@@ -11,7 +11,7 @@ from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import Instant
-from stackd.engine.state.model import Guest, Network, Row, Service, Task
+from stackd.engine.state.model import AttachedContainer, Network, Row, Service, Task
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes, Store, Transaction
 from stackd.engine.state.taskstate import DESIRED, TaskState
@@ -110,7 +110,9 @@ class State:
             return self.write(delete=(known,))
         node = known.node_id if known else dice.choice([NODE, NodeId("n2")])
         held = known.attachments if known else attachments(50, dice.choice(SPECS[1:]))
-        guest = Guest(id=TaskId("g1"), name="shell", node_id=node, created_at=NOW, attachments=held, runs=dice.random() < 0.5)
+        guest = AttachedContainer(
+            id=TaskId("g1"), name="shell", node_id=node, created_at=NOW, attachments=held, runs=dice.random() < 0.5
+        )
         return self.write(guest)
 
     def task(self, dice: random.Random) -> Task:
@@ -143,7 +145,7 @@ def test_incremental_network_updates_add_up_to_a_fresh_snapshot(seed: int, steps
         for _ in range(count):
             changes = state.happen(dice)
             news.mark(directory.notice(changes))
-            touched |= {row.id for row in changes.puts if isinstance(row, Task | TaskStatus | Guest)}
+            touched |= {row.id for row in changes.puts if isinstance(row, Task | TaskStatus | AttachedContainer)}
             touched |= {TaskId(key) for table, key in changes.deletes if table == "guests"}
         message = news.changes(touched)
         if message is not None:

@@ -12,7 +12,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, ReportTasks
 from stackd.engine.state.model import Source
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import SYSTEM, PassedCommit, SourceKind
+from stackd.engine.state.values import SYSTEM, SkippedCommit, SourceKind
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
@@ -33,7 +33,7 @@ class Repository:
         self.commit = SourceSnapshot(label="")
         self.settings = NO_SETTINGS
         self.trouble: StackdError | None = None
-        self.between: tuple[PassedCommit, ...] = ()
+        self.between: tuple[SkippedCommit, ...] = ()
 
     async def follow(self) -> None:
         await self.manager.submit(RaiseLevel(level=FEATURE_LEVEL))
@@ -54,7 +54,7 @@ class Repository:
             await self.look()
 
     def _made(self, label: str, **content: Any) -> SourceSnapshot:
-        async def overtaken(_known: str) -> tuple[PassedCommit, ...]:
+        async def overtaken(_known: str) -> tuple[SkippedCommit, ...]:
             return self.between
 
         return SourceSnapshot(label=label, author="Ann", subject=f"make {label}", skipped_commits=overtaken, **content)

@@ -36,7 +36,7 @@ from stackd.engine.state.model import Node, Row, Service, SpecRow, Task
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Store, Transaction
 from stackd.engine.state.taskstate import Step, TaskState, fault_state, next_step
-from stackd.engine.state.values import Availability, NodeDescription, NodeState, NodeTrouble, Owner, Principal, PrincipalKind
+from stackd.engine.state.values import Availability, NodeCondition, NodeDescription, NodeState, Owner, Principal, PrincipalKind
 from stackd.engine.state.view import View
 from stackd.engine.step import Decision, step
 from stackd.spec.digest import spec_digest
@@ -52,7 +52,7 @@ from stackd.spec.stack import (
     UpdateConfig,
 )
 
-SOMEBODY = Principal(kind=PrincipalKind.LOCAL_USER, name="somebody")
+TEST_USER = Principal(kind=PrincipalKind.LOCAL_USER, name="somebody")
 START = Instant(1_700_000_000 * SECOND)
 
 NO_WAIT = RestartPolicy(delay_ns=0)
@@ -149,20 +149,20 @@ class ToyCluster:
             assert check_state(self.view) == []
             assert check_transition(before, self.view) == []
             if decision.rest is None:
-                self._assert_nothing_to_add()
+                self._assert_idempotent()
         return decision
 
-    def _assert_nothing_to_add(self) -> None:
+    def _assert_idempotent(self) -> None:
         """Assert that reconciling all services again changes nothing.
 
         The messages of pending tasks may be outdated, because they are refreshed only when scheduling could have improved.
         """
         again = step(self.view, [Wake(services=tuple(row.id for row in self.view.services.values()))], self.now, self.entropy)
         if again.transaction is not None:
-            added = [row for row in again.transaction.puts if not self._only_words(row)]
+            added = [row for row in again.transaction.puts if not self._only_message_differs(row)]
             assert (added, again.transaction.deletes) == ([], ())
 
-    def _only_words(self, row: object) -> bool:
+    def _only_message_differs(self, row: object) -> bool:
         if isinstance(row, Rollout):
             before = self.view.rollouts.get(row.key)
             return before is not None and msgspec.structs.replace(before, message=row.message) == row
@@ -267,7 +267,7 @@ class ToyCluster:
             assert status is not None
             self.submit(RegisterNode(id=node_id, description=status.description))
 
-    def trouble(self, number: int, trouble: NodeTrouble | None) -> None:
+    def report_condition(self, number: int, trouble: NodeCondition | None) -> None:
         """Report a failing condition from a node's agent, or its recovery if the condition is None."""
         node_id = NodeId(f"node{number}")
         (self.alive.add if trouble is None or not trouble.unattended else self.alive.discard)(node_id)
@@ -301,10 +301,10 @@ class ToyCluster:
         """Force-remove a node from the cluster. It may join again."""
         node_id = NodeId(f"node{number}")
         self.alive.discard(node_id)
-        self.submit(RemoveNode(id=node_id, principal=SOMEBODY, force=True))
+        self.submit(RemoveNode(id=node_id, principal=TEST_USER, force=True))
 
     def drain(self, number: int, availability: Availability = Availability.DRAIN) -> None:
-        self.submit(UpdateNode(id=NodeId(f"node{number}"), availability=availability, principal=SOMEBODY))
+        self.submit(UpdateNode(id=NodeId(f"node{number}"), availability=availability, principal=TEST_USER))
 
     # Deploying.
 
@@ -313,7 +313,7 @@ class ToyCluster:
         *services: tuple[str, TaskSpec, ServiceSettings],
         stack: str = "shop",
         source: str = "",
-        principal: Principal = SOMEBODY,
+        principal: Principal = TEST_USER,
         objects: dict[str, Any] | None = None,
         **fields: Any,
     ) -> Reply:
@@ -373,7 +373,7 @@ class ToyCluster:
         """Return the record types written since the given log entry number."""
         return {type(row) for changes in self.history[entry:] for row in changes.puts}
 
-    def kinds(self) -> list[str]:
+    def event_kinds(self) -> list[str]:
         """Return the kinds of all events, oldest first."""
         return [event.kind for event in self.view.events_after(0)]
 

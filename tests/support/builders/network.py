@@ -21,7 +21,7 @@ def a_network(name: str = "shop_front", subnet: str = "", **fields: Any) -> Netw
     return NetworkSpec(name=name, pools=fields.pop("pools", pools), **fields)
 
 
-def joining(*networks: str, image: str = "v1", **fields: Any) -> TaskSpec:
+def a_spec_on(*networks: str, image: str = "v1", **fields: Any) -> TaskSpec:
     """Return a task spec that is attached to the given networks."""
     return a_spec(image, networks=tuple(NetworkAttachment(network=name) for name in networks), **fields)
 
@@ -29,7 +29,7 @@ def joining(*networks: str, image: str = "v1", **fields: Any) -> TaskSpec:
 def run_on(cluster: ToyCluster, network: NetworkSpec, replicas: int = 1, **fields: Any) -> None:
     """Deploy `shop_web` on one network of its stack."""
     wanted = settings(replicas, **{name: fields.pop(name) for name in ("endpoint_mode", "mode", "update") if name in fields})
-    cluster.deploy(("web", joining(network.name, **fields), wanted), objects={"networks": (network,)})
+    cluster.deploy(("web", a_spec_on(network.name, **fields), wanted), objects={"networks": (network,)})
 
 
 def status_of(view: View, name: str) -> NetworkStatus:

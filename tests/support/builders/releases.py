@@ -17,15 +17,15 @@ def after(name: str, condition: DependencyCondition = HEALTHY, replicas: int = 1
     return settings(replicas, depends_on=(Dependency(service=name, condition=condition),), **fields)
 
 
-def run_of(version: str, image: str = ENDING) -> TaskSpec:
+def a_job_spec(version: str, image: str = ENDING) -> TaskSpec:
     """Return the spec of a job that exits immediately. Each version gives a different spec."""
     spec = a_spec(image, restart=RestartPolicy(delay_ns=0, max_attempts=1))
     return msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, env=(f"VERSION={version}",)))
 
 
-def migrated(cluster: ToyCluster, version: str, image: str = ENDING, replicas: int = 2) -> Any:
+def deploy_with_migration(cluster: ToyCluster, version: str, image: str = ENDING, replicas: int = 2) -> Any:
     """Deploy a version of the `web` service that depends on a migration job."""
     return cluster.deploy(
-        ("migrate", run_of(version, image), JOB),
+        ("migrate", a_job_spec(version, image), JOB),
         ("web", a_spec(version), after("migrate", COMPLETED, replicas)),
     )

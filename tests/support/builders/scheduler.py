@@ -8,7 +8,7 @@ from typing import Any
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.time import Instant
 from stackd.engine.schedule import placement
-from stackd.engine.schedule.placement import Discount, Group, NodeInfo, Placements
+from stackd.engine.schedule.placement import NodeInfo, Placements, ReusableResources, TaskGroup
 from stackd.engine.schedule.spread import Candidate, candidate
 from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NodeStatus
@@ -20,7 +20,7 @@ from stackd.spec.stack import ContainerSpec, Placement, Port, Resources, Service
 NOW = Instant(0)
 
 
-class Listed:
+class NodeList:
     """A simple NodeProvider that ranks a fixed list of nodes eagerly."""
 
     def __init__(self, nodes: Sequence[NodeInfo]) -> None:
@@ -36,9 +36,9 @@ class Listed:
         return iter(sorted(map(candidate, self._by_id.values())))
 
 
-def place(group: Group, nodes: Sequence[NodeInfo], discounts: Mapping[TaskId, Discount]) -> Placements:
+def place(group: TaskGroup, nodes: Sequence[NodeInfo], discounts: Mapping[TaskId, ReusableResources]) -> Placements:
     """Place a task group on a list of nodes."""
-    return placement.place(group, Listed(nodes), discounts)
+    return placement.place(group, NodeList(nodes), discounts)
 
 
 def a_node(
@@ -96,7 +96,7 @@ def a_spec(
     )
 
 
-def a_group(tasks: int | Sequence[Task] = 1, spec: TaskSpec | None = None, service: str = "web") -> Group:
+def a_group(tasks: int | Sequence[Task] = 1, spec: TaskSpec | None = None, service: str = "web") -> TaskGroup:
     """Return a group of identical tasks of one service, in slots numbered from 1."""
     spec = spec or a_spec()
     members = [a_task(slot, service=service) for slot in range(1, tasks + 1)] if isinstance(tasks, int) else tasks
@@ -109,7 +109,7 @@ def a_group(tasks: int | Sequence[Task] = 1, spec: TaskSpec | None = None, servi
         created_at=NOW,
         updated_at=NOW,
     )
-    return Group(service=record, spec=spec, tasks=members)
+    return TaskGroup(service=record, spec=spec, tasks=members)
 
 
 def a_task(slot: int = 1, *, service: str = "web", node: str = "") -> Task:

@@ -26,7 +26,7 @@ from stackd.manager.control.why import WhyDesk
 from stackd.manager.core.watermark import Watermark
 from stackd.web.server import LOOPBACK, Site
 from stackd.web.sessions import Place, SignIn
-from tests.support.builders.engine import SOMEBODY, ToyCluster
+from tests.support.builders.engine import TEST_USER, ToyCluster
 from tests.support.fakes.control_server import local
 
 STAY = 3600.0
@@ -93,7 +93,7 @@ class Stage:
     async def scale(self, request: ScaleRequest, caller: Caller) -> ServiceView:
         if not self._role.allows(UserRole.DEPLOYER):
             raise StackdError("api.access.denied", "ann has the role viewer, and Scale needs deployer")
-        self.cluster.submit(ScaleService(name=request.name, replicas=request.replicas, principal=SOMEBODY, override=True))
+        self.cluster.submit(ScaleService(name=request.name, replicas=request.replicas, principal=TEST_USER, override=True))
         self._announce()
         return present.service_view(self.view, self.cluster.service(request.name))
 

@@ -18,7 +18,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import Duration, Instant, after
 from stackd.daemon.clock import SystemClock
-from stackd.engine.admit.inputs import Applied, FoundAuthority, RegisterNode
+from stackd.engine.admit.inputs import Applied, CreateAuthority, RegisterNode
 from stackd.engine.state.model import Node
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, NodeCertificate, NodeDescription, Principal, PrincipalKind, Role
@@ -146,7 +146,7 @@ class Hosts:
         writer = host.manager.writer
         await writer.wait_ready()
         authority = new_authority(self.key.sealer(Purpose.AUTHORITY), CLUSTER, SystemClock().now())
-        assert isinstance(await writer.submit(FoundAuthority(authority=authority, principal=SYSTEM)), Applied)
+        assert isinstance(await writer.submit(CreateAuthority(authority=authority, principal=SYSTEM)), Applied)
         host.certificate = host.manager.issuer.issue_node(host.key.request(), host.node_id, Role.MANAGER)
         node = Node(id=host.node_id, created_at=Instant(0), role=Role.MANAGER)
         registration = host.registration()

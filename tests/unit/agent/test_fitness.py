@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from stackd.agent.node_health import LASTING_SECONDS, RELAPSE_SECONDS, REST_FIRST_SECONDS, REST_MAX_SECONDS, Fitness
-from stackd.engine.state.values import NodeTrouble
+from stackd.engine.state.values import NodeCondition
 
-AWAY = NodeTrouble(reason="no answer from its engine", unattended=True)
+AWAY = NodeCondition(reason="no answer from its engine", unattended=True)
 
 
 class Host:
@@ -15,7 +15,7 @@ class Host:
         self.fitness = Fitness()
         self.now = 100.0
 
-    def passes(self, seconds: float, found: NodeTrouble | None = None) -> None:
+    def passes(self, seconds: float, found: NodeCondition | None = None) -> None:
         for _ in range(round(seconds)):
             self.now += 1
             self.fitness.look(found, self.now)

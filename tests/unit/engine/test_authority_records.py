@@ -9,11 +9,11 @@ import pytest
 
 from stackd.base.ids import NodeId
 from stackd.base.time import HOUR, Duration, Instant
-from stackd.engine.admit.authority import nodes_behind
+from stackd.engine.admit.authority import nodes_with_old_root
 from stackd.engine.admit.inputs import (
     Applied,
+    CreateAuthority,
     FinishRootRotation,
-    FoundAuthority,
     Input,
     RegisterNode,
     Rejected,
@@ -23,28 +23,30 @@ from stackd.engine.admit.inputs import (
     RotateToken,
     UpdateCluster,
 )
-from stackd.engine.state.model import Authority
+from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.values import NodeCertificate, NodeState, Role, RootRotation
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_description
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_description
 
-AUTHORITY = Authority(cluster="c1", root_pem=b"old", issuer="k1", sealed_key=b"s1", sealed_secrets=b"t1", created_at=Instant(0))
+AUTHORITY = CertificateAuthority(
+    cluster="c1", root_pem=b"old", issuer="k1", sealed_key=b"s1", sealed_secrets=b"t1", created_at=Instant(0)
+)
 ROTATION = RootRotation(root_pem=b"new", sealed_key=b"s2", crossed_pem=b"x", issuer="k2", started_at=Instant(0))
 
 
 def a_cluster(nodes: int = 2) -> ToyCluster:
     cluster = ToyCluster(nodes=nodes)
-    cluster.submit(FoundAuthority(authority=AUTHORITY, principal=SOMEBODY))
+    cluster.submit(CreateAuthority(authority=AUTHORITY, principal=TEST_USER))
     for number in range(1, nodes + 1):
-        cluster.submit(shows(number, "k1"))
+        cluster.submit(register_with_issuer(number, "k1"))
     return cluster
 
 
-def shows(number: int, issuer: str) -> RegisterNode:
+def register_with_issuer(number: int, issuer: str) -> RegisterNode:
     certificate = NodeCertificate(role=Role.WORKER, issuer=issuer, until=Instant(9))
     return RegisterNode(id=NodeId(f"node{number}"), description=a_description(number), certificate=certificate)
 
 
-def authority(cluster: ToyCluster) -> Authority:
+def authority(cluster: ToyCluster) -> CertificateAuthority:
     found = cluster.view.authority
     assert found is not None
     return found
@@ -52,7 +54,7 @@ def authority(cluster: ToyCluster) -> Authority:
 
 def begin(cluster: ToyCluster, **fields: Any) -> None:
     rotation = msgspec.structs.replace(ROTATION, **fields)
-    reply = cluster.submit(RotateRoot(rotation=rotation, version=authority(cluster).version, principal=SOMEBODY))
+    reply = cluster.submit(RotateRoot(rotation=rotation, version=authority(cluster).version, principal=TEST_USER))
     assert isinstance(reply, Applied)
 
 
@@ -64,7 +66,7 @@ def finish(cluster: ToyCluster) -> str:
 def test_creating_a_second_ca_keeps_the_first() -> None:
     cluster = a_cluster()
     other = msgspec.structs.replace(AUTHORITY, root_pem=b"another")
-    reply = cluster.submit(FoundAuthority(authority=other, principal=SOMEBODY))
+    reply = cluster.submit(CreateAuthority(authority=other, principal=TEST_USER))
     assert isinstance(reply, Applied)
     assert not reply.changed
     assert authority(cluster).root_pem == b"old"
@@ -73,8 +75,8 @@ def test_creating_a_second_ca_keeps_the_first() -> None:
 @pytest.mark.parametrize(
     "command",
     [
-        RotateToken(role=Role.WORKER, sealed_secrets=b"t2", version=0, principal=SOMEBODY),
-        RotateRoot(rotation=ROTATION, version=0, principal=SOMEBODY),
+        RotateToken(role=Role.WORKER, sealed_secrets=b"t2", version=0, principal=TEST_USER),
+        RotateRoot(rotation=ROTATION, version=0, principal=TEST_USER),
         FinishRootRotation(sealed_secrets=b"t2", version=0),
     ],
     ids=lambda command: type(command).__name__,
@@ -89,7 +91,7 @@ def test_ca_change_is_rejected_if_the_ca_is_stale_or_missing(command: Input) -> 
 def test_join_token_rotation_keeps_the_root_certificate() -> None:
     cluster = a_cluster()
     version = authority(cluster).version
-    cluster.submit(RotateToken(role=Role.WORKER, sealed_secrets=b"t2", version=version, principal=SOMEBODY))
+    cluster.submit(RotateToken(role=Role.WORKER, sealed_secrets=b"t2", version=version, principal=TEST_USER))
     assert authority(cluster).sealed_secrets == b"t2"
     assert authority(cluster).root_pem == b"old"
 
@@ -97,10 +99,10 @@ def test_join_token_rotation_keeps_the_root_certificate() -> None:
 def test_root_rotation_finishes_when_every_node_uses_the_new_root() -> None:
     cluster = a_cluster()
     begin(cluster)
-    cluster.submit(shows(1, "k2"))
-    assert nodes_behind(cluster.view) == ["node2"]
+    cluster.submit(register_with_issuer(1, "k2"))
+    assert nodes_with_old_root(cluster.view) == ["node2"]
     assert finish(cluster) == "cluster.root.rotating"
-    cluster.submit(shows(2, "k2"))
+    cluster.submit(register_with_issuer(2, "k2"))
     assert finish(cluster) == ""
     done = authority(cluster)
     assert (done.root_pem, done.issuer, done.sealed_key, done.sealed_secrets) == (b"new", "k2", b"s2", b"t2")
@@ -110,21 +112,21 @@ def test_root_rotation_finishes_when_every_node_uses_the_new_root() -> None:
 def test_down_node_blocks_root_rotation_until_it_is_removed() -> None:
     cluster = a_cluster()
     begin(cluster)
-    cluster.submit(shows(1, "k2"))
+    cluster.submit(register_with_issuer(1, "k2"))
     cluster.submit(ReportNode(id=NodeId("node2"), state=NodeState.DOWN))
     assert finish(cluster) == "cluster.root.rotating"
     cluster.alive.discard(NodeId("node2"))
-    cluster.submit(RemoveNode(id=NodeId("node2"), principal=SOMEBODY))
+    cluster.submit(RemoveNode(id=NodeId("node2"), principal=TEST_USER))
     assert finish(cluster) == ""
 
 
 def test_root_rotation_restarts_when_given_a_new_target() -> None:
     cluster = a_cluster(nodes=1)
     begin(cluster)
-    cluster.submit(shows(1, "k2"))
+    cluster.submit(register_with_issuer(1, "k2"))
     begin(cluster, issuer="k3", root_pem=b"newest")
     assert finish(cluster) == "cluster.root.rotating"
-    cluster.submit(shows(1, "k3"))
+    cluster.submit(register_with_issuer(1, "k3"))
     assert finish(cluster) == ""
     assert authority(cluster).root_pem == b"newest"
 
@@ -139,19 +141,19 @@ def test_finishing_root_rotation_without_one_in_progress_is_a_no_op() -> None:
 def test_registration_without_a_certificate_keeps_the_stored_certificate() -> None:
     cluster = a_cluster(nodes=1)
     cluster.submit(RegisterNode(id=NodeId("node1"), description=a_description(1)))
-    assert nodes_behind(cluster.view) == []
+    assert nodes_with_old_root(cluster.view) == []
 
 
 def test_cluster_update_validates_and_stores_the_certificate_lifetime() -> None:
     cluster = a_cluster()
-    cluster.submit(UpdateCluster(principal=SOMEBODY, history_limit=7, certificate_life_ns=Duration(2 * HOUR)))
+    cluster.submit(UpdateCluster(principal=TEST_USER, history_limit=7, certificate_life_ns=Duration(2 * HOUR)))
     assert authority(cluster).certificate_life_ns == 2 * HOUR
     assert cluster.view.cluster is not None
     assert cluster.view.cluster.history_limit == 7
-    again = cluster.submit(UpdateCluster(principal=SOMEBODY, certificate_life_ns=Duration(2 * HOUR)))
+    again = cluster.submit(UpdateCluster(principal=TEST_USER, certificate_life_ns=Duration(2 * HOUR)))
     assert isinstance(again, Applied)
     assert not again.changed
-    short = cluster.submit(UpdateCluster(principal=SOMEBODY, certificate_life_ns=Duration(1)))
+    short = cluster.submit(UpdateCluster(principal=TEST_USER, certificate_life_ns=Duration(1)))
     assert isinstance(short, Rejected)
     assert short.code == "cluster.setting"
 

@@ -6,11 +6,11 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import (
     MoveVolumes,
-    NoteRestored,
     RaiseLevel,
+    RecordRestore,
     Rejected,
     ReportBackup,
-    RestartUsers,
+    RestartVolumeUsers,
     UpdateCluster,
     UpdateNode,
 )
@@ -25,8 +25,8 @@ def a_database(image: str = "v1", condition: RestartCondition = RestartCondition
     return TaskSpec(container=ContainerSpec(image=image, mounts=mounts), restart=RestartPolicy(condition=condition))
 
 
-def make_way(cluster: ToyCluster, node_id: str) -> object:
-    return cluster.submit(RestartUsers(name="shop_data", node=node_id, reason="its volume is restored", principal=SYSTEM))
+def restart_users(cluster: ToyCluster, node_id: str) -> object:
+    return cluster.submit(RestartVolumeUsers(name="shop_data", node=node_id, reason="its volume is restored", principal=SYSTEM))
 
 
 def test_restarting_volume_users_replaces_tasks_regardless_of_restart_policy() -> None:
@@ -35,7 +35,7 @@ def test_restarting_volume_users_replaces_tasks_regardless_of_restart_policy() -
         cluster.run(a_database(condition=condition), settings(1))
         cluster.settle()
         (before,) = cluster.running()
-        make_way(cluster, before.node_id)
+        restart_users(cluster, before.node_id)
         cluster.settle()
         (now,) = cluster.running()
         assert (now.node_id, now.why_made) == (before.node_id, "its volume is restored")
@@ -84,7 +84,7 @@ def test_restore_records_the_restored_volume_and_the_previous_data() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     backup = VolumeBackup(target="nas", at=Instant(5), snapshot="5f3a")
-    cluster.submit(NoteRestored(name="data", node="node1", backup=backup, kept="data.before-5f3a", principal=SYSTEM))
+    cluster.submit(RecordRestore(name="data", node="node1", backup=backup, kept="data.before-5f3a", principal=SYSTEM))
     found = {copy.name: copy.backup for copy in cluster.view.volumes.values()}
     assert found == {"data": backup, "data.before-5f3a": None}
 
@@ -95,7 +95,7 @@ def test_restarting_volume_users_is_rejected_during_an_update() -> None:
     cluster.settle()
     (before,) = cluster.running()
     cluster.run(a_database("v2"), settings(1, update=QUICK))
-    reply = make_way(cluster, before.node_id)
+    reply = restart_users(cluster, before.node_id)
     assert isinstance(reply, Rejected)
     assert reply.code == "volume.rollout"
 
@@ -142,5 +142,5 @@ def test_task_pinned_to_a_down_node_suggests_restoring_the_backup() -> None:
     cluster.submit(ReportBackup(name=copy.name, node=copy.node_id, backup=made, principal=SYSTEM))
     cluster.crash(int(copy.node_id.removeprefix("node")))
     cluster.rounds(50, SECOND)
-    said = [cluster.view.status_of(task.id).error for task in cluster.live()]
-    assert any("restore its backup: `stackd volume restore shop_data --to NODE`, or start without" in text for text in said)
+    errors = [cluster.view.status_of(task.id).error for task in cluster.live()]
+    assert any("restore its backup: `stackd volume restore shop_data --to NODE`, or start without" in text for text in errors)

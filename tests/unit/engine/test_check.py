@@ -119,5 +119,5 @@ def test_checker_does_not_count_evictions_from_a_shrunken_node_against_paralleli
     cluster.run(a_spec("v2"), wanted)
     cluster.describe_node(1, resources=Resources(nano_cpus=10**9))
     cluster.drain(1, Availability.ACTIVE)
-    told = [task for task in cluster.running() if task.desired is TaskState.SHUTDOWN]
-    assert len(told) == 2
+    stopping = [task for task in cluster.running() if task.desired is TaskState.SHUTDOWN]
+    assert len(stopping) == 2

@@ -23,7 +23,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import Node
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, ManagerStatus, NodeState, Role, UserRole
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, on, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
 
 NEW = Node(id=NodeId("new"), created_at=Instant(0), role=Role.WORKER)
 NODE1, NODE2 = NodeId("node1"), NodeId("node2")
@@ -33,7 +33,7 @@ def a_cluster(*managers: NodeId, nodes: int = 2) -> ToyCluster:
     """Return a cluster in which the given nodes are managers."""
     cluster = ToyCluster(nodes=nodes)
     for node in managers:
-        cluster.submit(UpdateNode(id=node, role=Role.MANAGER, principal=SOMEBODY))
+        cluster.submit(UpdateNode(id=node, role=Role.MANAGER, principal=TEST_USER))
     cluster.submit(members(*managers))
     return cluster
 
@@ -66,34 +66,34 @@ def test_repeated_join_is_a_no_op_and_keeps_the_role() -> None:
 
 def test_node_label_changes_are_stored_and_evict_tasks_that_no_longer_match() -> None:
     cluster = ToyCluster()
-    cluster.submit(UpdateNode(id=NODE1, labels=(("disk", "ssd"), ("zone", "a")), principal=SOMEBODY))
+    cluster.submit(UpdateNode(id=NODE1, labels=(("disk", "ssd"), ("zone", "a")), principal=TEST_USER))
     cluster.run(a_spec(placement=on("node.labels.disk == ssd")), settings(1))
     cluster.settle()
-    cluster.submit(UpdateNode(id=NODE1, labels=(("zone", "b"),), labels_removed=("disk",), principal=SOMEBODY))
+    cluster.submit(UpdateNode(id=NODE1, labels=(("zone", "b"),), labels_removed=("disk",), principal=TEST_USER))
     assert cluster.view.nodes.get(NODE1).labels == (("zone", "b"),)  # type: ignore[union-attr]
     cluster.rounds(5)
     assert cluster.running() == []
 
 
 def test_node_label_with_an_empty_name_is_rejected() -> None:
-    assert refused(ToyCluster(), UpdateNode(id=NODE1, labels=(("", "x"),), principal=SOMEBODY)) == "node.label.bad"
+    assert refused(ToyCluster(), UpdateNode(id=NODE1, labels=(("", "x"),), principal=TEST_USER)) == "node.label.bad"
 
 
 def test_last_manager_cannot_be_demoted_or_leave() -> None:
     cluster = a_cluster(NODE1)
-    assert refused(cluster, UpdateNode(id=NODE1, role=Role.WORKER, principal=SOMEBODY)) == "node.demote.last"
-    assert refused(cluster, LeaveCluster(id=NODE1, principal=SOMEBODY)) == "node.demote.last"
+    assert refused(cluster, UpdateNode(id=NODE1, role=Role.WORKER, principal=TEST_USER)) == "node.demote.last"
+    assert refused(cluster, LeaveCluster(id=NODE1, principal=TEST_USER)) == "node.demote.last"
 
 
 def test_leaving_manager_is_deleted_only_after_it_has_left_raft() -> None:
     cluster = a_cluster(NODE1, NODE2)
-    cluster.submit(LeaveCluster(id=NODE2, principal=SOMEBODY))
+    cluster.submit(LeaveCluster(id=NODE2, principal=TEST_USER))
     leaving = cluster.view.nodes.get(NODE2)
     assert leaving is not None
     assert leaving.leaving
     assert leaving.role is Role.WORKER
     assert leaving.availability is Availability.DRAIN
-    assert refused(cluster, UpdateNode(id=NODE2, role=Role.MANAGER, principal=SOMEBODY)) == "node.leaving"
+    assert refused(cluster, UpdateNode(id=NODE2, role=Role.MANAGER, principal=TEST_USER)) == "node.leaving"
     assert refused(cluster, AdmitNode(node=Node(id=NODE2, created_at=Instant(0)))) == "node.leaving"
     cluster.submit(members(NODE1))
     assert NODE2 not in cluster.view.nodes
@@ -105,7 +105,7 @@ def test_tasks_of_a_node_that_left_are_orphaned_and_rescheduled() -> None:
     cluster.run(a_spec(), settings(2))
     cluster.settle()
     cluster.alive.discard(NODE2)
-    cluster.submit(LeaveCluster(id=NODE2, principal=SOMEBODY))
+    cluster.submit(LeaveCluster(id=NODE2, principal=TEST_USER))
     states = [cluster.view.status_of(task.id).state for task in cluster.view.tasks.values() if task.node_id == NODE2]
     assert states == [TaskState.ORPHANED]
     cluster.settle()
@@ -114,18 +114,18 @@ def test_tasks_of_a_node_that_left_are_orphaned_and_rescheduled() -> None:
 
 def test_demoted_node_cannot_be_removed_while_it_is_a_raft_member() -> None:
     cluster = a_cluster(NODE1, NODE2)
-    cluster.submit(UpdateNode(id=NODE2, role=Role.WORKER, principal=SOMEBODY))
-    assert refused(cluster, RemoveNode(id=NODE2, principal=SOMEBODY, force=True)) == "node.remove.manager"
+    cluster.submit(UpdateNode(id=NODE2, role=Role.WORKER, principal=TEST_USER))
+    assert refused(cluster, RemoveNode(id=NODE2, principal=TEST_USER, force=True)) == "node.remove.manager"
     cluster.submit(members(NODE1))
-    assert isinstance(cluster.submit(RemoveNode(id=NODE2, principal=SOMEBODY, force=True)), Applied)
+    assert isinstance(cluster.submit(RemoveNode(id=NODE2, principal=TEST_USER, force=True)), Applied)
 
 
 def test_former_manager_of_a_restored_cluster_can_be_removed_once_down() -> None:
     cluster = a_cluster(NODE1, NODE2)
     cluster.submit(members(NODE1))
-    assert refused(cluster, RemoveNode(id=NODE2, principal=SOMEBODY, force=True)) == "node.remove.manager"
+    assert refused(cluster, RemoveNode(id=NODE2, principal=TEST_USER, force=True)) == "node.remove.manager"
     cluster.submit(ReportNode(id=NODE2, state=NodeState.DOWN, message="no word from it"))
-    assert isinstance(cluster.submit(RemoveNode(id=NODE2, principal=SOMEBODY)), Applied)
+    assert isinstance(cluster.submit(RemoveNode(id=NODE2, principal=TEST_USER)), Applied)
 
 
 def test_manager_membership_and_reachability_emit_events_but_leader_changes_do_not() -> None:
@@ -158,17 +158,17 @@ def test_manager_status_survives_a_new_agent_session() -> None:
 
 def test_users_can_be_added_updated_and_removed() -> None:
     cluster = ToyCluster()
-    cluster.submit(PutUser(name="ann", role=UserRole.VIEWER, principal=SOMEBODY))
-    cluster.submit(PutUser(name="ann", role=UserRole.ADMIN, principal=SOMEBODY))
+    cluster.submit(PutUser(name="ann", role=UserRole.VIEWER, principal=TEST_USER))
+    cluster.submit(PutUser(name="ann", role=UserRole.ADMIN, principal=TEST_USER))
     assert [(user.name, user.role) for user in cluster.view.users.values()] == [("ann", UserRole.ADMIN)]
-    cluster.submit(RemoveUser(name="ann", principal=SOMEBODY))
+    cluster.submit(RemoveUser(name="ann", principal=TEST_USER))
     assert len(cluster.view.users) == 0
-    assert refused(cluster, RemoveUser(name="ann", principal=SOMEBODY)) == "cluster.user.unknown"
+    assert refused(cluster, RemoveUser(name="ann", principal=TEST_USER)) == "cluster.user.unknown"
 
 
 @pytest.mark.parametrize("name", ["", "a b", "-x", "x" * 65, "a\n"])
 def test_invalid_user_name_is_rejected(name: str) -> None:
-    assert refused(ToyCluster(), PutUser(name=name, role=UserRole.VIEWER, principal=SOMEBODY)) == "cluster.user.name"
+    assert refused(ToyCluster(), PutUser(name=name, role=UserRole.VIEWER, principal=TEST_USER)) == "cluster.user.name"
 
 
 def test_each_user_role_includes_the_lower_roles() -> None:
@@ -185,11 +185,11 @@ def test_each_user_role_includes_the_lower_roles() -> None:
 
 def test_command_events_record_the_principal() -> None:
     cluster = a_cluster(NODE1)
-    cluster.submit(UpdateNode(id=NODE2, availability=Availability.PAUSE, principal=SOMEBODY))
+    cluster.submit(UpdateNode(id=NODE2, availability=Availability.PAUSE, principal=TEST_USER))
     event = cluster.view.events_after(0)[-1]
-    assert (event.kind, event.principal) == ("node.availability", SOMEBODY)
+    assert (event.kind, event.principal) == ("node.availability", TEST_USER)
 
 
 def test_setting_the_certificate_lifetime_requires_a_ca() -> None:
-    command = UpdateCluster(principal=SOMEBODY, certificate_life_ns=Duration(2 * HOUR))
+    command = UpdateCluster(principal=TEST_USER, certificate_life_ns=Duration(2 * HOUR))
     assert refused(ToyCluster(), command) == "cluster.authority.missing"

@@ -12,13 +12,13 @@ from stackd.engine.admit.inputs import FullPass, ReportTasks, ScaleService
 from stackd.engine.allocate import allocate
 from stackd.engine.schedule import assign
 from stackd.engine.slots import advance, dependencies, global_service, jobs, reap, replicated
-from stackd.engine.slots.tasks import Slots
+from stackd.engine.slots.tasks import SlotSet
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import TABLE_OF
 from stackd.spec.stack import Dependency, Port, PublishMode, ServiceMode, ServiceSettings
-from tests.support.builders.engine import ENDING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import ENDING, TEST_USER, ToyCluster, a_spec, settings
 
 BAD_SERVICE = "shop_bad"
 
@@ -49,13 +49,13 @@ STAGES = [
 ]
 
 
-def planted(monkeypatch: pytest.MonkeyPatch, module: Any, name: str) -> None:
+def inject_fault(monkeypatch: pytest.MonkeyPatch, module: Any, name: str) -> None:
     """Patch a function to raise when its arguments include the service `shop_bad` or its ID."""
     original = getattr(module, name)
 
     def failing(*arguments: Any, **others: Any) -> Any:
         view = arguments[0]
-        named = [view.service] if isinstance(view, Slots) else arguments[1:]
+        named = [view.service] if isinstance(view, SlotSet) else arguments[1:]
         for one in named:
             service = one if isinstance(one, Service) else view.services.get(one) if isinstance(one, str) else None
             if service is not None and service.name == BAD_SERVICE:
@@ -76,16 +76,16 @@ def test_error_in_any_stage_freezes_only_the_affected_service(
     mode: str, module: Any, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = ToyCluster(nodes=2, checked=False)
-    planted(monkeypatch, module, name)
+    inject_fault(monkeypatch, module, name)
     deploy(cluster, MODES[mode])
     cluster.until(lambda: cluster.health("shop_web").converged)
     assert cluster.service(BAD_SERVICE).frozen == "RuntimeError: planted"
     assert cluster.health(BAD_SERVICE).health == "failed"
     for _ in range(3):
         cluster.new_leader()
-    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=TEST_USER))
     cluster.until(lambda: cluster.health("shop_web").converged)
-    assert cluster.kinds().count("service.frozen") == 1
+    assert cluster.event_kinds().count("service.frozen") == 1
     monkeypatch.undo()
     cluster.new_leader()
     cluster.settle()
@@ -112,8 +112,8 @@ def test_stage_that_fails_entirely_is_skipped_and_emits_one_event(
         patched.setattr(module, name, failing)
         deploy(cluster, settings(1))
         cluster.rounds(5)
-    told = [event for event in cluster.view.events_after(0) if event.kind == "engine.fault"]
-    assert [(event.subject, event.message) for event in told] == [(stage, "RuntimeError: planted")]
+    faults = [event for event in cluster.view.events_after(0) if event.kind == "engine.fault"]
+    assert [(event.subject, event.message) for event in faults] == [(stage, "RuntimeError: planted")]
     cluster.new_leader()
     cluster.settle()
 
@@ -146,5 +146,5 @@ def test_inconsistent_rollout_record_does_not_block_other_services() -> None:
     cluster.store._tables.write(TABLE_OF[type(odd)], odd.key, odd)
     cluster.submit(FullPass())
     cluster.new_leader()
-    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=TEST_USER))
     cluster.until(lambda: len(cluster.running("shop_web")) == 3)

@@ -20,7 +20,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import TABLE_OF
 from stackd.engine.step import Decision, step
 from stackd.spec.stack import Dependency, DependencyCondition, RestartPolicy, ServiceMode
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network, run_on
 
 
@@ -42,7 +42,7 @@ class Lookups:
 
         def create_counted(tables: Tables) -> None:
             create(tables)
-            tables.hold({name: CountedRows() for name in TABLE_OF.values()})
+            tables.set_tables({name: CountedRows() for name in TABLE_OF.values()})
 
         patch.setattr(Tables, "__init__", create_counted)
 
@@ -62,7 +62,7 @@ def a_running_cluster(nodes: int, *services: tuple[str, int]) -> ToyCluster:
     cluster = ToyCluster(nodes=nodes, checked=False)
     cluster.deploy(*((name, a_spec(name), settings(replicas)) for name, replicas in services))
     report_all(cluster, TaskState.RUNNING)
-    cluster.store.view.settle()  # flush the indexes now, so that the measured step does not pay for it
+    cluster.store.view.flush_indexes()  # flush the indexes now, so that the measured step does not pay for it
     return cluster
 
 
@@ -115,7 +115,7 @@ def test_cost_of_a_status_report_is_independent_of_the_size_of_a_dependency(
     for replicas in (12, 400):
         cluster = ToyCluster(nodes=10, checked=False)
         cluster.deploy(("db", a_spec(), settings(replicas)), ("web", a_spec(), waits))
-        cluster.store.view.settle()  # flush the indexes now, so that the measured step does not pay for it
+        cluster.store.view.flush_indexes()  # flush the indexes now, so that the measured step does not pay for it
         task = cluster.live("shop_db")[0]
         report = TaskStatus(id=task.id, state=TaskState.PREPARING, at=cluster.now)
         costs.append(lookups.of(partial(cluster.submit, ReportTasks(node_id=task.node_id, statuses=(report,)))))
@@ -136,7 +136,7 @@ def a_running_job(runs: int, concurrent: int = 0) -> ToyCluster:
     cluster = ToyCluster(nodes=10, checked=False)
     cluster.deploy(("web", a_spec(), settings(runs, mode=ServiceMode.REPLICATED_JOB, max_concurrent=concurrent)))
     report_all(cluster, TaskState.RUNNING)
-    cluster.store.view.settle()  # flush the indexes now, so that the measured step does not pay for it
+    cluster.store.view.flush_indexes()  # flush the indexes now, so that the measured step does not pay for it
     return cluster
 
 
@@ -209,7 +209,7 @@ def test_each_log_entry_of_a_large_scale_up_has_the_same_cost(lookups: Lookups, 
     monkeypatch.setattr(draft_module, "CHANGES_MAX", 200)
     cluster = ToyCluster(nodes=10, checked=False)
     cluster.deploy(("web", a_spec(), settings(0)))
-    grow = ScaleService(name="shop_web", replicas=900, principal=SOMEBODY)
+    grow = ScaleService(name="shop_web", replicas=900, principal=TEST_USER)
     costs = list(continuing(cluster, step(cluster.view, [grow], cluster.now, cluster.entropy), lookups))
     assert len(costs) >= 9
     assert max(costs[:-1]) <= 1.2 * min(costs[:-1])
@@ -228,9 +228,9 @@ def test_changes_during_a_multi_entry_scale_up_are_not_missed(monkeypatch: pytes
     monkeypatch.setattr(draft_module, "CHANGES_MAX", 20)
     cluster = ToyCluster(nodes=3, checked=False)  # the steps are not idempotent until the scale-up is complete
     cluster.deploy(("web", a_spec(restart=RestartPolicy(delay_ns=0)), settings(1)))
-    grow = ScaleService(name="shop_web", replicas=30, principal=SOMEBODY)
+    grow = ScaleService(name="shop_web", replicas=30, principal=TEST_USER)
     decision = step(cluster.view, [grow], cluster.now, cluster.entropy)
-    shrink = ScaleService(name="shop_web", replicas=12, principal=SOMEBODY)
+    shrink = ScaleService(name="shop_web", replicas=12, principal=TEST_USER)
     assert decision.transaction is not None
     assert decision.rest is not None
     cluster.store.apply(cluster.store.index + 1, encode(decision.transaction))

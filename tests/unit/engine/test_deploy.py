@@ -40,7 +40,7 @@ from stackd.spec.stack import (
     TaskSpec,
     UpdateConfig,
 )
-from tests.support.builders.engine import BAD, CRASHING, SOMEBODY, ToyCluster, a_spec, once, settings
+from tests.support.builders.engine import BAD, CRASHING, TEST_USER, ToyCluster, a_spec, once, settings
 
 SOURCE = Principal(kind=PrincipalKind.SOURCE, name="infra")
 WEB = ("web", a_spec("v1"), settings(2))
@@ -169,7 +169,7 @@ def test_deploy_to_a_stack_of_another_owner_requires_adopt() -> None:
 def test_revision_with_duplicate_stack_names_is_rejected() -> None:
     cluster = ToyCluster()
     stack = StackManifest(name="shop", owner=Owner(), services=())
-    reply = cluster.submit(DeployRevision(label="x", source="", stacks=(stack, stack), principal=SOMEBODY))
+    reply = cluster.submit(DeployRevision(label="x", source="", stacks=(stack, stack), principal=TEST_USER))
     rejected(reply, "deploy.stack.duplicate")
 
 
@@ -234,16 +234,16 @@ def test_manual_changes_to_a_source_owned_stack_require_override(override: bool)
     cluster.deploy(WEB, source="infra", principal=SOURCE)
     cluster.settle()
     # needs no override, because the service still matches the source
-    cluster.submit(ForceUpdate(name="shop_web", principal=SOMEBODY))
+    cluster.submit(ForceUpdate(name="shop_web", principal=TEST_USER))
     cluster.settle()
     commands = [
-        ScaleService(name="shop_web", replicas=5, principal=SOMEBODY, override=override),
-        RollbackService(name="shop_web", principal=SOMEBODY, override=override),
+        ScaleService(name="shop_web", replicas=5, principal=TEST_USER, override=override),
+        RollbackService(name="shop_web", principal=TEST_USER, override=override),
         SetSpec(
             name="shop_web",
             spec=cluster.service().spec,
             settings=settings(7),
-            principal=SOMEBODY,
+            principal=TEST_USER,
             override=override,
         ),
     ]
@@ -255,8 +255,8 @@ def test_manual_changes_to_a_source_owned_stack_require_override(override: bool)
         else:
             assert "shop.yaml" in rejected(reply, "deploy.owned").hint
     for command in (
-        RemoveService(name="shop_web", principal=SOMEBODY, override=override),
-        RemoveStack(name="shop", principal=SOMEBODY, override=override),
+        RemoveService(name="shop_web", principal=TEST_USER, override=override),
+        RemoveStack(name="shop", principal=TEST_USER, override=override),
     ):
         assert isinstance(cluster.submit(command), Applied if override else Rejected)
 
@@ -265,7 +265,7 @@ def test_the_next_sync_undoes_an_override() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE, label="c1")
     cluster.settle()
-    cluster.submit(ScaleService(name="shop_web", replicas=5, principal=SOMEBODY, override=True))
+    cluster.submit(ScaleService(name="shop_web", replicas=5, principal=TEST_USER, override=True))
     cluster.deploy(WEB, source="infra", principal=SOURCE, label="c1")
     assert (cluster.service().settings.replicas, cluster.service().override) == (2, False)
 
@@ -273,7 +273,7 @@ def test_the_next_sync_undoes_an_override() -> None:
 def test_override_flag_is_cleared_when_the_source_matches_the_manual_change() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE, label="c1")
-    cluster.submit(ScaleService(name="shop_web", replicas=5, principal=SOMEBODY, override=True))
+    cluster.submit(ScaleService(name="shop_web", replicas=5, principal=TEST_USER, override=True))
     assert cluster.service().override
     cluster.deploy(("web", a_spec("v1"), settings(5)), source="infra", principal=SOURCE, label="c2")
     assert (cluster.service().settings.replicas, cluster.service().override) == (5, False)
@@ -297,7 +297,7 @@ def test_a_forced_update_is_not_undone_by_the_next_sync() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB, source="infra", principal=SOURCE, label="c1")
     cluster.settle()
-    cluster.submit(ForceUpdate(name="shop_web", principal=SOMEBODY))
+    cluster.submit(ForceUpdate(name="shop_web", principal=TEST_USER))
     cluster.settle()
     before = cluster.entries
     cluster.deploy(WEB, source="infra", principal=SOURCE, label="c1")
@@ -308,8 +308,8 @@ def test_command_with_a_stale_service_version_is_rejected() -> None:
     cluster = ToyCluster()
     cluster.deploy(WEB)
     version = cluster.service().version
-    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY, version=version))
-    reply = cluster.submit(ScaleService(name="shop_web", replicas=4, principal=SOMEBODY, version=version))
+    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=TEST_USER, version=version))
+    reply = cluster.submit(ScaleService(name="shop_web", replicas=4, principal=TEST_USER, version=version))
     rejected(reply, "service.stale")
     assert cluster.service().settings.replicas == 3
 
@@ -324,15 +324,15 @@ def test_status_reports_do_not_change_the_service_version() -> None:
 
 def test_invalid_service_and_stack_commands_are_rejected() -> None:
     cluster = ToyCluster()
-    rejected(cluster.submit(ScaleService(name="x", replicas=1, principal=SOMEBODY)), "service.unknown")
-    rejected(cluster.submit(RemoveStack(name="x", principal=SOMEBODY)), "stack.unknown")
+    rejected(cluster.submit(ScaleService(name="x", replicas=1, principal=TEST_USER)), "service.unknown")
+    rejected(cluster.submit(RemoveStack(name="x", principal=TEST_USER)), "stack.unknown")
     cluster.deploy(WEB, ("agent", a_spec("v1"), settings(mode=ServiceMode.GLOBAL)))
-    rejected(cluster.submit(ScaleService(name="shop_agent", replicas=1, principal=SOMEBODY)), "service.scale.global")
+    rejected(cluster.submit(ScaleService(name="shop_agent", replicas=1, principal=TEST_USER)), "service.scale.global")
     for replicas in (-1, REPLICAS_MAX + 1):
-        scaling = ScaleService(name="shop_web", replicas=replicas, principal=SOMEBODY)
+        scaling = ScaleService(name="shop_web", replicas=replicas, principal=TEST_USER)
         rejected(cluster.submit(scaling), "service.scale.range")
-    rejected(cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY)), "service.rollback.none")
-    wrong = SetSpec(name="shop_agent", spec=cluster.service("shop_agent").spec, settings=settings(1), principal=SOMEBODY)
+    rejected(cluster.submit(RollbackService(name="shop_web", principal=TEST_USER)), "service.rollback.none")
+    wrong = SetSpec(name="shop_agent", spec=cluster.service("shop_agent").spec, settings=settings(1), principal=TEST_USER)
     rejected(cluster.submit(wrong), "service.mode")
 
 
@@ -360,7 +360,7 @@ def test_newer_revision_supersedes_a_rolling_one() -> None:
 def test_revision_is_superseded_if_its_services_are_removed_before_running() -> None:
     cluster = ToyCluster(nodes=0)
     cluster.deploy(WEB, DB, label="a")
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.settle()
     ended = revision(cluster, "a")
     assert (ended.state, ended.message) == (RevisionState.SUPERSEDED, "all services of the revision were removed")
@@ -380,11 +380,11 @@ def test_stack_without_services_is_hidden_but_can_still_be_removed() -> None:
     cluster.deploy(WEB, DB)
     cluster.deploy(WEB, stack="theirs", source="infra", principal=SOURCE)
     for name in ("shop_web", "theirs_web"):
-        cluster.submit(RemoveService(name=name, principal=SOMEBODY, override=True))
-    cluster.submit(RemoveService(name="shop_db", principal=SOMEBODY))
+        cluster.submit(RemoveService(name=name, principal=TEST_USER, override=True))
+    cluster.submit(RemoveService(name="shop_db", principal=TEST_USER))
     cluster.until(lambda: not len(cluster.view.services))
     assert [stack.name for stack in shown_stacks(cluster.view)] == ["theirs"]
-    assert isinstance(cluster.submit(RemoveStack(name="shop", principal=SOMEBODY)), Applied)
+    assert isinstance(cluster.submit(RemoveStack(name="shop", principal=TEST_USER)), Applied)
 
 
 def test_manual_deployments_of_different_stacks_do_not_supersede_each_other() -> None:
@@ -426,10 +426,10 @@ def test_revision_stays_rolling_during_a_rollback_with_a_failed_slot() -> None:
     cluster.settle()
     cluster.broken.add("v1")
     cluster.deploy(("web", a_spec(CRASHING, restart=once()), rolling), label="c2")
-    cluster.until(lambda: "rollout.rollback_started" in cluster.kinds())
+    cluster.until(lambda: "rollout.rollback_started" in cluster.event_kinds())
     cluster.until(lambda: cluster.health().health == "failed")
     assert revision(cluster, "c2").state is RevisionState.ROLLING
-    cluster.until(lambda: "rollout.rollback_completed" in cluster.kinds())
+    cluster.until(lambda: "rollout.rollback_completed" in cluster.event_kinds())
     assert revision(cluster, "c2").state is RevisionState.ROLLED_BACK
 
 
@@ -452,7 +452,7 @@ def test_rolled_back_revision_is_not_retried_by_its_source() -> None:
     assert isinstance(again, Applied)
     assert not again.changed
     assert cluster.entries <= before + 1  # at most the staged content
-    by_hand = cluster.deploy(bad, label="c2", source="infra", principal=SOMEBODY)
+    by_hand = cluster.deploy(bad, label="c2", source="infra", principal=TEST_USER)
     assert isinstance(by_hand, Applied)
     assert by_hand.changed
 
@@ -477,7 +477,7 @@ def test_unreferenced_specs_and_blobs_are_garbage_collected(monkeypatch: pytest.
         cluster.deploy(("web", a_spec(image), settings(1)))
         cluster.settle()
     assert ref.digest in cluster.view.blobs  # a task in the history still references it
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.until(lambda: len(cluster.view.services) == 0)
     cluster.now = type(cluster.now)(cluster.now + 11 * MINUTE)
     cluster.new_leader()
@@ -490,7 +490,7 @@ def test_recently_staged_content_of_a_removed_stack_is_collected_after_its_ttl(m
     cluster = ToyCluster()
     cluster.run()
     cluster.settle()
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.until(lambda: not cluster.view.services)
     assert len(cluster.view.specs) == 1
     cluster.rounds(12, after_ns=MINUTE)
@@ -508,7 +508,7 @@ def test_previous_spec_is_kept_for_rollback_regardless_of_age(monkeypatch: pytes
         cluster.report(cluster.running()[0], TaskState.FAILED, error="killed")
         cluster.settle()
     cluster.deploy(("web", a_spec("gone"), settings()), stack="other")
-    cluster.submit(RemoveStack(name="other", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="other", principal=TEST_USER))
     cluster.rounds(20, after_ns=MINUTE)
     kept = {row.spec.container.image for row in cluster.view.specs.values()}
     assert kept == {"v2", "v3"}
@@ -551,7 +551,7 @@ def test_deploy_and_task_restart_emit_one_event_each() -> None:
     cluster.settle()
     cluster.report(cluster.running()[0], TaskState.FAILED, error="killed")
     cluster.settle()
-    kinds = cluster.kinds()
+    kinds = cluster.event_kinds()
     for kind in ("stack.created", "service.created", "revision.converged", "task.failed", "task.restarted"):
         assert kinds.count(kind) == 1, kind
     event = next(event for event in cluster.view.events_after(0) if event.kind == "task.failed")
@@ -600,7 +600,7 @@ def test_revision_is_superseded_if_its_service_is_changed_manually_before_runnin
     cluster.deploy(("web", a_spec("v2"), settings(2)), label="c2", source="infra", principal=SOURCE)
     version = a_spec("v3")
     stage = StageContent(specs=(SpecRow(digest=spec_digest(version), spec=version),))
-    by_hand = SetSpec(name="shop_web", spec=spec_digest(version), settings=settings(2), principal=SOMEBODY, override=True)
+    by_hand = SetSpec(name="shop_web", spec=spec_digest(version), settings=settings(2), principal=TEST_USER, override=True)
     assert isinstance(cluster.submit(stage, by_hand), Applied)
     cluster.settle()
     ended = revision(cluster, "c2")

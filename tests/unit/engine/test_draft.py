@@ -63,13 +63,13 @@ def test_indexes_and_ledger_show_draft_changes_until_the_draft_ends() -> None:
         draft.delete(Task, second.id)
         assert {task.id for task in draft.tasks_of_service(service.id)} == {first.id, "fresh"}
         assert [task.id for task in draft.tasks_of_node(NodeId("node9"))] == [first.id]
-        assert draft.ledger.members_of(service.id) == {"node9": 1}
+        assert draft.ledger.live_tasks_by_node(service.id) == {"node9": 1}
         assert len(draft.tasks) == len(list(draft.tasks.values())) == 2
         assert second.id not in draft.tasks
         assert draft.former(Task, second.id) == second
         assert draft.former(Task, "fresh") is None
     assert {task.id for task in cluster.view.tasks_of_service(service.id)} == {first.id, second.id}
-    assert cluster.view.ledger.members_of(service.id) == {"node1": 2}
+    assert cluster.view.ledger.live_tasks_by_node(service.id) == {"node1": 2}
     assert sorted(b"".join(cluster.store.freeze().chunks())) == sorted(before)
 
 

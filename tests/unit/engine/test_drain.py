@@ -13,7 +13,7 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Port, PublishMode, Resources, RestartPolicy, TaskSpec, UpdateConfig
-from tests.support.builders.engine import BAD, SOMEBODY, ToyCluster, a_spec, on, once, settings
+from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, on, once, settings
 
 
 def a_cluster(replicas: int = 2, nodes: int = 2, spec: TaskSpec | None = None, **fields: Any) -> ToyCluster:
@@ -122,11 +122,11 @@ def test_draining_the_node_of_the_replacement_too_causes_no_downtime() -> None:
     cluster = a_cluster(1, 3)
     (old,) = cluster.running()
     cluster.drain(int(old.node_id[-1]))
-    mover = cluster.live()[-1]
-    cluster.drain(int(mover.node_id[-1]))
+    replacement = cluster.live()[-1]
+    cluster.drain(int(replacement.node_id[-1]))
     lowest = lowest_while(cluster, 12)
     assert lowest == 1
-    assert {task.node_id for task in cluster.running()}.isdisjoint({old.node_id, mover.node_id})
+    assert {task.node_id for task in cluster.running()}.isdisjoint({old.node_id, replacement.node_id})
 
 
 def test_update_during_a_drain_moves_tasks_with_the_new_spec() -> None:
@@ -193,7 +193,7 @@ def test_fence_survives_a_leader_change_and_node_removal() -> None:
     cluster = a_cluster(1, 2, a_spec(fence=True))
     (old,) = cluster.running()
     cluster.alive.discard(old.node_id)
-    cluster.submit(RemoveNode(id=old.node_id, principal=SOMEBODY, force=True))
+    cluster.submit(RemoveNode(id=old.node_id, principal=TEST_USER, force=True))
     at = cluster.now
     cluster.new_leader()
     cluster.until(lambda: bool([task for task in cluster.running() if task.id != old.id]), limit=600)
@@ -205,10 +205,10 @@ def test_scaling_down_and_up_still_waits_for_a_lost_fenced_task() -> None:
     cluster = a_cluster(1, 2, a_spec(fence=True))
     (lost,) = cluster.running()
     cluster.alive.discard(lost.node_id)
-    cluster.submit(RemoveNode(id=lost.node_id, principal=SOMEBODY, force=True))
+    cluster.submit(RemoveNode(id=lost.node_id, principal=TEST_USER, force=True))
     at = cluster.now
     for replicas in (0, 1):
-        cluster.submit(ScaleService(name="shop_web", replicas=replicas, principal=SOMEBODY))
+        cluster.submit(ScaleService(name="shop_web", replicas=replicas, principal=TEST_USER))
         cluster.rounds(2)
     cluster.until(lambda: any(task.id != lost.id for task in cluster.running()))
     assert cluster.now - at >= 25 * SECOND
@@ -253,11 +253,11 @@ def test_the_late_report_of_an_orphaned_task_is_ignored() -> None:
 def test_force_removing_a_node_orphans_and_reschedules_its_tasks() -> None:
     cluster = a_cluster()
     (old,) = on_node(cluster, 1)
-    reply = cluster.submit(RemoveNode(id=old.node_id, principal=SOMEBODY))
+    reply = cluster.submit(RemoveNode(id=old.node_id, principal=TEST_USER))
     assert isinstance(reply, Rejected)
     assert reply.code == "node.remove.up"
     cluster.alive.discard(old.node_id)
-    cluster.submit(RemoveNode(id=old.node_id, principal=SOMEBODY, force=True))
+    cluster.submit(RemoveNode(id=old.node_id, principal=TEST_USER, force=True))
     assert cluster.state(old) is TaskState.ORPHANED
     cluster.settle()
     assert {task.node_id for task in cluster.running()} == {"node2"}
@@ -272,7 +272,7 @@ def test_nodes_are_unknown_to_a_new_leader_until_they_register() -> None:
     states = {status.state for status in cluster.view.node_statuses.values()}
     assert states == {NodeState.UNKNOWN, NodeState.READY}
     assert len(cluster.running()) == 2
-    assert "node.unknown" not in cluster.kinds()
+    assert "node.unknown" not in cluster.event_kinds()
 
 
 def test_shrunken_node_evicts_its_newest_tasks_until_the_rest_fit() -> None:
@@ -308,7 +308,7 @@ def test_update_on_a_full_node_evicts_no_tasks() -> None:
     cluster.run(a_spec("v2", reservations=Resources(nano_cpus=10**9)), settings(2))
     cluster.settle()
     assert cluster.images() == ["v2", "v2"]
-    assert "task.restarted" not in cluster.kinds()
+    assert "task.restarted" not in cluster.event_kinds()
 
 
 def test_drain_does_not_replace_a_task_with_restart_condition_none() -> None:
@@ -343,8 +343,8 @@ def test_removed_task_is_reaped_when_its_fence_expires_together_with_a_report() 
     cluster = a_cluster(2, 2, a_spec(fence=True))
     (lost,), (other,) = on_node(cluster, 1), on_node(cluster, 2)
     cluster.alive.discard(lost.node_id)
-    cluster.submit(RemoveNode(id=lost.node_id, principal=SOMEBODY, force=True))
-    cluster.submit(RemoveService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RemoveNode(id=lost.node_id, principal=TEST_USER, force=True))
+    cluster.submit(RemoveService(name="shop_web", principal=TEST_USER))
     cluster.now += MINUTE
     statuses = [cluster.view.status_of(task.id) for task in cluster.view.tasks_of_node(other.node_id)]
     stopped = tuple(msgspec.structs.replace(status, state=TaskState.SHUTDOWN) for status in statuses)
@@ -358,7 +358,7 @@ def test_removed_fenced_task_is_reaped_after_the_service_disables_fencing() -> N
     cluster = a_cluster(2, 2, a_spec(fence=True))
     (lost,) = on_node(cluster, 1)
     cluster.alive.discard(lost.node_id)
-    cluster.submit(RemoveNode(id=lost.node_id, principal=SOMEBODY, force=True))
+    cluster.submit(RemoveNode(id=lost.node_id, principal=TEST_USER, force=True))
     cluster.run(a_spec(), settings(0))
     cluster.rounds(20, after_ns=SECOND)
     assert lost.id in cluster.view.tasks

@@ -73,7 +73,7 @@ def test_recreated_prepared_task_inherits_the_restart_count() -> None:
     assert again.id != second.id
     assert len(again.restarts) == 1
     cluster.rounds(30)
-    assert cluster.kinds().count("task.rejected") == 3
+    assert cluster.event_kinds().count("task.rejected") == 3
     assert cluster.images() == ["v1"]
 
 
@@ -84,10 +84,10 @@ def test_eviction_during_an_update_does_not_reset_restart_attempts() -> None:
     cluster.run(a_spec(), wanted)
     cluster.settle()
     cluster.run(a_spec(BAD, restart=RestartPolicy(delay_ns=SECOND, max_attempts=2)), wanted)
-    cluster.until(lambda: cluster.kinds().count("task.rejected") >= 2)
+    cluster.until(lambda: cluster.event_kinds().count("task.rejected") >= 2)
     cluster.drain(1)
     cluster.rounds(100)
-    assert cluster.kinds().count("task.rejected") == 6
+    assert cluster.event_kinds().count("task.rejected") == 6
     assert cluster.images() == ["v1"]
 
 

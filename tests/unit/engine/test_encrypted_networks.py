@@ -6,7 +6,7 @@ import msgspec
 
 from stackd.engine.admit.inputs import RegisterNode
 from tests.support.builders.engine import ToyCluster, settings
-from tests.support.builders.network import a_network, joining
+from tests.support.builders.network import a_network, a_spec_on
 
 PRIVATE = a_network(driver_options=(("encrypted", ""),))
 
@@ -17,7 +17,7 @@ def nodes_used(encrypting: int) -> int:
     for number, status in enumerate(list(cluster.view.node_statuses.values())):
         words = ("network:overlay", *(["network:encrypted"] if number < encrypting else []))
         cluster.submit(RegisterNode(id=status.id, description=msgspec.structs.replace(status.description, features=words)))
-    cluster.deploy(("web", joining(PRIVATE.name), settings(6)), objects={"networks": (PRIVATE,)})
+    cluster.deploy(("web", a_spec_on(PRIVATE.name), settings(6)), objects={"networks": (PRIVATE,)})
     cluster.settle()
     return len({task.node_id for task in cluster.view.tasks.values()})
 

@@ -134,7 +134,7 @@ def test_health_shows_when_the_update_delay_and_monitor_period_end() -> None:
     while not cluster.health().converged:
         seen.append(cluster.health().message)
         cluster.round(SECOND)
-    told = [re.sub(r"\d\d:\d\d:\d\d", "TIME", one) for one in dict.fromkeys(seen)]
-    assert "update in progress; 1 old task is still stopping (stop_grace_period: 10 s)" in told
-    assert "update in progress; continuing at TIME UTC (delay)" in told
-    assert told[-1] == "update in progress; monitoring the new tasks until TIME UTC (monitor)"
+    messages = [re.sub(r"\d\d:\d\d:\d\d", "TIME", one) for one in dict.fromkeys(seen)]
+    assert "update in progress; 1 old task is still stopping (stop_grace_period: 10 s)" in messages
+    assert "update in progress; continuing at TIME UTC (delay)" in messages
+    assert messages[-1] == "update in progress; monitoring the new tasks until TIME UTC (monitor)"

@@ -10,7 +10,7 @@ from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration
 from stackd.engine import forecast as module
 from stackd.engine.admit.inputs import Applied, DeployRevision, Input, RemoveService, ScaleService, StageContent
-from stackd.engine.forecast import RUNNING, Forecast, Pace, forecast
+from stackd.engine.forecast import RUNNING, Forecast, TaskTimings, forecast
 from stackd.engine.slots.explain import service_health
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import SpecRow
@@ -27,7 +27,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, on, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
 
 
 def a_cluster(replicas: int = 3, *, nodes: int = 2, **fields: object) -> ToyCluster:
@@ -38,16 +38,16 @@ def a_cluster(replicas: int = 3, *, nodes: int = 2, **fields: object) -> ToyClus
     return cluster
 
 
-def ahead(cluster: ToyCluster, *inputs: Input, pace: Pace | None = None) -> Forecast:
+def run_forecast(cluster: ToyCluster, *inputs: Input, pace: TaskTimings | None = None) -> Forecast:
     return forecast(cluster.store.fork(), inputs, cluster.now, pace)
 
 
 def actions(result: Forecast) -> Counter[str]:
-    return Counter(moment.action for moment in result.moments)
+    return Counter(event.action for event in result.moments)
 
 
 def scale(replicas: int) -> ScaleService:
-    return ScaleService(name="shop_web", replicas=replicas, principal=SOMEBODY)
+    return ScaleService(name="shop_web", replicas=replicas, principal=TEST_USER)
 
 
 def deployment(spec: TaskSpec, wanted: ServiceSettings) -> tuple[Input, Input]:
@@ -55,34 +55,34 @@ def deployment(spec: TaskSpec, wanted: ServiceSettings) -> tuple[Input, Input]:
     manifest = ServiceManifest(name="web", spec=spec_digest(spec), settings=wanted)
     stack = StackManifest(name="shop", owner=Owner(file="shop.yaml"), services=(manifest,))
     stage = StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),))
-    return stage, DeployRevision(label="next", source="", stacks=(stack,), principal=SOMEBODY)
+    return stage, DeployRevision(label="next", source="", stacks=(stack,), principal=TEST_USER)
 
 
 def update(cluster: ToyCluster, spec: TaskSpec | None = None) -> Forecast:
     """Return the forecast for deploying `shop_web` with a new spec."""
-    return ahead(cluster, *deployment(spec or a_spec("v2"), cluster.service().settings))
+    return run_forecast(cluster, *deployment(spec or a_spec("v2"), cluster.service().settings))
 
 
 def test_forecast_of_scaling_up_creates_and_starts_the_missing_tasks() -> None:
     cluster = a_cluster(3)
-    result = ahead(cluster, scale(5))
+    result = run_forecast(cluster, scale(5))
     assert result.replies == (Applied(changed=True, version=result.replies[0].version),)  # type: ignore[union-attr]
     assert actions(result) == {"created": 2, "running": 2}
-    assert [moment.after for moment in result.moments if moment.action == "running"] == [700 * MILLISECOND] * 2
+    assert [event.after for event in result.moments if event.action == "running"] == [700 * MILLISECOND] * 2
     assert result.lowest[cluster.service().id] == 3
     assert result.complete
 
 
 def test_forecast_of_scaling_down_stops_the_surplus_tasks() -> None:
     cluster = a_cluster(3)
-    result = ahead(cluster, scale(1))
+    result = run_forecast(cluster, scale(1))
     assert actions(result) == {"stopped": 2}
     assert result.lowest[cluster.service().id] == 1
 
 
 def test_forecast_of_a_service_removal_ends_without_the_service() -> None:
     cluster = a_cluster(3)
-    result = ahead(cluster, RemoveService(name="shop_web", principal=SOMEBODY))
+    result = run_forecast(cluster, RemoveService(name="shop_web", principal=TEST_USER))
     assert actions(result) == {"stopped": 3}
     assert len(result.view.tasks) == len(result.view.services) == 0
 
@@ -99,7 +99,7 @@ def test_forecast_of_a_rolling_update_follows_the_update_order(order: UpdateOrde
 
 
 def test_forecast_gives_a_reason_for_created_tasks() -> None:
-    assert {moment.reason for moment in ahead(a_cluster(3), scale(5)).moments if moment.action == "created"} != {""}
+    assert {event.reason for event in run_forecast(a_cluster(3), scale(5)).moments if event.action == "created"} != {""}
 
 
 def test_forecast_duration_includes_the_update_delay() -> None:
@@ -115,7 +115,7 @@ def test_forecast_continues_an_update_that_is_in_its_delay() -> None:
     cluster.run(a_spec("v2"), cluster.service().settings)
     cluster.until(lambda: cluster.images().count("v2") == 1)
     cluster.rounds(5)
-    result = ahead(cluster)
+    result = run_forecast(cluster)
     service = result.view.service_named("shop_web")
     assert service is not None
     assert service_health(result.view, service).converged
@@ -126,7 +126,9 @@ def test_forecast_never_runs_a_task_that_is_stopped_while_preparing() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(), settings(2))
     cluster.until(lambda: all(cluster.state(task) is TaskState.PREPARING for task in cluster.tasks()))
-    result = ahead(cluster, RemoveService(name="shop_web", principal=SOMEBODY), pace=Pace(stop_ns=Duration(SECOND)))
+    result = run_forecast(
+        cluster, RemoveService(name="shop_web", principal=TEST_USER), pace=TaskTimings(stop_ns=Duration(SECOND))
+    )
     assert actions(result) == {}
     assert len(result.view.tasks) == 0
 
@@ -135,7 +137,7 @@ def test_forecast_simulates_no_reports_from_a_down_node() -> None:
     cluster = a_cluster(4, nodes=2)
     cluster.crash(2)
     cluster.settle()
-    result = ahead(cluster, RemoveService(name="shop_web", principal=SOMEBODY))
+    result = run_forecast(cluster, RemoveService(name="shop_web", principal=TEST_USER))
     left = {task.node_id for task in result.view.tasks.values()}
     assert left <= {"node2"}
 
@@ -143,7 +145,7 @@ def test_forecast_simulates_no_reports_from_a_down_node() -> None:
 def test_forecast_reports_a_task_with_insufficient_resources() -> None:
     cluster = a_cluster(1)
     cluster.deploy(("web", a_spec(), settings(1)), ("big", a_spec(reservations=Resources(nano_cpus=99 * 10**9)), settings(1)))
-    result = ahead(cluster)
+    result = run_forecast(cluster)
     service = result.view.service_named("shop_big")
     assert service is not None
     health = service_health(result.view, service)
@@ -161,15 +163,15 @@ def test_forecast_terminates_when_no_node_meets_a_constraint() -> None:
 def test_forecast_does_not_modify_the_original_store() -> None:
     cluster = a_cluster(3)
     before = b"".join(cluster.store.freeze().chunks())
-    ahead(cluster, scale(9))
-    ahead(cluster, RemoveService(name="shop_web", principal=SOMEBODY))
+    run_forecast(cluster, scale(9))
+    run_forecast(cluster, RemoveService(name="shop_web", principal=TEST_USER))
     assert b"".join(cluster.store.freeze().chunks()) == before
 
 
 def test_forecast_is_deterministic() -> None:
     cluster = a_cluster(3)
-    answers = [ahead(cluster, scale(9)) for _ in range(2)]
-    assert encode([moment.task for moment in answers[0].moments]) == encode([moment.task for moment in answers[1].moments])
+    answers = [run_forecast(cluster, scale(9)) for _ in range(2)]
+    assert encode([event.task for event in answers[0].moments]) == encode([event.task for event in answers[1].moments])
 
 
 def test_forecast_is_cut_off_at_its_time_horizon() -> None:
@@ -187,10 +189,10 @@ def test_forecast_completes_job_runs_and_then_starts_the_dependent_service() -> 
     job = ServiceManifest(name="job", spec=web.spec, settings=jobs)
     late = ServiceManifest(name="late", spec=web.spec, settings=settings(1, depends_on=(after_job,)))
     stack = StackManifest(name="shop", owner=Owner(file="shop.yaml"), services=(web, job, late))
-    result = ahead(cluster, DeployRevision(label="x", source="", stacks=(stack,), principal=SOMEBODY))
+    result = run_forecast(cluster, DeployRevision(label="x", source="", stacks=(stack,), principal=TEST_USER))
     assert result.complete
     assert all(service_health(result.view, service).converged for service in result.view.services.values())
-    begun = [moment for moment in result.moments if moment.action == RUNNING]
+    begun = [event for event in result.moments if event.action == RUNNING]
     assert len(begun) == 5
     assert 10 * SECOND < begun[-1].after < 20 * SECOND
 

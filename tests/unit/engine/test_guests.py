@@ -21,7 +21,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import ExternalKind, NetworkSpec
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_description
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_description
 from tests.support.builders.network import a_network, addresses_in_use, run_on, status_of
 
 FRONT = a_network(subnet="10.9.0.0/29", attachable=True)
@@ -31,21 +31,21 @@ FRONT = a_network(subnet="10.9.0.0/29", attachable=True)
 def attach(cluster: ToyCluster, container: str, *, network: str = FRONT.name, node: str = "node1") -> Reply:
     name = container.partition("-")[0]
     return cluster.submit(
-        AttachContainer(network=network, container=TaskId(container), name=name, node_id=NodeId(node), principal=SOMEBODY)
+        AttachContainer(network=network, container=TaskId(container), name=name, node_id=NodeId(node), principal=TEST_USER)
     )
 
 
 def detach(cluster: ToyCluster, container: str, *, network: str = FRONT.name, node: str = "node1") -> Reply:
-    return cluster.submit(DetachContainer(network=network, container=container, node_id=NodeId(node), principal=SOMEBODY))
+    return cluster.submit(DetachContainer(network=network, container=container, node_id=NodeId(node), principal=TEST_USER))
 
 
-def say(cluster: ToyCluster, container: str, state: TaskState, node: str = "node1") -> None:
+def report_container(cluster: ToyCluster, container: str, state: TaskState, node: str = "node1") -> None:
     status = TaskStatus(id=TaskId(container), state=state, at=Instant(0))
     cluster.submit(ReportTasks(node_id=NodeId(node), statuses=(status,)))
 
 
 def make(cluster: ToyCluster, spec: NetworkSpec) -> None:
-    assert isinstance(cluster.submit(CreateNetwork(spec=spec, principal=SOMEBODY)), Applied)
+    assert isinstance(cluster.submit(CreateNetwork(spec=spec, principal=TEST_USER)), Applied)
 
 
 def test_attached_container_holds_its_address_until_detached() -> None:
@@ -80,16 +80,16 @@ def test_container_address_is_freed_when_the_container_or_its_node_is_removed() 
     cluster = ToyCluster(nodes=2)
     make(cluster, FRONT)
     attach(cluster, "shell-1")
-    say(cluster, "shell-1", TaskState.REMOVE, node="node2")
-    say(cluster, "shell-1", TaskState.COMPLETE)
-    assert [guest.runs for guest in cluster.view.guests.values()] == [False]
-    say(cluster, "shell-1", TaskState.RUNNING)
-    assert [guest.runs for guest in cluster.view.guests.values()] == [True]
-    say(cluster, "shell-1", TaskState.REMOVE)
+    report_container(cluster, "shell-1", TaskState.REMOVE, node="node2")
+    report_container(cluster, "shell-1", TaskState.COMPLETE)
+    assert [attached.runs for attached in cluster.view.guests.values()] == [False]
+    report_container(cluster, "shell-1", TaskState.RUNNING)
+    assert [attached.runs for attached in cluster.view.guests.values()] == [True]
+    report_container(cluster, "shell-1", TaskState.REMOVE)
     assert not list(cluster.view.guests.values())
     attach(cluster, "shell-2", node="node2")
     cluster.remove_node(2)
-    assert not cluster.view.ledger.addresses.population(status_of(cluster.view, FRONT.name).id)
+    assert not cluster.view.ledger.addresses.count_in_use(status_of(cluster.view, FRONT.name).id)
 
 
 def test_network_is_kept_while_a_container_is_attached() -> None:
@@ -97,10 +97,10 @@ def test_network_is_kept_while_a_container_is_attached() -> None:
     run_on(cluster, FRONT)
     cluster.settle()
     attach(cluster, "shell-1")
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.rounds(10)
     assert FRONT.name in cluster.view.networks
-    refused = cluster.submit(RemoveObject(kind=ExternalKind.NETWORK, name=FRONT.name, principal=SOMEBODY))
+    refused = cluster.submit(RemoveObject(kind=ExternalKind.NETWORK, name=FRONT.name, principal=TEST_USER))
     assert isinstance(refused, Rejected)
     assert "shell is using it" in refused.message
     detach(cluster, "shell-1")
@@ -135,7 +135,7 @@ def test_detach_by_ambiguous_name_prefers_the_container_on_the_local_node() -> N
     assert isinstance(several, Rejected)
     assert several.code == "network.attach.several"
     assert isinstance(detach(cluster, "shell", node="node2"), Applied)
-    assert [guest.node_id for guest in cluster.view.guests.values()] == ["node1"]
+    assert [attached.node_id for attached in cluster.view.guests.values()] == ["node1"]
     missing = detach(cluster, "nobody")
     assert isinstance(missing, Rejected)
     assert missing.code == "network.container.unknown"

@@ -20,7 +20,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState, RevisionState
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import RestartCondition, RestartPolicy, ServiceMode, ServiceSettings
-from tests.support.builders.engine import BAD, ENDING, FLAPPING, SOMEBODY, ToyCluster, a_spec, on, once, settings
+from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 
 
 def a_job(completions: int, concurrent: int = 0) -> ServiceSettings:
@@ -116,9 +116,9 @@ def test_force_update_and_rollback_rerun_a_job_but_an_unchanged_deploy_does_not(
     cluster.settle()
     cluster.run(a_spec(ENDING), a_job(1))
     assert cluster.service().iteration == 1
-    cluster.submit(ForceUpdate(name="shop_web", principal=SOMEBODY))
+    cluster.submit(ForceUpdate(name="shop_web", principal=TEST_USER))
     cluster.settle()
-    cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RollbackService(name="shop_web", principal=TEST_USER))
     cluster.settle()
     assert cluster.service().iteration == 3
     assert len(completed(cluster)) == 3
@@ -129,10 +129,10 @@ def test_scaling_a_job_adds_or_removes_runs_in_the_current_iteration() -> None:
     cluster.run(a_spec("v1"), a_job(2))
     cluster.until(lambda: len(cluster.running()) == 2)
     cluster.report(cluster.running()[0], TaskState.COMPLETE)
-    cluster.submit(ScaleService(name="shop_web", replicas=4, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=4, principal=TEST_USER))
     cluster.until(lambda: len(cluster.running()) == 3)
     assert cluster.service().iteration == 1
-    cluster.submit(ScaleService(name="shop_web", replicas=2, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=2, principal=TEST_USER))
     cluster.until(lambda: len(unfinished(cluster)) == 1)
     cluster.report(cluster.running()[0], TaskState.COMPLETE)
     assert cluster.health().converged
@@ -143,7 +143,7 @@ def test_job_task_history_respects_the_history_limit() -> None:
     cluster.run(a_spec(ENDING), a_job(1))
     for _ in range(8):
         cluster.settle()
-        cluster.submit(ForceUpdate(name="shop_web", principal=SOMEBODY))
+        cluster.submit(ForceUpdate(name="shop_web", principal=TEST_USER))
     cluster.settle()
     assert len(cluster.tasks()) == 5
 
@@ -226,9 +226,9 @@ def test_evicted_run_of_an_earlier_job_iteration_is_not_replaced() -> None:
     anew = a_spec("v2")
     cluster.submit(
         StageContent(specs=(SpecRow(digest=spec_digest(anew), spec=anew),)),
-        SetSpec(name="shop_web", spec=spec_digest(anew), settings=a_job(2, 1), principal=SOMEBODY),
-        RemoveNode(id=NodeId("node1"), principal=SOMEBODY, force=True),
-        RemoveNode(id=NodeId("node2"), principal=SOMEBODY, force=True),
+        SetSpec(name="shop_web", spec=spec_digest(anew), settings=a_job(2, 1), principal=TEST_USER),
+        RemoveNode(id=NodeId("node1"), principal=TEST_USER, force=True),
+        RemoveNode(id=NodeId("node2"), principal=TEST_USER, force=True),
     )
     assert [task.slot for task in cluster.live()] == [1]
 
@@ -255,7 +255,7 @@ def test_job_health_reports_the_number_of_completed_runs() -> None:
 def test_scaling_a_global_job_is_rejected() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(ENDING), EVERYWHERE)
-    reply = cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))
+    reply = cluster.submit(ScaleService(name="shop_web", replicas=3, principal=TEST_USER))
     assert isinstance(reply, Rejected)
     assert reply.code == "service.scale.global"
 
@@ -267,7 +267,7 @@ def test_job_run_marked_for_removal_does_not_count_even_if_it_completes() -> Non
     cluster.until(lambda: bool(cluster.running()))
     (first,) = cluster.running()
     for replicas in (0, 3):
-        cluster.submit(ScaleService(name="shop_web", replicas=replicas, principal=SOMEBODY))
+        cluster.submit(ScaleService(name="shop_web", replicas=replicas, principal=TEST_USER))
     cluster.report(first, TaskState.COMPLETE)
     (second,) = cluster.live()
     assert (second.slot, second.id != first.id) == (1, True)
@@ -289,7 +289,7 @@ def test_scaling_a_job_down_also_removes_history_of_earlier_iterations() -> None
         cluster.report(task, TaskState.COMPLETE)
     cluster.run(a_spec("v2"), a_job(2))
     assert len(cluster.tasks()) == 4
-    cluster.submit(ScaleService(name="shop_web", replicas=1, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=1, principal=TEST_USER))
     assert {task.slot for task in cluster.live()} == {1}
     cluster.rounds(3)
     assert {task.slot for task in cluster.tasks()} == {1}

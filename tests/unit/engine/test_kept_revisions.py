@@ -15,7 +15,7 @@ from stackd.engine.state.values import Change, ChangeAction
 from stackd.spec.digest import blob_digest
 from stackd.spec.places import KeyPosition
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 
 TEXT = b"hello"
 
@@ -41,7 +41,7 @@ def test_revision_retains_its_manifest_and_content_after_the_stack_is_removed() 
     conf = FileManifest(name="shop_conf", digest=blob_digest(TEXT))
     cluster.run(a_spec("v1"), label="c1", objects={"configs": (conf,)})
     cluster.settle()
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.until(lambda: not cluster.view.services)
     age(cluster)
     (digest,) = revision(cluster, "c1").manifests
@@ -57,7 +57,7 @@ def test_only_the_latest_revisions_retain_their_manifests(monkeypatch: pytest.Mo
     for number in range(1, 5):
         cluster.run(a_spec(f"v{number}"), label=f"c{number}")
         cluster.settle()
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.until(lambda: not cluster.view.services)
     age(cluster)
     assert [bool(revision(cluster, f"c{number}").manifests) for number in range(1, 5)] == [False, False, True, True]
@@ -72,7 +72,7 @@ def test_large_files_from_git_reduce_the_number_of_retained_revisions(monkeypatc
     for number, content in enumerate("abcc"):
         mount = Mount(type=MountType.BIND, source="./html", target="/www", size_bytes=10, content=content)
         cluster.run(TaskSpec(container=ContainerSpec(image=f"v{number}", mounts=(mount,))), label=f"c{number}")
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.until(lambda: not cluster.view.services)
     age(cluster)
     assert [bool(revision(cluster, f"c{number}").manifests) for number in range(4)] == [False, True, True, True]
@@ -88,7 +88,7 @@ def test_large_configs_reduce_the_number_of_retained_revisions(monkeypatch: pyte
         conf = FileManifest(name="shop_conf", digest=blob_digest(data))
         cluster.run(a_spec(f"v{number}"), label=f"c{number}", objects={"configs": (conf,)})
         cluster.settle()
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.until(lambda: not cluster.view.services)
     age(cluster)
     assert [bool(revision(cluster, f"c{number}").manifests) for number in range(1, 4)] == [False, True, True]

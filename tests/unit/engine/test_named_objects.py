@@ -25,8 +25,8 @@ from stackd.engine.state.model import Blob
 from stackd.engine.state.taskstate import TaskState
 from stackd.spec.digest import blob_digest
 from stackd.spec.stack import ContainerSpec, External, ExternalKind, FileRef, TaskSpec
-from tests.support.builders.engine import BAD, NO_WAIT, SOMEBODY, ToyCluster, a_spec, settings
-from tests.support.builders.network import a_network, joining, run_on
+from tests.support.builders.engine import BAD, NO_WAIT, TEST_USER, ToyCluster, a_spec, settings
+from tests.support.builders.network import a_network, a_spec_on, run_on
 
 SITE = "shop_site"
 PASSWORD = "shop_password"
@@ -63,13 +63,13 @@ def with_config(cluster: ToyCluster, text: str, **fields: Any) -> Reply:
     return cluster.deploy(("web", spec, settings()), objects={"configs": (a_file(SITE, blob),)}, **fields)
 
 
-def by_hand(cluster: ToyCluster, kind: ExternalKind, name: str, blob: Blob) -> Reply:
+def create_manually(cluster: ToyCluster, kind: ExternalKind, name: str, blob: Blob) -> Reply:
     cluster.submit(StageContent(blobs=(blob,)))
-    return cluster.submit(CreateFile(kind=kind, file=a_file(name, blob), principal=SOMEBODY))
+    return cluster.submit(CreateFile(kind=kind, file=a_file(name, blob), principal=TEST_USER))
 
 
 def remove(cluster: ToyCluster, kind: ExternalKind, name: str, **fields: Any) -> Reply:
-    return cluster.submit(RemoveObject(kind=kind, name=name, principal=SOMEBODY, **fields))
+    return cluster.submit(RemoveObject(kind=kind, name=name, principal=TEST_USER, **fields))
 
 
 def refused(reply: Reply, code: str) -> Rejected:
@@ -87,7 +87,7 @@ def test_stack_networks_and_configs_are_created_in_one_log_entry() -> None:
     cluster.submit(StageContent(blobs=(blob,)))
     before = cluster.entries
     objects = {"networks": (a_network(),), "configs": (a_file(SITE, blob),)}
-    cluster.deploy(("web", joining("shop_front"), settings()), objects=objects)
+    cluster.deploy(("web", a_spec_on("shop_front"), settings()), objects=objects)
     assert cluster.entries == before + 2  # the spec, then everything
     network, config = cluster.view.networks.get("shop_front"), cluster.view.configs.get(SITE)
     assert network is not None
@@ -122,7 +122,7 @@ def test_old_config_content_is_available_after_a_rollback() -> None:
     cluster.settle()
     with_config(cluster, "two")
     cluster.settle()
-    cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RollbackService(name="shop_web", principal=TEST_USER))
     cluster.settle()
     row = cluster.view.specs.get(cluster.service().spec)
     assert row is not None
@@ -145,7 +145,7 @@ def test_network_labels_are_updated_in_place() -> None:
 def test_changing_a_network_in_use_is_rejected() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network())
-    reply = refused(cluster.deploy(("web", joining("shop_front"), settings()), objects={"networks": (a_network(ipv6=True),)}),
+    reply = refused(cluster.deploy(("web", a_spec_on("shop_front"), settings()), objects={"networks": (a_network(ipv6=True),)}),
                     "deploy.network.changed")  # fmt: skip
     assert "shop_web" in reply.message
     assert cluster.view.networks.get("shop_front").spec.ipv6 is False  # type: ignore[union-attr]
@@ -181,7 +181,7 @@ def test_networks_of_a_removed_stack_are_deleted_after_its_last_task() -> None:
     run_on(cluster, a_network())
     cluster.settle()
     (task,) = cluster.tasks()
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     assert "shop_front" in cluster.view.networks
     cluster.report(task, TaskState.SHUTDOWN)
     assert "shop_front" not in cluster.view.networks
@@ -192,7 +192,7 @@ def test_network_marked_for_removal_is_kept_if_the_stack_is_redeployed() -> None
     run_on(cluster, a_network())
     cluster.settle()
     before = cluster.view.networks.get("shop_front")
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     run_on(cluster, a_network())
     after = cluster.view.networks.get("shop_front")
     assert before is not None
@@ -204,7 +204,7 @@ def test_taking_over_a_network_of_another_stack_requires_adopt() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network())
     objects = {"networks": (a_network(),)}
-    late = ("web", joining("shop_front"), settings())
+    late = ("web", a_spec_on("shop_front"), settings())
     refused(cluster.deploy(late, stack="late", objects=objects), "deploy.object.owned")
     assert isinstance(cluster.deploy(late, stack="late", objects=objects, adopt=True), Applied)
     assert cluster.view.networks.get("shop_front").stack == "late"  # type: ignore[union-attr]
@@ -212,13 +212,13 @@ def test_taking_over_a_network_of_another_stack_requires_adopt() -> None:
 
 def test_config_names_that_differ_only_in_case_conflict() -> None:
     cluster = ToyCluster()
-    by_hand(cluster, ExternalKind.CONFIG, "Site", content("one"))
-    refused(by_hand(cluster, ExternalKind.CONFIG, "site", content("one")), "object.exists")
+    create_manually(cluster, ExternalKind.CONFIG, "Site", content("one"))
+    refused(create_manually(cluster, ExternalKind.CONFIG, "site", content("one")), "object.exists")
 
 
 @pytest.mark.parametrize("name", ["", "-site", "site-", "a b", "x" * 65])
 def test_invalid_secret_name_is_rejected(name: str) -> None:
-    refused(by_hand(ToyCluster(), ExternalKind.SECRET, name, sealed("s")), "object.name")
+    refused(create_manually(ToyCluster(), ExternalKind.SECRET, name, sealed("s")), "object.name")
 
 
 # External objects.
@@ -236,17 +236,17 @@ def test_deploy_with_a_missing_external_object_is_rejected_with_its_name() -> No
 def test_predefined_networks_need_not_be_created() -> None:
     cluster = ToyCluster()
     objects = {"externals": (External(kind=ExternalKind.NETWORK, name="host"),)}
-    assert isinstance(cluster.deploy(("web", joining("host"), settings()), objects=objects), Applied)
+    assert isinstance(cluster.deploy(("web", a_spec_on("host"), settings()), objects=objects), Applied)
 
 
 def test_deploy_with_an_unknown_network_is_rejected_with_its_name() -> None:
-    reply = refused(ToyCluster().deploy(("web", joining("nowhere"), settings())), "deploy.network.unknown")
+    reply = refused(ToyCluster().deploy(("web", a_spec_on("nowhere"), settings())), "deploy.network.unknown")
     assert '"nowhere"' in reply.message
 
 
 def test_external_config_resolves_to_its_current_content() -> None:
     cluster = ToyCluster()
-    by_hand(cluster, ExternalKind.CONFIG, "common", content("one"))
+    create_manually(cluster, ExternalKind.CONFIG, "common", content("one"))
     objects = {"externals": (External(kind=ExternalKind.CONFIG, name="common"),)}
     cluster.deploy(("web", reading(ref("common")), settings()), objects=objects)
     row = cluster.view.specs.get(cluster.service().spec)
@@ -258,7 +258,7 @@ def test_external_config_resolves_to_its_current_content() -> None:
 
 def test_external_secret_resolves_to_its_current_content() -> None:
     cluster = ToyCluster()
-    by_hand(cluster, ExternalKind.SECRET, "common", sealed("s"))
+    create_manually(cluster, ExternalKind.SECRET, "common", sealed("s"))
     objects = {"externals": (External(kind=ExternalKind.SECRET, name="common"),)}
     cluster.deploy(("web", reading(secret=ref("common")), settings()), objects=objects)
     row = cluster.view.specs.get(cluster.service().spec)
@@ -268,13 +268,13 @@ def test_external_secret_resolves_to_its_current_content() -> None:
 
 def updated(cluster: ToyCluster, kind: ExternalKind, name: str, blob: Blob) -> Reply:
     cluster.submit(StageContent(blobs=(blob,)))
-    return cluster.submit(UpdateFile(kind=kind, file=a_file(name, blob), principal=SOMEBODY))
+    return cluster.submit(UpdateFile(kind=kind, file=a_file(name, blob), principal=TEST_USER))
 
 
 @pytest.mark.parametrize(("kind", "make"), [(ExternalKind.CONFIG, content), (ExternalKind.SECRET, sealed)])
 def test_updating_an_external_config_or_secret_updates_only_its_users(kind: ExternalKind, make: Callable[[str], Blob]) -> None:
     cluster = ToyCluster()
-    by_hand(cluster, kind, "common", make("one"))
+    create_manually(cluster, kind, "common", make("one"))
     used = {str(kind): ref("common")}
     objects = {"externals": (External(kind=kind, name="common"),)}
     cluster.deploy(("web", reading(**used), settings()), ("other", reading(), settings()), objects=objects)
@@ -325,19 +325,19 @@ def test_network_of_one_stack_can_be_external_in_another() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network("common"))
     objects = {"externals": (External(kind=ExternalKind.NETWORK, name="common"),)}
-    assert isinstance(cluster.deploy(("web", joining("common"), settings()), stack="late", objects=objects), Applied)
+    assert isinstance(cluster.deploy(("web", a_spec_on("common"), settings()), stack="late", objects=objects), Applied)
 
 
 def test_network_is_kept_while_another_stack_uses_it() -> None:
     cluster = ToyCluster()
     run_on(cluster, a_network("common"))
     objects = {"externals": (External(kind=ExternalKind.NETWORK, name="common"),)}
-    cluster.deploy(("web", joining("common"), settings()), stack="late", objects=objects)
+    cluster.deploy(("web", a_spec_on("common"), settings()), stack="late", objects=objects)
     cluster.settle()
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.rounds(5)
     assert "common" in cluster.view.networks
-    cluster.submit(RemoveStack(name="late", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="late", principal=TEST_USER))
     cluster.rounds(5)
     assert "common" not in cluster.view.networks
 
@@ -347,8 +347,8 @@ def test_network_is_kept_while_another_stack_uses_it() -> None:
 
 def test_manually_created_config_exists_until_it_is_removed() -> None:
     cluster = ToyCluster()
-    by_hand(cluster, ExternalKind.CONFIG, "common", content("one"))
-    refused(by_hand(cluster, ExternalKind.CONFIG, "common", content("two")), "object.exists")
+    create_manually(cluster, ExternalKind.CONFIG, "common", content("one"))
+    refused(create_manually(cluster, ExternalKind.CONFIG, "common", content("two")), "object.exists")
     assert isinstance(remove(cluster, ExternalKind.CONFIG, "common"), Applied)
     assert len(cluster.view.configs) == 0
     refused(remove(cluster, ExternalKind.CONFIG, "common"), "object.unknown")
@@ -356,9 +356,9 @@ def test_manually_created_config_exists_until_it_is_removed() -> None:
 
 def test_removing_a_network_in_use_is_rejected_and_lists_its_users() -> None:
     cluster = ToyCluster()
-    cluster.submit(CreateNetwork(spec=a_network("common"), principal=SOMEBODY))
+    cluster.submit(CreateNetwork(spec=a_network("common"), principal=TEST_USER))
     cluster.deploy(
-        *((name, joining("common"), settings()) for name in ("one", "two")),
+        *((name, a_spec_on("common"), settings()) for name in ("one", "two")),
         objects={"externals": (External(kind=ExternalKind.NETWORK, name="common"),)},
     )
     reply = refused(remove(cluster, ExternalKind.NETWORK, "common"), "object.in_use")
@@ -367,20 +367,20 @@ def test_removing_a_network_in_use_is_rejected_and_lists_its_users() -> None:
 
 def test_secret_can_be_removed_only_after_its_service() -> None:
     cluster = ToyCluster()
-    by_hand(cluster, ExternalKind.SECRET, PASSWORD, sealed("s"))
+    create_manually(cluster, ExternalKind.SECRET, PASSWORD, sealed("s"))
     objects = {"externals": (External(kind=ExternalKind.SECRET, name=PASSWORD),)}
     cluster.deploy(("web", reading(secret=ref(PASSWORD)), settings()), objects=objects)
     refused(remove(cluster, ExternalKind.SECRET, PASSWORD), "object.in_use")
-    cluster.submit(RemoveService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RemoveService(name="shop_web", principal=TEST_USER))
     assert isinstance(remove(cluster, ExternalKind.SECRET, PASSWORD), Applied)
 
 
 def test_network_used_only_by_stopping_tasks_can_be_removed() -> None:
     cluster = ToyCluster()
-    cluster.submit(CreateNetwork(spec=a_network("common"), principal=SOMEBODY))
-    cluster.deploy(("web", joining("common"), settings()))
+    cluster.submit(CreateNetwork(spec=a_network("common"), principal=TEST_USER))
+    cluster.deploy(("web", a_spec_on("common"), settings()))
     cluster.settle()
-    cluster.submit(RemoveService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RemoveService(name="shop_web", principal=TEST_USER))
     assert isinstance(remove(cluster, ExternalKind.NETWORK, "common"), Applied)
     assert "common" not in cluster.view.networks
     assert len(cluster.view.network_statuses) == 1
@@ -390,29 +390,29 @@ def test_network_used_only_by_stopping_tasks_can_be_removed() -> None:
 
 def test_network_with_old_tasks_of_a_paused_update_cannot_be_removed() -> None:
     cluster = ToyCluster()
-    cluster.submit(CreateNetwork(spec=a_network("common"), principal=SOMEBODY))
-    cluster.deploy(("web", joining("common"), settings(2)))
+    cluster.submit(CreateNetwork(spec=a_network("common"), principal=TEST_USER))
+    cluster.deploy(("web", a_spec_on("common"), settings(2)))
     cluster.settle()
     cluster.deploy(("web", a_spec(BAD), settings(2)))
-    cluster.until(lambda: "rollout.paused" in cluster.kinds())
+    cluster.until(lambda: "rollout.paused" in cluster.event_kinds())
     reply = refused(remove(cluster, ExternalKind.NETWORK, "common"), "object.in_use")
     assert "shop_web is using it" in reply.message
-    cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RollbackService(name="shop_web", principal=TEST_USER))
     cluster.settle()
 
 
 def test_rollback_to_a_removed_network_waits_until_it_is_recreated() -> None:
     cluster = ToyCluster()
-    cluster.submit(CreateNetwork(spec=a_network("common"), principal=SOMEBODY))
-    for spec in (joining("common"), a_spec("v2")):
+    cluster.submit(CreateNetwork(spec=a_network("common"), principal=TEST_USER))
+    for spec in (a_spec_on("common"), a_spec("v2")):
         cluster.deploy(("web", spec, settings()))
         cluster.settle()
     assert isinstance(remove(cluster, ExternalKind.NETWORK, "common"), Applied)
-    cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RollbackService(name="shop_web", principal=TEST_USER))
     (waiting,) = [task for task in cluster.live() if not task.node_id]
     status = cluster.view.status_of(waiting.id)
     assert (status.reason, status.error) == ("allocate.network.missing", 'network "common" does not exist')
-    cluster.submit(CreateNetwork(spec=a_network("common"), principal=SOMEBODY))
+    cluster.submit(CreateNetwork(spec=a_network("common"), principal=TEST_USER))
     cluster.settle()
     assert cluster.images() == ["v1"]
 
@@ -426,10 +426,10 @@ def test_removing_a_source_owned_network_requires_override() -> None:
 
 def test_content_of_an_unused_config_is_not_garbage_collected() -> None:
     cluster = ToyCluster()
-    by_hand(cluster, ExternalKind.CONFIG, "common", content("one"))
+    create_manually(cluster, ExternalKind.CONFIG, "common", content("one"))
     cluster.deploy(("web", a_spec(), settings()))
     cluster.now = type(cluster.now)(cluster.now + 3600 * 10**9)
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.rounds(5)
     assert content("one").digest in cluster.view.blobs
 

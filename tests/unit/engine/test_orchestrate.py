@@ -11,11 +11,11 @@ from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Port, PublishMode, Resources, ServiceMode
-from tests.support.builders.engine import ENDING, SOMEBODY, ToyCluster, a_spec, on, once, settings
+from tests.support.builders.engine import ENDING, TEST_USER, ToyCluster, a_spec, on, once, settings
 
 
 def scale(cluster: ToyCluster, replicas: int) -> None:
-    cluster.submit(ScaleService(name="shop_web", replicas=replicas, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=replicas, principal=TEST_USER))
 
 
 def test_tasks_of_a_new_service_are_created_and_scheduled_in_one_log_entry() -> None:
@@ -108,7 +108,7 @@ def test_completed_task_without_restart_occupies_its_slot_until_the_spec_changes
     assert len(finished) == 3
     cluster.rounds(5)
     assert [task.id for task in cluster.tasks()] == finished
-    cluster.submit(ForceUpdate(name="shop_web", principal=SOMEBODY))
+    cluster.submit(ForceUpdate(name="shop_web", principal=TEST_USER))
     cluster.settle()
     assert len([task for task in cluster.tasks() if task.id not in finished]) == 3
 
@@ -208,7 +208,7 @@ def test_global_task_stops_on_drain_and_restarts_when_the_node_is_active() -> No
 def test_task_history_per_slot_respects_the_cluster_limit(limit: int) -> None:
     """The newest tasks are kept, including the running one."""
     cluster = ToyCluster()
-    cluster.submit(UpdateCluster(principal=SOMEBODY, history_limit=limit))
+    cluster.submit(UpdateCluster(principal=TEST_USER, history_limit=limit))
     cluster.run(wanted=settings(1))
     made = []
     for _ in range(8):
@@ -225,7 +225,7 @@ def test_removed_service_frees_its_name_at_once_and_is_deleted_after_its_last_ta
     cluster.run(wanted=settings(2))
     cluster.settle()
     service = cluster.service()
-    cluster.submit(RemoveService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RemoveService(name="shop_web", principal=TEST_USER))
     assert cluster.view.service_named("shop_web") is None
     assert service.id in cluster.view.services
     cluster.until(lambda: service.id not in cluster.view.services)
@@ -238,7 +238,7 @@ def test_recreated_service_does_not_adopt_old_tasks() -> None:
     cluster.run(wanted=settings(2))
     cluster.settle()
     old = cluster.service().id
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     cluster.run(wanted=settings(2))
     assert cluster.service().id != old
     cluster.settle()
@@ -258,7 +258,7 @@ def test_unschedulable_task_reports_the_reason_and_starts_when_a_node_joins() ->
         == "no suitable node (insufficient resources on 1 node): the task reserves 2 CPUs (the largest node has 1 CPU)"
     )
     assert cluster.health().health == "degraded"
-    assert cluster.kinds().count("task.unplaceable") == 1
+    assert cluster.event_kinds().count("task.unplaceable") == 1
     cluster.join(2, cpus=4)
     cluster.settle()
     assert [task.node_id for task in cluster.running()] == ["node2"]
@@ -283,7 +283,7 @@ def test_pending_task_gets_the_host_port_freed_by_another_service() -> None:
     assert len(cluster.running("shop_a")) + len(cluster.running("shop_b")) == 1
     winner = "shop_a" if cluster.running("shop_a") else "shop_b"
     loser = "shop_b" if winner == "shop_a" else "shop_a"
-    cluster.submit(RemoveService(name=winner, principal=SOMEBODY))
+    cluster.submit(RemoveService(name=winner, principal=TEST_USER))
     cluster.until(lambda: bool(cluster.running(loser)))
 
 
@@ -371,6 +371,6 @@ def test_unschedulable_tasks_are_capped_until_a_suitable_node_joins(mode: Servic
     cluster = ToyCluster(checked=False)
     cluster.run(a_spec(placement=on("node.labels.disk == ssd")), settings(100_000, mode=mode))
     assert len(cluster.tasks()) == UNPLACED_MAX
-    cluster.submit(ScaleService(name="shop_web", replicas=2_500, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=2_500, principal=TEST_USER))
     cluster.join(2, labels={"disk": "ssd"})
     assert len([task for task in cluster.live() if task.node_id == "node2"]) == 2_500

@@ -21,7 +21,7 @@ from stackd.spec.stack import (
     TaskSpec,
     UpdateConfig,
 )
-from tests.support.builders.engine import BAD, ENDING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, ENDING, TEST_USER, ToyCluster, a_spec, settings
 
 STARTED, HEALTHY, COMPLETED = DependencyCondition
 
@@ -76,8 +76,8 @@ def test_revision_does_not_converge_while_a_service_waits_for_a_dependency() -> 
     cluster.until(lambda: len(cluster.running("shop_db")) == 2)
     cluster.rounds(5)
     assert cluster.tasks("shop_web") == []
-    assert "revision.converged" not in cluster.kinds()
-    cluster.until(lambda: "revision.converged" in cluster.kinds())
+    assert "revision.converged" not in cluster.event_kinds()
+    cluster.until(lambda: "revision.converged" in cluster.event_kinds())
     assert len(cluster.running("shop_web")) == 1
 
 
@@ -121,7 +121,7 @@ def test_each_job_iteration_waits_for_its_dependencies() -> None:
     cluster.settle()
     cluster.broken.add("v1")
     cluster.report(cluster.running("shop_db")[0], TaskState.FAILED, error="gone")
-    cluster.submit(ForceUpdate(name="shop_job", principal=SOMEBODY))
+    cluster.submit(ForceUpdate(name="shop_job", principal=TEST_USER))
     cluster.rounds(5)
     assert {task.iteration for task in cluster.tasks("shop_job")} == {1}
     cluster.broken.clear()
@@ -134,7 +134,7 @@ def test_running_service_is_unaffected_when_its_dependency_stops() -> None:
     deploy(cluster, a_spec(), settings(1), needing("db"))
     cluster.settle()
     kept = [task.id for task in cluster.running("shop_web")]
-    cluster.submit(ScaleService(name="shop_db", replicas=0, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_db", replicas=0, principal=TEST_USER))
     cluster.settle()
     web = cluster.running("shop_web")[0]
     cluster.report(web, TaskState.FAILED, error="gone")
@@ -147,11 +147,11 @@ def test_service_scaled_up_from_zero_waits_for_its_dependencies_again() -> None:
     cluster = ToyCluster()
     deploy(cluster, a_spec(), settings(1), needing("db"))
     cluster.settle()
-    cluster.submit(ScaleService(name="shop_web", replicas=0, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=0, principal=TEST_USER))
     cluster.settle()
     cluster.broken.add("v1")
     cluster.report(cluster.running("shop_db")[0], TaskState.FAILED, error="gone")
-    cluster.submit(ScaleService(name="shop_web", replicas=1, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=1, principal=TEST_USER))
     cluster.rounds(5)
     assert cluster.live("shop_web") == []
     cluster.broken.clear()
@@ -221,7 +221,7 @@ def test_existing_optional_dependency_blocks_a_service_until_it_is_removed() -> 
     deploy(cluster, a_spec(BAD), settings(1), needing("db", required=False))
     cluster.rounds(3)
     assert cluster.tasks("shop_web") == []
-    cluster.submit(RemoveService(name="shop_db", principal=SOMEBODY))
+    cluster.submit(RemoveService(name="shop_db", principal=TEST_USER))
     assert len(cluster.live("shop_web")) == 1
 
 
@@ -233,9 +233,9 @@ def test_dependent_may_start_in_the_decision_that_drains_its_dependency() -> Non
     cluster.report(db, TaskState.STARTING)
     runs = TaskStatus(id=db.id, state=TaskState.RUNNING, at=cluster.now)
     cluster.submit(
-        ScaleService(name="shop_web", replicas=2, principal=SOMEBODY),
+        ScaleService(name="shop_web", replicas=2, principal=TEST_USER),
         ReportTasks(node_id=db.node_id, statuses=(runs,)),
-        UpdateNode(id=db.node_id, availability=Availability.DRAIN, principal=SOMEBODY),
+        UpdateNode(id=db.node_id, availability=Availability.DRAIN, principal=TEST_USER),
     )
     assert len(cluster.live("shop_web")) == 2
     assert cluster.view.tasks.get(db.id) not in cluster.live("shop_db")

@@ -26,8 +26,8 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.step import step
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ExternalKind, FailureAction, FileRef, Mount, MountType, Port, ServiceMode, UpdateConfig
-from tests.support.builders.engine import BAD, ENDING, SOMEBODY, ToyCluster, a_spec, settings
-from tests.support.builders.releases import COMPLETED, JOB, STARTED, after, migrated, run_of
+from tests.support.builders.engine import BAD, ENDING, TEST_USER, ToyCluster, a_spec, settings
+from tests.support.builders.releases import COMPLETED, JOB, STARTED, a_job_spec, after, deploy_with_migration
 
 MONITORED = UpdateConfig(monitor_ns=Duration(5 * SECOND))
 JUST_ONE = settings()
@@ -35,9 +35,9 @@ JUST_ONE = settings()
 
 def test_migration_job_completes_before_each_service_update() -> None:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2")
+    deploy_with_migration(cluster, "v2")
     assert cluster.health() == ("progressing", False, "waits until shop_migrate has completed (0 of 1)")
     while set(cluster.images()) == {"v1"}:
         is_migrated = cluster.health("shop_migrate").converged
@@ -51,15 +51,15 @@ def test_migration_job_completes_before_each_service_update() -> None:
 
 def test_failed_migration_keeps_the_current_service_version() -> None:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2", image=BAD)
+    deploy_with_migration(cluster, "v2", image=BAD)
     cluster.rounds(30)
     assert cluster.images() == ["v1", "v1"]
     assert cluster.health().health == "failed"
     assert cluster.health().message.startswith("waits until shop_migrate has completed (0 of 1): shop_migrate.1")
     assert [row.state for row in cluster.view.revisions.values()] == ["converged", "failed"]
-    migrated(cluster, "v3")
+    deploy_with_migration(cluster, "v3")
     cluster.settle()
     assert cluster.images() == ["v3", "v3"]
 
@@ -75,7 +75,7 @@ def test_secret_change_also_waits_for_the_migration_job() -> None:
         spec = msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, secrets=(ref,)))
         objects = {"secrets": (FileManifest(name="shop_db", digest=blob.digest),)}
         web = ("web", spec, after("migrate", COMPLETED, 2))
-        cluster.deploy(("migrate", run_of(password, image), JOB), web, objects=objects)
+        cluster.deploy(("migrate", a_job_spec(password, image), JOB), web, objects=objects)
 
     released("one")
     cluster.settle()
@@ -93,12 +93,12 @@ def test_secret_change_also_waits_for_the_migration_job() -> None:
 def test_service_update_waits_for_a_migration_of_an_earlier_commit() -> None:
     """A commit relies on the changes of the commits before it."""
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2", image="never ends")
+    deploy_with_migration(cluster, "v2", image="never ends")
     cluster.rounds(10)
     cluster.deploy(
-        ("migrate", run_of("v2", "never ends"), JOB),
+        ("migrate", a_job_spec("v2", "never ends"), JOB),
         ("web", a_spec("v3"), after("migrate", COMPLETED, 2)),
     )
     cluster.rounds(10)
@@ -107,11 +107,11 @@ def test_service_update_waits_for_a_migration_of_an_earlier_commit() -> None:
 
 def test_newer_deploy_supersedes_a_hanging_migration() -> None:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2", image="never ends")
+    deploy_with_migration(cluster, "v2", image="never ends")
     cluster.rounds(10)
-    migrated(cluster, "v3")
+    deploy_with_migration(cluster, "v3")
     cluster.settle()
     assert cluster.images() == ["v3", "v3"]
     assert [row.state for row in cluster.view.revisions.values()] == ["converged", "superseded", "converged"]
@@ -120,21 +120,21 @@ def test_newer_deploy_supersedes_a_hanging_migration() -> None:
 def test_removing_a_stack_with_a_pending_version_leaves_no_deferred_work() -> None:
     """Otherwise the leader would repeat the same decision until the last tasks have stopped."""
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2", image="never ends")
+    deploy_with_migration(cluster, "v2", image="never ends")
     web = cluster.service()
     assert web.next is not None
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     assert cluster.view.has_tasks(web.id)
     assert step(cluster.view, [Wake(services=(web.id,))], cluster.now, random.Random(1)).rest is None
 
 
 def test_task_that_fails_while_an_update_is_pending_restarts_with_the_current_version() -> None:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2", image="never ends")
+    deploy_with_migration(cluster, "v2", image="never ends")
     cluster.report(cluster.running()[0], TaskState.FAILED, error="gone")
     cluster.rounds(10)
     assert cluster.images() == ["v1", "v1"]
@@ -163,7 +163,7 @@ def test_update_order_is_transitive_through_an_unchanged_service() -> None:
 
     def deploy(version: str, image: str = ENDING) -> None:
         cluster.deploy(
-            ("a", run_of(version, image), JOB),
+            ("a", a_job_spec(version, image), JOB),
             ("b", a_spec("same"), after("a", COMPLETED)),
             ("c", a_spec(version), after("b")),
         )
@@ -215,7 +215,7 @@ def test_dependent_job_runs_after_the_service_is_updated() -> None:
 
     def deploy(version: str) -> None:
         smoke = after("web", mode=ServiceMode.REPLICATED_JOB)
-        cluster.deploy(("web", a_spec(version), settings(2)), ("smoke", run_of(version), smoke))
+        cluster.deploy(("web", a_spec(version), settings(2)), ("smoke", a_job_spec(version), smoke))
 
     deploy("v1")
     cluster.settle()
@@ -233,65 +233,65 @@ def test_started_condition_does_not_delay_updates() -> None:
         cluster.deploy(("db", a_spec(version), settings(1)), ("web", a_spec(version), after("db", STARTED)))
         assert cluster.service().next is None
         cluster.settle()
-    assert "service.waits" not in cluster.kinds()
+    assert "service.waits" not in cluster.event_kinds()
 
 
 def test_updates_are_not_deferred_below_the_required_feature_level() -> None:
     cluster = ToyCluster(level=3)
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2")
+    deploy_with_migration(cluster, "v2")
     assert cluster.service().next is None
     cluster.settle()
 
 
 def test_redeploying_a_pending_version_is_a_no_op() -> None:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2", image="never ends")
+    deploy_with_migration(cluster, "v2", image="never ends")
     before = cluster.service()
-    reply = migrated(cluster, "v2", image="never ends")
+    reply = deploy_with_migration(cluster, "v2", image="never ends")
     assert not reply.changed
     assert cluster.service() == before
 
 
 def test_redeploying_the_current_version_cancels_the_pending_one() -> None:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
     tasks = cluster.running()
-    migrated(cluster, "v2", image="never ends")
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v2", image="never ends")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
     assert cluster.running() == tasks
 
 
 def waiting() -> ToyCluster:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2", image="never ends")
+    deploy_with_migration(cluster, "v2", image="never ends")
     cluster.rounds(5)
     return cluster
 
 
 def test_manual_changes_do_not_wait_for_dependencies() -> None:
     cluster = waiting()
-    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=TEST_USER))
     cluster.until(lambda: cluster.images() == ["v1", "v1", "v1"])
-    cluster.submit(ForceUpdate(name="shop_migrate", principal=SOMEBODY))
+    cluster.submit(ForceUpdate(name="shop_migrate", principal=TEST_USER))
     spec = a_spec("by-hand")
     cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),)))
     wanted = cluster.service().settings
-    cluster.submit(SetSpec(name="shop_web", spec=spec_digest(spec), settings=wanted, principal=SOMEBODY))
+    cluster.submit(SetSpec(name="shop_web", spec=spec_digest(spec), settings=wanted, principal=TEST_USER))
     cluster.until(lambda: cluster.images() == ["by-hand"] * 3)
     assert cluster.service().next is None
 
 
 def test_scaling_also_applies_to_the_pending_version() -> None:
     cluster = waiting()
-    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=TEST_USER))
     (run,) = cluster.running("shop_migrate")
     cluster.report(run, TaskState.COMPLETE)
     cluster.settle()
@@ -301,7 +301,7 @@ def test_scaling_also_applies_to_the_pending_version() -> None:
 def test_rollback_cancels_the_pending_version_and_replaces_no_tasks() -> None:
     cluster = waiting()
     tasks = cluster.running()
-    cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RollbackService(name="shop_web", principal=TEST_USER))
     cluster.rounds(5)
     assert cluster.running() == tasks
     assert cluster.health().converged
@@ -319,10 +319,10 @@ def test_pending_version_survives_a_leader_change_and_a_snapshot() -> None:
 
 def test_port_published_by_a_pending_version_is_reserved() -> None:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
     cluster.deploy(
-        ("migrate", run_of("v2", "never ends"), JOB),
+        ("migrate", a_job_spec("v2", "never ends"), JOB),
         ("web", a_spec("v2", ports=(Port(target=80, published=8080),)), after("migrate", COMPLETED)),
     )
     reply = cluster.deploy(("other", a_spec(ports=(Port(target=80, published=8080),)), settings()), stack="blog")
@@ -335,7 +335,7 @@ def test_each_deploy_job_reruns_whenever_its_stack_changes() -> None:
     smoke = after("web", mode=ServiceMode.REPLICATED_JOB, each_deploy=True)
 
     def deploy(version: str) -> int:
-        cluster.deploy(("web", a_spec(version), settings(2)), ("smoke", run_of("same"), smoke))
+        cluster.deploy(("web", a_spec(version), settings(2)), ("smoke", a_job_spec("same"), smoke))
         cluster.settle()
         return cluster.service("shop_smoke").iteration
 
@@ -350,13 +350,13 @@ def test_pending_version_picks_up_a_config_changed_in_the_meantime() -> None:
         blob = Blob(digest=blob_digest(data), data=data)
         cluster.submit(StageContent(blobs=(blob,)))
         file = FileManifest(name="conf", digest=blob.digest)
-        cluster.submit(how(kind=ExternalKind.CONFIG, file=file, principal=SOMEBODY))
+        cluster.submit(how(kind=ExternalKind.CONFIG, file=file, principal=TEST_USER))
 
     def deploy(version: str, image: str = ENDING) -> None:
         spec = a_spec(version)
         ref = FileRef(source="conf", target="/conf")
         spec = msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, configs=(ref,)))
-        cluster.deploy(("migrate", run_of(version, image), JOB), ("web", spec, after("migrate", COMPLETED)))
+        cluster.deploy(("migrate", a_job_spec(version, image), JOB), ("web", spec, after("migrate", COMPLETED)))
 
     update(b"one", CreateFile)
     deploy("v1")
@@ -395,7 +395,7 @@ def test_dependents_are_reconciled_after_their_dependency() -> None:
     def deploy(version: str) -> None:
         smoke = after("web", mode=ServiceMode.REPLICATED_JOB)
         cluster.deploy(
-            ("a", run_of(version), smoke), ("b", a_spec(version), after("web")), ("web", a_spec(version), settings())
+            ("a", a_job_spec(version), smoke), ("b", a_spec(version), after("web")), ("web", a_spec(version), settings())
         )
 
     for version in ("v1", "v2"):

@@ -7,11 +7,11 @@ import pytest
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import PauseService, Rejected
 from stackd.spec.stack import UpdateConfig
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 
 
 def submit(cluster: ToyCluster, *, resume: bool = False) -> object:
-    return cluster.submit(PauseService(name="shop_web", principal=SOMEBODY, resume=resume))
+    return cluster.submit(PauseService(name="shop_web", principal=TEST_USER, resume=resume))
 
 
 def updating(image: str = "v2") -> ToyCluster:

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from stackd.engine.state.policy import DATA_FOLDERS, entry_of, in_words, lies_in, refused, wishes_of
+from stackd.engine.state.policy import DATA_FOLDERS, denied_access, format_allowlist, host_access_of, is_within, normalize_entry
 from stackd.spec.stack import ContainerSpec, Device, Mount, MountType, NetworkAttachment, TaskSpec
 
 
-def asked(**container: Any) -> list[tuple[str, str]]:
+def requested_access(**container: Any) -> list[tuple[str, str]]:
     """Return the stack file key and host path of each host access that a container spec requests."""
-    return [(wish.key, wish.path) for wish in wishes_of(TaskSpec(container=ContainerSpec(image="app", **container)))]
+    return [(access.key, access.path) for access in host_access_of(TaskSpec(container=ContainerSpec(image="app", **container)))]
 
 
 def bound(source: str, **fields: Any) -> Mount:
@@ -26,7 +26,7 @@ def volume(**options: str) -> Mount:
 def test_ordinary_container_requests_no_host_access() -> None:
     mounts = (volume(), Mount(type=MountType.TMPFS, target="/run"), Mount(type=MountType.IMAGE, source="app", target="/app"))
     options = ("no-new-privileges:true", "seccomp=builtin")
-    assert asked(mounts=mounts, cap_add=("CAP_NET_BIND_SERVICE",), security_options=options, runtime="nvidia") == []
+    assert requested_access(mounts=mounts, cap_add=("CAP_NET_BIND_SERVICE",), security_options=options, runtime="nvidia") == []
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def test_ordinary_container_requests_no_host_access() -> None:
     ],
 )
 def test_mount_that_exposes_the_host_requests_host_access(mount: Mount, path: str) -> None:
-    assert asked(mounts=(mount,)) == [("volumes./there", path)]
+    assert requested_access(mounts=(mount,)) == [("volumes./there", path)]
 
 
 @pytest.mark.parametrize(
@@ -53,12 +53,12 @@ def test_mount_that_exposes_the_host_requests_host_access(mount: Mount, path: st
     ],
 )
 def test_remote_and_tmpfs_volumes_request_no_host_access(options: dict[str, str]) -> None:
-    assert asked(mounts=(volume(**options),)) == []
+    assert requested_access(mounts=(volume(**options),)) == []
 
 
 def test_read_only_mount_of_etc_localtime_requests_no_host_access() -> None:
-    assert asked(mounts=(bound("/etc/localtime", read_only=True),)) == []
-    assert asked(mounts=(bound("/etc/localtime"),)) == [("volumes./there", "/etc/localtime")]
+    assert requested_access(mounts=(bound("/etc/localtime", read_only=True),)) == []
+    assert requested_access(mounts=(bound("/etc/localtime"),)) == [("volumes./there", "/etc/localtime")]
 
 
 @pytest.mark.parametrize(
@@ -72,15 +72,15 @@ def test_read_only_mount_of_etc_localtime_requests_no_host_access() -> None:
     ],
 )
 def test_privileges_are_allowed_only_by_the_host_entry_not_by_a_path(settings: dict[str, Any], key: str) -> None:
-    assert asked(**settings) == [(key, "")]
-    wishes = list(wishes_of(TaskSpec(container=ContainerSpec(image="app", **settings))))
-    assert refused(wishes, ("/",)) == wishes
-    assert refused(wishes, ("/srv", "host")) == []
+    assert requested_access(**settings) == [(key, "")]
+    requests = list(host_access_of(TaskSpec(container=ContainerSpec(image="app", **settings))))
+    assert denied_access(requests, ("/",)) == requests
+    assert denied_access(requests, ("/srv", "host")) == []
 
 
 def test_host_network_requests_host_access() -> None:
     spec = TaskSpec(container=ContainerSpec(image="app"), networks=(NetworkAttachment(network="host"),))
-    assert [wish.key for wish in wishes_of(spec)] == ["networks"]
+    assert [access.key for access in host_access_of(spec)] == ["networks"]
 
 
 def test_allowlist_path_covers_its_subpaths_but_not_its_siblings() -> None:
@@ -91,24 +91,32 @@ def test_allowlist_path_covers_its_subpaths_but_not_its_siblings() -> None:
             devices=(Device(source="/dev/dri/card0", target="/dev/dri/card0"),),
         )
     )
-    assert [wish.path for wish in refused(wishes_of(spec), (*DATA_FOLDERS, "/dev/dri"))] == ["/srv2", "/srv/../etc", "/"]
+    assert [access.path for access in denied_access(host_access_of(spec), (*DATA_FOLDERS, "/dev/dri"))] == [
+        "/srv2",
+        "/srv/../etc",
+        "/",
+    ]
 
 
 def test_root_path_covers_only_absolute_paths() -> None:
-    assert lies_in("/etc", "/")
-    assert not lies_in("", "/")
-    assert not lies_in("etc", "/")
+    assert is_within("/etc", "/")
+    assert not is_within("", "/")
+    assert not is_within("etc", "/")
 
 
 def test_allowlist_entries_are_normalized() -> None:
-    assert [entry_of(text) for text in ("host", "//srv//a/", "/srv/../data", "/")] == ["host", "/srv/a", "/data", "/"]
+    assert [normalize_entry(text) for text in ("host", "//srv//a/", "/srv/../data", "/")] == ["host", "/srv/a", "/data", "/"]
 
 
 @pytest.mark.parametrize("text", ["", "srv", "./srv", "Host", "~/x", "/srv\n/etc", "/srv\x1b[2J"])
 def test_invalid_allowlist_entry_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="is neither an absolute path"):
-        entry_of(text)
+        normalize_entry(text)
 
 
 def test_allowlist_is_formatted_for_display() -> None:
-    assert [in_words(one) for one in (("/srv", "host"), ("/mnt", "/srv"), ())] == ["everything", "/mnt, /srv", "nothing"]
+    assert [format_allowlist(one) for one in (("/srv", "host"), ("/mnt", "/srv"), ())] == [
+        "everything",
+        "/mnt, /srv",
+        "nothing",
+    ]

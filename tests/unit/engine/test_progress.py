@@ -23,7 +23,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-from tests.support.builders.engine import CRASHING, SOMEBODY, ToyCluster, a_description, a_node, a_spec, on, settings
+from tests.support.builders.engine import CRASHING, TEST_USER, ToyCluster, a_description, a_node, a_spec, on, settings
 
 DEADLINE = Duration(30 * SECOND)
 NEARLY_ALL = Resources(nano_cpus=7 * 10**9)
@@ -64,7 +64,7 @@ def test_stalled_update_pauses_at_the_progress_deadline_with_the_reason() -> Non
         "no suitable node (scheduling constraints not satisfied on 1 node): node.hostname == nowhere"
     )
     assert cluster.images() == ["v1", "v1"]
-    assert "rollout.stalled" in cluster.kinds()
+    assert "rollout.stalled" in cluster.event_kinds()
 
 
 def test_stalled_update_names_the_task_that_did_not_start() -> None:
@@ -118,7 +118,7 @@ def test_stalled_update_only_emits_events_with_failure_action_continue() -> None
     cluster = a_stuck_update(config(failure_action=FailureAction.CONTINUE))
     cluster.rounds(100, after_ns=SECOND)
     assert rollout(cluster).state is RolloutState.UPDATING
-    assert cluster.kinds().count("rollout.stalled") == 3
+    assert cluster.event_kinds().count("rollout.stalled") == 3
 
 
 def test_monitor_period_does_not_count_against_the_progress_deadline() -> None:
@@ -127,7 +127,7 @@ def test_monitor_period_does_not_count_against_the_progress_deadline() -> None:
     for image in ("v1", "v2"):
         cluster.run(a_spec(image), settings(1, update=watched))
         cluster.settle(limit=900)
-    assert [kind for kind in cluster.kinds() if kind.startswith("rollout.")] == ["rollout.updating", "rollout.completed"]
+    assert [kind for kind in cluster.event_kinds() if kind.startswith("rollout.")] == ["rollout.updating", "rollout.completed"]
 
 
 def test_update_without_a_progress_deadline_never_stalls() -> None:
@@ -201,9 +201,9 @@ def test_start_first_update_without_capacity_falls_back_to_stop_first(
         cluster.round()
         lowest = min(lowest, len(cluster.running()))
     assert (cluster.images(), lowest) == (["v2", "v2"], 1)
-    told = [event.message for event in cluster.view.events_after(0) if event.kind == "rollout.gave_way"]
-    assert len(told) == 2
-    assert told[0].startswith("falling back to stop-first: no suitable node (")
+    messages = [event.message for event in cluster.view.events_after(0) if event.kind == "rollout.gave_way"]
+    assert len(messages) == 2
+    assert messages[0].startswith("falling back to stop-first: no suitable node (")
     assert all(task.order is None for task in cluster.live())
 
 
@@ -215,7 +215,7 @@ def test_start_first_update_does_not_fall_back_if_another_node_has_capacity() ->
         cluster.round()
         lowest = min(lowest, len(cluster.running()))
     assert (cluster.images(), lowest) == (["v2", "v2"], 2)
-    assert "rollout.gave_way" not in cluster.kinds()
+    assert "rollout.gave_way" not in cluster.event_kinds()
 
 
 def listening(image: str, **fields: Any) -> TaskSpec:
@@ -234,7 +234,7 @@ def test_prepared_task_does_not_take_the_port_of_a_slot_started_in_the_same_deci
     assert cluster.images() == ["v3", "v3"]
 
 
-def an_update_that_stands_in_its_own_way() -> ToyCluster:
+def a_deadlocked_update() -> ToyCluster:
     """Return a cluster with a deadlocked update.
 
     Slot 3 has no running task and is due for its update, but the prepared task of slot 2 holds the last free port. No node has
@@ -255,14 +255,14 @@ def an_update_that_stands_in_its_own_way() -> ToyCluster:
 
 
 def test_slot_without_a_running_task_preempts_prepared_tasks() -> None:
-    cluster = an_update_that_stands_in_its_own_way()
+    cluster = a_deadlocked_update()
     cluster.rounds(40, after_ns=SECOND)
     assert cluster.health().converged
     assert cluster.images() == ["v2", "v2", "v2"]
 
 
 def test_prepared_task_is_preempted_only_after_the_preemption_delay() -> None:
-    cluster = an_update_that_stands_in_its_own_way()
+    cluster = a_deadlocked_update()
     (prepared,) = [task for task in cluster.live() if task.slot == 2 and task.desired is TaskState.READY]
     cluster.rounds(9, after_ns=SECOND)
     assert prepared.id in [task.id for task in cluster.live()]
@@ -272,7 +272,7 @@ def test_prepared_task_is_preempted_only_after_the_preemption_delay() -> None:
 
 
 def test_updater_prepares_no_tasks_while_an_empty_slot_waits_for_a_node() -> None:
-    cluster = an_update_that_stands_in_its_own_way()
+    cluster = a_deadlocked_update()
     cluster.rounds(9, after_ns=SECOND)
     while not all(task.node_id for task in cluster.live() if task.slot == 3):
         cluster.round(SECOND)
@@ -357,8 +357,8 @@ def test_stop_first_fallback_applies_in_the_decision_that_places_another_task() 
     cluster.alive.add(NodeId("node3"))
     cluster.submit(
         RegisterNode(id=NodeId("node3"), description=a_description(3), node=a_node(3)),
-        UpdateNode(id=second.node_id, availability=Availability.ACTIVE, principal=SOMEBODY),
+        UpdateNode(id=second.node_id, availability=Availability.ACTIVE, principal=TEST_USER),
     )
-    assert "rollout.gave_way" in cluster.kinds()
+    assert "rollout.gave_way" in cluster.event_kinds()
     cluster.settle()
     assert cluster.images() == ["v2", "v2"]

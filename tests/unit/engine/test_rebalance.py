@@ -7,7 +7,7 @@ from collections import Counter
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import Applied, Rejected, UpdateCluster
 from stackd.spec.stack import Resources
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, on, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
 
 A_WHILE = 31 * SECOND
 
@@ -15,7 +15,7 @@ A_WHILE = 31 * SECOND
 def a_cluster(replicas: int = 6, tasks: int = 1, **spec: object) -> ToyCluster:
     """Return a one-node cluster that runs all replicas and rebalances at most `tasks` tasks at a time."""
     cluster = ToyCluster(nodes=1)
-    cluster.submit(UpdateCluster(principal=SOMEBODY, rebalance_tasks=tasks))
+    cluster.submit(UpdateCluster(principal=TEST_USER, rebalance_tasks=tasks))
     cluster.run(a_spec(**spec), settings(replicas))
     cluster.settle()
     return cluster
@@ -46,7 +46,7 @@ def test_rebalancing_moves_nothing_until_enabled() -> None:
     wait_a_while(cluster)
     cluster.rounds(20)
     assert per_node(cluster) == {"node1": 6}
-    cluster.submit(UpdateCluster(principal=SOMEBODY, rebalance_tasks=1))
+    cluster.submit(UpdateCluster(principal=TEST_USER, rebalance_tasks=1))
     cluster.until(lambda: per_node(cluster) == {"node1": 3, "node2": 3})
 
 
@@ -104,12 +104,12 @@ def test_rebalancing_does_not_retry_a_failed_move_forever() -> None:
     wait_a_while(cluster)
     cluster.rounds(100)
     assert per_node(cluster) == {"node1": 2}
-    assert cluster.kinds().count("task.rebalanced") <= 2
+    assert cluster.event_kinds().count("task.rebalanced") <= 2
 
 
 def test_negative_rebalance_limit_is_rejected() -> None:
     cluster = ToyCluster()
-    reply = cluster.submit(UpdateCluster(principal=SOMEBODY, rebalance_tasks=-1))
+    reply = cluster.submit(UpdateCluster(principal=TEST_USER, rebalance_tasks=-1))
     assert isinstance(reply, Rejected)
     assert reply.code == "cluster.setting"
-    assert cluster.submit(UpdateCluster(principal=SOMEBODY, history_limit=5)) == Applied(changed=False)
+    assert cluster.submit(UpdateCluster(principal=TEST_USER, history_limit=5)) == Applied(changed=False)

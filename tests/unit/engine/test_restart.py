@@ -7,13 +7,13 @@ import pytest
 
 from stackd.base.time import MINUTE, SECOND, Duration, Instant
 from stackd.engine.admit.inputs import ReportNode, ReportTasks, RollbackService, SetSpec, StageContent
-from stackd.engine.slots.restart_policy import counted
+from stackd.engine.slots.restart_policy import counted_restarts
 from stackd.engine.state.model import SpecRow
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState, RolloutState
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import RestartCondition, RestartPolicy, UpdateConfig, UpdateOrder
-from tests.support.builders.engine import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, on, once, settings
+from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 
 FIVE_SECONDS = Duration(5 * SECOND)
 
@@ -81,7 +81,7 @@ def test_slot_is_refilled_when_both_its_tasks_fail_and_the_update_pauses() -> No
 def test_task_rejected_before_its_start_still_waits_for_the_restart_delay() -> None:
     cluster = a_cluster(policy(delay_ns=FIVE_SECONDS), image=BAD)
     cluster.rounds(200)
-    made = cluster.kinds().count("task.rejected")
+    made = cluster.event_kinds().count("task.rejected")
     assert 4 <= made <= 6
 
 
@@ -112,12 +112,14 @@ def test_max_attempts_of_three_allows_four_tasks_per_slot_and_spec() -> None:
     assert len(cluster.tasks()) == 4
     assert cluster.live() == []
     assert cluster.health().health == "failed"
-    assert "task.given_up" in cluster.kinds()
+    assert "task.given_up" in cluster.event_kinds()
     spec = a_spec(FLAPPING, restart=policy(max_attempts=3), placement=on("node.role == worker"))
     changed = a_spec(FLAPPING, restart=policy(max_attempts=3, window_ns=3600 * SECOND))
     assert spec != changed
     cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(changed), spec=changed),)))
-    cluster.submit(SetSpec(name="shop_web", spec=spec_digest(changed), settings=cluster.service().settings, principal=SOMEBODY))
+    cluster.submit(
+        SetSpec(name="shop_web", spec=spec_digest(changed), settings=cluster.service().settings, principal=TEST_USER)
+    )
     cluster.rounds(60)
     assert len([task for task in cluster.tasks() if task.spec == spec_digest(changed)]) == 4
 
@@ -138,7 +140,7 @@ def test_restart_attempts_are_reset_by_a_new_spec() -> None:
         cluster.rounds(6)
     assert len(cluster.running()[0].restarts) == 2
     cluster.run(a_spec(BAD, restart=policy(max_attempts=3)), settings(1))
-    cluster.until(lambda: "rollout.paused" in cluster.kinds())
+    cluster.until(lambda: "rollout.paused" in cluster.event_kinds())
     fail(cluster)
     assert [(task.spec, task.restarts) for task in cluster.live()] == [(cluster.service().spec, ())]
 
@@ -150,7 +152,7 @@ def test_task_that_fails_together_with_a_rollback_uses_a_restart_attempt() -> No
     cluster.until(lambda: any(task.slot == 2 and task.desired is TaskState.READY for task in cluster.live()))
     (old,) = [task for task in cluster.running() if task.slot == 2]
     failed = msgspec.structs.replace(cluster.view.status_of(old.id), state=TaskState.FAILED)
-    cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY), ReportTasks(node_id=old.node_id, statuses=(failed,)))
+    cluster.submit(RollbackService(name="shop_web", principal=TEST_USER), ReportTasks(node_id=old.node_id, statuses=(failed,)))
     (successor,) = [task for task in cluster.live() if task.slot == 2 and task.spec == old.spec]
     assert len(successor.restarts) == 1
     assert successor.gate is not None
@@ -168,7 +170,7 @@ def test_only_restarts_within_the_window_count_as_attempts() -> None:
 def test_restart_exactly_one_window_ago_does_not_count() -> None:
     window = policy(max_attempts=3, window_ns=10 * SECOND)
     attempts = (Instant(5 * SECOND), Instant(5 * SECOND + 1))
-    assert counted(window, attempts, Instant(15 * SECOND)) == attempts[1:]
+    assert counted_restarts(window, attempts, Instant(15 * SECOND)) == attempts[1:]
 
 
 def test_drain_skips_the_restart_delay_but_waits_for_the_old_task_to_stop() -> None:

@@ -9,15 +9,15 @@ import msgspec
 from stackd.engine.admit.inputs import Applied, FullPass, PutSource, Rejected
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SourceKind
-from tests.support.builders.engine import BAD, SOMEBODY, ToyCluster, a_spec, settings
-from tests.support.builders.releases import COMPLETED, JOB, after, migrated, run_of
+from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
+from tests.support.builders.releases import COMPLETED, JOB, a_job_spec, after, deploy_with_migration
 from tests.unit.engine.test_sources_that_move import INFRA
 
 
-def following(**fields: Any) -> ToyCluster:
+def a_cluster_with_source(**fields: Any) -> ToyCluster:
     cluster = ToyCluster()
     source = Source(name="infra", kind=SourceKind.GIT, location="https://git.test/one", reverts=True, **fields)
-    cluster.submit(PutSource(source=source, principal=SOMEBODY))
+    cluster.submit(PutSource(source=source, principal=TEST_USER))
     return cluster
 
 
@@ -33,7 +33,7 @@ def results(cluster: ToyCluster) -> list[tuple[str, str, str]]:
 
 
 def test_failed_commit_is_reverted_to_the_last_converged_one() -> None:
-    cluster = following()
+    cluster = a_cluster_with_source()
     commit(cluster, "good", "v1", "v1")
     cluster.settle()
     commit(cluster, "bad", "v2", BAD)
@@ -52,7 +52,7 @@ def test_failed_commit_is_reverted_to_the_last_converged_one() -> None:
 
 def test_leader_change_does_not_repeat_an_automatic_revert() -> None:
     """A new leader checks for failed revisions, because the old one may have stopped right after storing the failure."""
-    cluster = following()
+    cluster = a_cluster_with_source()
     commit(cluster, "good", "v1")
     cluster.settle()
     commit(cluster, "bad", BAD)
@@ -64,7 +64,7 @@ def test_leader_change_does_not_repeat_an_automatic_revert() -> None:
 
 
 def test_newer_commit_is_not_reverted_for_the_failure_of_an_earlier_one() -> None:
-    cluster = following()
+    cluster = a_cluster_with_source()
     commit(cluster, "good", "v1", "v1")
     cluster.settle()
     commit(cluster, "bad", "v1", BAD)
@@ -75,14 +75,14 @@ def test_newer_commit_is_not_reverted_for_the_failure_of_an_earlier_one() -> Non
 
 
 def test_failed_first_commit_is_not_reverted_and_emits_one_event() -> None:
-    cluster = following()
+    cluster = a_cluster_with_source()
     commit(cluster, "bad", BAD)
     cluster.rounds(30)
     commit(cluster, "worse", "crashing")
     cluster.rounds(60)
     cluster.new_leader()
     assert all(not back_from for _, _, back_from in results(cluster))
-    assert cluster.kinds().count("revision.stays") <= 2
+    assert cluster.event_kinds().count("revision.stays") <= 2
 
 
 def test_failed_manual_deploy_reverts_only_its_own_stack() -> None:
@@ -98,7 +98,7 @@ def test_failed_manual_deploy_reverts_only_its_own_stack() -> None:
 
 
 def test_failed_commit_stays_deployed_without_automatic_revert() -> None:
-    cluster = following()
+    cluster = a_cluster_with_source()
     source = cluster.view.sources.get("infra")
     assert source is not None
     commit(cluster, "good", "v1")
@@ -113,9 +113,9 @@ def test_failed_commit_stays_deployed_without_automatic_revert() -> None:
 def test_revert_neither_reruns_nor_waits_for_jobs() -> None:
     """An older migration often fails on the schema that a newer one created."""
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    cluster.deploy(("migrate", run_of("v2"), JOB), ("web", a_spec(BAD), after("migrate", COMPLETED, 2)), reverts=True)
+    cluster.deploy(("migrate", a_job_spec("v2"), JOB), ("web", a_spec(BAD), after("migrate", COMPLETED, 2)), reverts=True)
     cluster.until(lambda: len(cluster.view.revisions) == 3)
     cluster.settle()
     assert cluster.images() == ["v1", "v1"]

@@ -27,7 +27,7 @@ from stackd.engine.state.values import Owner, Principal, PrincipalKind, SourceKi
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ContainerSpec, FileRef, Mount, MountType, TaskSpec
-from tests.support.builders.engine import NO_WAIT, SOMEBODY, ToyCluster, settings
+from tests.support.builders.engine import NO_WAIT, TEST_USER, ToyCluster, settings
 
 ANN = Principal(kind=PrincipalKind.CERTIFICATE, name="ann")
 ROOT = Principal(kind=PrincipalKind.CERTIFICATE, name="root")
@@ -39,16 +39,16 @@ SOCKET = "/var/run/docker.sock"
 def cluster() -> ToyCluster:
     """Return a cluster that allows /srv and has a deployer, an admin and a git source."""
     cluster = ToyCluster()
-    cluster.submit(UpdateCluster(principal=SOMEBODY, allow=("/srv",), disallow=EVERYTHING))
-    cluster.submit(PutUser(name="ann", role=UserRole.DEPLOYER, principal=SOMEBODY))
-    cluster.submit(PutUser(name="root", role=UserRole.ADMIN, principal=SOMEBODY))
+    cluster.submit(UpdateCluster(principal=TEST_USER, allow=("/srv",), disallow=EVERYTHING))
+    cluster.submit(PutUser(name="ann", role=UserRole.DEPLOYER, principal=TEST_USER))
+    cluster.submit(PutUser(name="root", role=UserRole.ADMIN, principal=TEST_USER))
     follow(cluster)
     return cluster
 
 
 def follow(cluster: ToyCluster, kind: SourceKind = SourceKind.GIT, **fields: Any) -> Reply:
     source = Source(name="main", kind=kind, location="/repo", **fields)
-    return cluster.submit(PutSource(source=source, principal=SOMEBODY))
+    return cluster.submit(PutSource(source=source, principal=TEST_USER))
 
 
 def a_bind(*paths: str, image: str = "v1", **fields: Any) -> TaskSpec:
@@ -80,12 +80,12 @@ def test_deployer_gets_all_host_access_violations_and_nothing_is_deployed(cluste
 
 
 def test_deployer_can_bind_mount_an_allowed_path(cluster: ToyCluster) -> None:
-    cluster.submit(UpdateCluster(principal=SOMEBODY, allow=(SOCKET,)))
+    cluster.submit(UpdateCluster(principal=TEST_USER, allow=(SOCKET,)))
     assert isinstance(deploy(cluster, ANN, a_bind("/srv/a", SOCKET)), Applied)
     assert cluster.service().allowed == ("/srv", SOCKET)
 
 
-@pytest.mark.parametrize("principal", [SOMEBODY, ROOT])
+@pytest.mark.parametrize("principal", [TEST_USER, ROOT])
 def test_admins_and_local_socket_users_have_unrestricted_host_access(cluster: ToyCluster, principal: Principal) -> None:
     assert isinstance(deploy(cluster, principal, a_bind("/", privileged=True)), Applied)
     assert cluster.service().allowed == EVERYTHING
@@ -158,17 +158,17 @@ def test_admin_redeploy_of_the_same_spec_grants_full_access_and_replaces_no_task
 
 def test_shrinking_the_allowlist_does_not_affect_running_services(cluster: ToyCluster) -> None:
     deploy(cluster, REPOSITORY, a_bind("/srv/a"))
-    cluster.submit(UpdateCluster(principal=SOMEBODY, disallow=("/srv",)))
+    cluster.submit(UpdateCluster(principal=TEST_USER, disallow=("/srv",)))
     assert isinstance(deploy(cluster, REPOSITORY, a_bind("/srv/a"), replicas=2), Applied)
     assert cluster.service().allowed == ("/srv",)
     assert isinstance(deploy(cluster, REPOSITORY, a_bind("/srv/a", image="v2")), Rejected)
 
 
 def test_source_sync_applies_a_narrowed_allowlist_to_an_unchanged_service(cluster: ToyCluster) -> None:
-    cluster.submit(UpdateCluster(principal=SOMEBODY, allow=EVERYTHING))
+    cluster.submit(UpdateCluster(principal=TEST_USER, allow=EVERYTHING))
     deploy(cluster, REPOSITORY, a_bind("/srv/a"))
     assert "host" in cluster.service().allowed
-    cluster.submit(UpdateCluster(principal=SOMEBODY, disallow=EVERYTHING))
+    cluster.submit(UpdateCluster(principal=TEST_USER, disallow=EVERYTHING))
     deploy(cluster, REPOSITORY, a_bind("/srv/a"))
     assert cluster.service().allowed == ("/srv",)
 
@@ -181,27 +181,27 @@ def test_revision_planned_by_an_admin_uses_the_allowlist_of_its_source(cluster: 
 
 def test_cluster_without_an_allowlist_allows_all_host_access() -> None:
     cluster = ToyCluster()
-    cluster.submit(PutUser(name="ann", role=UserRole.DEPLOYER, principal=SOMEBODY))
+    cluster.submit(PutUser(name="ann", role=UserRole.DEPLOYER, principal=TEST_USER))
     assert isinstance(deploy(cluster, ANN, a_bind("/", privileged=True)), Applied)
 
 
 def test_disallowing_a_path_covered_by_a_broader_entry_is_rejected(cluster: ToyCluster) -> None:
-    reply = cluster.submit(UpdateCluster(principal=SOMEBODY, disallow=("/srv/a",)))
+    reply = cluster.submit(UpdateCluster(principal=TEST_USER, disallow=("/srv/a",)))
     assert isinstance(reply, Rejected)
     assert reply.message == "cannot disallow /srv/a: it is covered by /srv"
-    assert isinstance(cluster.submit(UpdateCluster(principal=SOMEBODY, disallow=("/data",))), Applied)
+    assert isinstance(cluster.submit(UpdateCluster(principal=TEST_USER, disallow=("/data",))), Applied)
 
 
 def test_allowlist_with_too_many_entries_is_rejected(cluster: ToyCluster) -> None:
     many = tuple(f"/data/{number}" for number in range(200))
-    reply = cluster.submit(UpdateCluster(principal=SOMEBODY, allow=many))
+    reply = cluster.submit(UpdateCluster(principal=TEST_USER, allow=many))
     assert isinstance(reply, Rejected)
     assert cluster.view.cluster.allowed == ("/srv",)
 
 
 def test_setting_an_allowlist_is_rejected_until_all_managers_are_upgraded() -> None:
     cluster = ToyCluster(level=1)
-    reply = cluster.submit(UpdateCluster(principal=SOMEBODY, allow=("/srv",), disallow=EVERYTHING))
+    reply = cluster.submit(UpdateCluster(principal=TEST_USER, allow=("/srv",), disallow=EVERYTHING))
     assert isinstance(reply, Rejected)
     assert reply.code == "cluster.upgrading"
     assert msgspec.structs.replace(cluster.view.cluster, allowed=EVERYTHING) == cluster.view.cluster
@@ -235,7 +235,7 @@ def test_secret_of_another_source_is_denied_but_a_manual_secret_is_shared(cluste
     assert isinstance(deploy(cluster, ANN, reading("shared")), Applied)
     assert isinstance(deploy(cluster, ROOT, reading("db_pw")), Applied)
     assert not warnings_of(cluster.view, "shop")
-    cluster.submit(UpdateCluster(principal=SOMEBODY, allow=EVERYTHING))
+    cluster.submit(UpdateCluster(principal=TEST_USER, allow=EVERYTHING))
     (warning,) = warnings_of(cluster.view, "shop")
     assert warning.message == 'shop_web uses the secret "db_pw" of the stack "db"'
 

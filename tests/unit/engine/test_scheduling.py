@@ -9,7 +9,7 @@ import pytest
 
 from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import Wake
-from stackd.engine.schedule.spread import FAILING
+from stackd.engine.schedule.spread import FAILURE_THRESHOLD
 from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.step import step
@@ -200,7 +200,7 @@ def test_spread_over_racks_is_kept_through_updates() -> None:
 def test_five_failures_on_a_node_send_the_next_task_elsewhere() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(FLAPPING), settings(1))
-    cluster.until(lambda: cluster.kinds().count("task.failed") >= 6)
+    cluster.until(lambda: cluster.event_kinds().count("task.failed") >= 6)
     cluster.join(2)
     cluster.until(lambda: bool(cluster.live()) and cluster.live()[-1].node_id == "node2")
 
@@ -208,7 +208,7 @@ def test_five_failures_on_a_node_send_the_next_task_elsewhere() -> None:
 def test_repeatedly_failing_node_is_used_if_there_is_no_other() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(BAD), settings(1))
-    cluster.until(lambda: cluster.kinds().count("task.rejected") >= 7)
+    cluster.until(lambda: cluster.event_kinds().count("task.rejected") >= 7)
     assert nodes_of([task for task in cluster.tasks() if task.node_id]).keys() == {"node1"}
 
 
@@ -216,7 +216,7 @@ def test_repeatedly_failing_node_is_used_if_there_is_no_other() -> None:
 def test_a_failure_counts_against_its_node_for_five_minutes(minutes: int, node: str) -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(), settings(1))
-    for _ in range(FAILING - 1):
+    for _ in range(FAILURE_THRESHOLD - 1):
         fail(cluster)
     cluster.round(after_ns=minutes * MINUTE)
     cluster.join(2)
@@ -227,7 +227,7 @@ def test_a_failure_counts_against_its_node_for_five_minutes(minutes: int, node: 
 def test_node_failure_counts_survive_a_leader_change() -> None:
     cluster = ToyCluster(nodes=1)
     cluster.run(a_spec(FLAPPING), settings(1))
-    cluster.until(lambda: cluster.kinds().count("task.failed") >= 6)
+    cluster.until(lambda: cluster.event_kinds().count("task.failed") >= 6)
     cluster.restore()
     cluster.join(1)
     cluster.join(2)

@@ -23,10 +23,10 @@ def test_service_converges_only_after_the_monitor_period() -> None:
     cluster = a_cluster()
     since = cluster.now
     assert cluster.health().message == "shop_web.1 is running and is monitored for 5 s"
-    assert "revision.converged" not in cluster.kinds()
+    assert "revision.converged" not in cluster.event_kinds()
     cluster.settle()
     assert 5 * SECOND <= cluster.now - since <= 6 * SECOND
-    cluster.until(lambda: "revision.converged" in cluster.kinds(), limit=1)
+    cluster.until(lambda: "revision.converged" in cluster.event_kinds(), limit=1)
 
 
 def test_crash_looping_service_is_never_healthy_between_crashes() -> None:
@@ -40,7 +40,7 @@ def test_crash_looping_service_is_never_healthy_between_crashes() -> None:
             health = cluster.health()
             assert (health.health, health.converged) == ("degraded", False)
             assert health.message == f"shop_web.1 failed{f' {times} times' if times > 1 else ''}: task: non-zero exit (1)"
-    assert "revision.converged" not in cluster.kinds()
+    assert "revision.converged" not in cluster.event_kinds()
     cluster.until(lambda: cluster.health().converged, limit=2000)
 
 
@@ -50,5 +50,5 @@ def test_converged_service_causes_no_further_writes() -> None:
     entries = cluster.entries
     cluster.rounds(20, MINUTE)
     assert cluster.entries == entries
-    look = Wake(services=tuple(service.id for service in cluster.services()))
-    assert step(cluster.view, [look], cluster.now, cluster.entropy).transaction is None
+    wakeup = Wake(services=tuple(service.id for service in cluster.services()))
+    assert step(cluster.view, [wakeup], cluster.now, cluster.entropy).transaction is None

@@ -31,7 +31,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Availability, NodeState, SourceKind
 from stackd.engine.step import step
 from stackd.spec.stack import ServiceMode
-from tests.support.builders.engine import SOMEBODY, START, ToyCluster, a_description, a_node, a_spec, settings
+from tests.support.builders.engine import START, TEST_USER, ToyCluster, a_description, a_node, a_spec, settings
 
 
 def put(cluster: ToyCluster, *rows: Any, deletes: tuple[tuple[str, str], ...] = ()) -> None:
@@ -63,8 +63,8 @@ def test_service_that_raises_an_error_is_frozen_and_others_continue() -> None:
     cluster.new_leader()
     assert "is not in the state" in cluster.service("shop_bad").frozen
     assert cluster.health("shop_bad").health == "failed"
-    assert cluster.kinds().count("service.frozen") == 1
-    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))
+    assert cluster.event_kinds().count("service.frozen") == 1
+    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=TEST_USER))
     cluster.until(lambda: len(cluster.running("shop_web")) == 3)
 
 
@@ -80,7 +80,7 @@ def test_frozen_service_is_unfrozen_by_an_update_or_a_new_leader() -> None:
     cluster = a_cluster()
     service = cluster.service()
     put(cluster, msgspec.structs.replace(service, frozen="KeyError: x"))
-    cluster.submit(ScaleService(name="shop_web", replicas=5, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=5, principal=TEST_USER))
     assert cluster.service().frozen == ""
     put(cluster, msgspec.structs.replace(cluster.service(), frozen="KeyError: x"))
     cluster.new_leader()
@@ -193,7 +193,7 @@ def test_inputs_for_an_unknown_node_are_rejected() -> None:
     assert reply.code == "node.unknown"
     for command in (
         ReportNode(id=NodeId("node7"), state=NodeState.DOWN),
-        UpdateNode(id=NodeId("node7"), availability=Availability.DRAIN, principal=SOMEBODY),
+        UpdateNode(id=NodeId("node7"), availability=Availability.DRAIN, principal=TEST_USER),
     ):
         assert isinstance(cluster.submit(command), Rejected)
 
@@ -202,7 +202,7 @@ def test_no_task_is_scheduled_on_a_drained_or_unknown_node() -> None:
     cluster = a_cluster(nodes=2)
     cluster.drain(2)
     cluster.submit(ReportNode(id=NodeId("node1"), state=NodeState.UNKNOWN))
-    cluster.submit(ScaleService(name="shop_web", replicas=6, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=6, principal=TEST_USER))
     assert all(not task.node_id for task in cluster.tasks() if cluster.state(task) is TaskState.PENDING)
     assert [task for task in cluster.tasks() if cluster.state(task) is TaskState.PENDING]
     cluster.recover(1)
@@ -216,12 +216,12 @@ def test_no_task_is_scheduled_on_a_drained_or_unknown_node() -> None:
 def test_unchanged_source_and_poll_result_write_nothing() -> None:
     cluster = ToyCluster()
     source = Source(name="infra", kind=SourceKind.DIRECTORY, location="/srv/infra")
-    assert cluster.submit(PutSource(source=source, principal=SOMEBODY)) == Applied(changed=True, version=cluster.view.version)
+    assert cluster.submit(PutSource(source=source, principal=TEST_USER)) == Applied(changed=True, version=cluster.view.version)
     seen = ReportSource(name="infra", seen="abc", revision=RevisionId("r1"))
     cluster.submit(seen)
     before = cluster.entries
     cluster.rounds(3)
-    cluster.submit(PutSource(source=source, principal=SOMEBODY))
+    cluster.submit(PutSource(source=source, principal=TEST_USER))
     cluster.submit(seen)
     assert cluster.entries == before
 
@@ -235,7 +235,7 @@ def test_source_error_keeps_the_last_revision_and_emits_one_event() -> None:
     assert status is not None
     assert (status.seen, status.revision, status.error) == ("abc", "r1", "no such repository")
     cluster.submit(ReportSource(name="infra", seen="abc"))
-    assert [kind for kind in cluster.kinds() if kind.startswith("source.")] == ["source.error", "source.recovered"]
+    assert [kind for kind in cluster.event_kinds() if kind.startswith("source.")] == ["source.error", "source.recovered"]
 
 
 # The first leader, limits, cost.
@@ -253,8 +253,8 @@ def test_first_full_pass_creates_the_cluster_record() -> None:
 
 def test_internal_error_rejects_only_the_failing_input() -> None:
     cluster = a_cluster()
-    broken = ScaleService(name="shop_web", replicas="three", principal=SOMEBODY)  # type: ignore[arg-type]
-    fine = ScaleService(name="shop_web", replicas=3, principal=SOMEBODY)
+    broken = ScaleService(name="shop_web", replicas="three", principal=TEST_USER)  # type: ignore[arg-type]
+    fine = ScaleService(name="shop_web", replicas=3, principal=TEST_USER)
     decision = step(cluster.view, [broken, fine], cluster.now, random.Random(1))
     assert isinstance(decision.replies[0], Rejected)
     assert decision.replies[0].code == "engine.fault"
@@ -264,7 +264,7 @@ def test_internal_error_rejects_only_the_failing_input() -> None:
 def test_step_uses_the_state_time_if_the_clock_went_backwards() -> None:
     cluster = a_cluster()
     before = cluster.view.now
-    command = ScaleService(name="shop_web", replicas=3, principal=SOMEBODY)
+    command = ScaleService(name="shop_web", replicas=3, principal=TEST_USER)
     decision = step(cluster.view, [command], Instant(START - 10**12), random.Random(1))
     assert decision.transaction is not None
     assert decision.transaction.now == before
@@ -272,7 +272,7 @@ def test_step_uses_the_state_time_if_the_clock_went_backwards() -> None:
 
 def test_step_is_deterministic_and_leaves_the_state_unchanged() -> None:
     cluster = a_cluster()
-    command = ScaleService(name="shop_web", replicas=6, principal=SOMEBODY)
+    command = ScaleService(name="shop_web", replicas=6, principal=TEST_USER)
     first = step(cluster.view, [command], cluster.now, random.Random(5))
     second = step(cluster.view, [command], cluster.now, random.Random(5))
     assert first.transaction is not None
@@ -310,7 +310,7 @@ def test_status_report_does_not_scan_the_task_tables(state: TaskState) -> None:
         cluster.settle()
     view: Any = cluster.view
     tasks, statuses = _CountingRows(view.tasks), _CountingRows(view.statuses)
-    cluster.store.view.hold({**view.tables, "tasks": tasks, "statuses": statuses})
+    cluster.store.view.set_tables({**view.tables, "tasks": tasks, "statuses": statuses})
     task = cluster.live()[0]
     report = msgspec.structs.replace(view.status_of(task.id), state=state)
     step(view, [ReportTasks(node_id=task.node_id, statuses=(report,))], cluster.now, random.Random(1))

@@ -10,7 +10,7 @@ from stackd.base.records import encode
 from stackd.base.time import Instant
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.store import SNAPSHOT_MAGIC, UNSETTLED_MAX, Store, Transaction
+from stackd.engine.state.store import SNAPSHOT_MAGIC, UNINDEXED_MAX, Store, Transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import TABLE_OF, View
 from stackd.spec.digest import spec_digest
@@ -212,8 +212,8 @@ def test_installing_a_snapshot_replaces_the_state_and_returns_the_changes() -> N
 def test_deferred_index_updates_stay_bounded_without_readers() -> None:
     """Otherwise a follower's backlog would grow with every task, and it would have to catch up when it becomes leader."""
     store = Store()
-    for number in range(UNSETTLED_MAX + 300):
+    for number in range(UNINDEXED_MAX + 300):
         put(store, a_task(number))
         delete(store, ("tasks", f"t{number}"))
-    assert sum(map(len, store.view._unsettled.values())) <= UNSETTLED_MAX
+    assert sum(map(len, store.view._unindexed.values())) <= UNINDEXED_MAX
     assert store.view.tasks_of_service(ServiceId("s1")) == []

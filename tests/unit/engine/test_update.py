@@ -26,7 +26,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, SOMEBODY, ToyCluster, a_spec, on, once, settings
+from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 
 START_FIRST = UpdateConfig(order=UpdateOrder.START_FIRST, monitor_ns=1)
 ROLL_BACK = UpdateConfig(failure_action=FailureAction.ROLLBACK, monitor_ns=1)
@@ -158,7 +158,7 @@ def test_force_update_restarts_a_paused_rollout() -> None:
     cluster = a_cluster(2)
     update(cluster, BAD)
     cluster.until(lambda: rollout(cluster).state is RolloutState.PAUSED)
-    cluster.submit(ForceUpdate(name="shop_web", principal=SOMEBODY))
+    cluster.submit(ForceUpdate(name="shop_web", principal=TEST_USER))
     assert rollout(cluster).state is RolloutState.UPDATING
 
 
@@ -166,7 +166,7 @@ def test_scaling_a_paused_service_does_not_resume_its_update() -> None:
     cluster = a_cluster(2)
     update(cluster, BAD)
     cluster.until(lambda: rollout(cluster).state is RolloutState.PAUSED)
-    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=TEST_USER))
     assert rollout(cluster).state is RolloutState.PAUSED
 
 
@@ -204,12 +204,12 @@ def test_manual_rollback_can_be_undone() -> None:
     cluster = a_cluster(2)
     update(cluster, "v2")
     cluster.settle()
-    cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RollbackService(name="shop_web", principal=TEST_USER))
     assert rollout(cluster).state is RolloutState.ROLLBACK_STARTED
     assert rollout(cluster).message in ("manually requested rollback", "rollback in progress")
     cluster.settle()
     assert cluster.images() == ["v1"] * 2
-    cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RollbackService(name="shop_web", principal=TEST_USER))
     cluster.settle()
     assert cluster.images() == ["v2"] * 2
 
@@ -219,8 +219,8 @@ def test_update_does_not_pause_at_exactly_max_failure_ratio() -> None:
     cluster = a_cluster(50, config(parallelism=0, max_failure_ratio=0.58, monitor_ns=SECOND))
     update(cluster)
     cluster.until(lambda: len([task for task in cluster.running() if task.rollout]) == 50)
-    *borne, one_too_many = (cluster.view.status_of(task.id) for task in cluster.running()[:30])
-    for failing, state in ((borne, RolloutState.UPDATING), ([one_too_many], RolloutState.PAUSED)):
+    *tolerated, one_too_many = (cluster.view.status_of(task.id) for task in cluster.running()[:30])
+    for failing, state in ((tolerated, RolloutState.UPDATING), ([one_too_many], RolloutState.PAUSED)):
         failed = tuple(msgspec.structs.replace(status, state=TaskState.FAILED) for status in failing)
         cluster.submit(ReportTasks(node_id=NodeId("node1"), statuses=failed))
         assert rollout(cluster).state is state
@@ -229,7 +229,7 @@ def test_update_does_not_pause_at_exactly_max_failure_ratio() -> None:
 def test_failure_ratio_ignores_slots_added_during_the_update() -> None:
     cluster = a_cluster(2, config(parallelism=0, max_failure_ratio=0.5, monitor_ns=SECOND))
     update(cluster)
-    cluster.submit(ScaleService(name="shop_web", replicas=6, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=6, principal=TEST_USER))
     cluster.until(lambda: len([task for task in cluster.running() if task.rollout]) == 2)
     for state in (RolloutState.UPDATING, RolloutState.PAUSED):
         cluster.report(next(task for task in cluster.running() if task.rollout), TaskState.FAILED, error="killed")
@@ -478,13 +478,13 @@ def test_task_prepared_for_stop_first_is_not_started_early_after_switching_to_st
         cluster.round()
         assert len(cluster.running()) <= 2
     assert cluster.images() == ["v2", "v2"]
-    assert "rollout.gave_way" in cluster.kinds()
+    assert "rollout.gave_way" in cluster.event_kinds()
 
 
 def test_scaling_up_during_an_update_creates_tasks_with_the_new_spec() -> None:
     cluster = a_cluster(2)
     update(cluster)
-    cluster.submit(ScaleService(name="shop_web", replicas=5, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=5, principal=TEST_USER))
     fresh = [task for task in cluster.live() if task.slot > 2]
     assert {task.spec for task in fresh} == {cluster.service().spec}
     assert len(fresh) == 3
@@ -495,7 +495,7 @@ def test_scaling_during_an_update_keeps_the_rollback_target() -> None:
     cluster = a_cluster(2, ROLL_BACK)
     good = cluster.service().spec
     update(cluster, CRASHING)
-    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=SOMEBODY))
+    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=TEST_USER))
     cluster.until(lambda: rollout(cluster).state is RolloutState.ROLLBACK_COMPLETED)
     assert (cluster.service().spec, cluster.service().settings.replicas) == (good, 3)
 
@@ -607,7 +607,7 @@ def test_every_forced_update_replaces_every_task() -> None:
     cluster = a_cluster(2)
     for _ in range(3):
         before = {task.id for task in cluster.running()}
-        cluster.submit(ForceUpdate(name="shop_web", principal=SOMEBODY))
+        cluster.submit(ForceUpdate(name="shop_web", principal=TEST_USER))
         cluster.settle()
         assert before.isdisjoint(task.id for task in cluster.running())
 
@@ -616,8 +616,8 @@ def test_each_rollout_state_emits_one_event() -> None:
     cluster = a_cluster(2, ROLL_BACK)
     update(cluster, BAD)
     cluster.settle()
-    told = [kind for kind in cluster.kinds() if kind.startswith("rollout.")]
-    assert told == ["rollout.updating", "rollout.rollback_started", "rollout.rollback_completed"]
+    kinds = [kind for kind in cluster.event_kinds() if kind.startswith("rollout.")]
+    assert kinds == ["rollout.updating", "rollout.rollback_started", "rollout.rollback_completed"]
 
 
 def test_rollback_without_a_rollback_config_uses_the_defaults() -> None:

@@ -9,7 +9,7 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import FailureAction, UpdateConfig, UpdateOrder
-from tests.support.builders.engine import BAD, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
 
 
 def begun(order: UpdateOrder) -> ToyCluster:
@@ -35,7 +35,7 @@ def test_rollback_to_a_starting_task_completes_when_that_task_runs() -> None:
     cluster.run(a_spec("v2"), settings(1, update=update))
     (second,) = (task for task in cluster.tasks() if task.id != first.id)
     cluster.report(second, TaskState.READY)
-    cluster.submit(RollbackService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RollbackService(name="shop_web", principal=TEST_USER))
     assert (rollout(cluster).state, rollout(cluster).done) == (RolloutState.ROLLBACK_STARTED, 0)
     cluster.report(first, TaskState.RUNNING)
     assert (rollout(cluster).state, rollout(cluster).done) == (RolloutState.ROLLBACK_COMPLETED, 1)

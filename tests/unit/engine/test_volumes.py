@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, Wake
-from stackd.engine.slots.volumes import kept_volumes
+from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import SYSTEM, Availability, NodeTrouble, VolumeHome
+from stackd.engine.state.values import SYSTEM, Availability, NodeCondition, VolumeLocation
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, ServiceMode, UpdateOrder, WhenLost
 from tests.support.builders.engine import NO_WAIT, QUICK, TaskSpec, ToyCluster, settings
 
@@ -34,7 +34,7 @@ def number_of(node_id: str) -> int:
     return int(node_id.removeprefix("node"))
 
 
-def the_reason(cluster: ToyCluster, name: str = "shop_web") -> tuple[str, str]:
+def pending_reason(cluster: ToyCluster, name: str = "shop_web") -> tuple[str, str]:
     (waiting,) = [task for task in cluster.live(name) if cluster.state(task) is TaskState.PENDING]
     status = cluster.view.status_of(waiting.id)
     return status.reason, status.error
@@ -49,30 +49,30 @@ def a_running_database(wanted=None, nodes: int = 3, **fields: object) -> ToyClus
 
 def test_task_with_a_volume_on_a_down_node_waits_for_that_node() -> None:
     cluster = a_running_database()
-    home = running_on(cluster)
-    cluster.crash(number_of(home))
+    volume_node = running_on(cluster)
+    cluster.crash(number_of(volume_node))
     cluster.rounds(50, SECOND)
-    code, sentence = the_reason(cluster)
+    code, message = pending_reason(cluster)
     assert code == "schedule.volume_elsewhere"
-    host = f"host{number_of(home)}"
-    assert f"volume shop_data is on {host}, which is down" in sentence
-    assert "stackd volume release shop_data" in sentence
-    cluster.recover(number_of(home))
+    host = f"host{number_of(volume_node)}"
+    assert f"volume shop_data is on {host}, which is down" in message
+    assert "stackd volume release shop_data" in message
+    cluster.recover(number_of(volume_node))
     cluster.settle()
-    assert running_on(cluster) == home
+    assert running_on(cluster) == volume_node
 
 
 def test_when_lost_empty_restarts_elsewhere_and_never_mounts_the_stale_copy() -> None:
     cluster = a_running_database(settings(1, when_lost=WhenLost.EMPTY), nodes=2)
-    home = running_on(cluster)
-    cluster.crash(number_of(home))
-    cluster.until(lambda: any(task.node_id != home for task in cluster.running()))
-    cluster.recover(number_of(home))
+    volume_node = running_on(cluster)
+    cluster.crash(number_of(volume_node))
+    cluster.until(lambda: any(task.node_id != volume_node for task in cluster.running()))
+    cluster.recover(number_of(volume_node))
     cluster.settle()
     elsewhere = running_on(cluster)
     cluster.crash(number_of(elsewhere))
     cluster.rounds(50, SECOND)
-    assert "stale volume of the same name on 1 node" in the_reason(cluster)[1]
+    assert "stale volume of the same name on 1 node" in pending_reason(cluster)[1]
 
 
 def test_services_sharing_a_lost_volume_restart_on_the_same_node() -> None:
@@ -80,30 +80,30 @@ def test_services_sharing_a_lost_volume_restart_on_the_same_node() -> None:
     may_be_lost = settings(1, when_lost=WhenLost.EMPTY)
     cluster.deploy(("api", a_database("api"), may_be_lost), ("web", a_database("web"), may_be_lost))
     cluster.settle()
-    home = running_on(cluster)
-    assert running_on(cluster, "shop_api") == home
-    cluster.crash(number_of(home))
-    cluster.until(lambda: any(task.node_id != home for task in cluster.live()))
+    volume_node = running_on(cluster)
+    assert running_on(cluster, "shop_api") == volume_node
+    cluster.crash(number_of(volume_node))
+    cluster.until(lambda: any(task.node_id != volume_node for task in cluster.live()))
     elsewhere = {task.node_id for name in ("shop_api", "shop_web") for task in cluster.live(name)}
     assert len(elsewhere) == 1
-    assert home not in elsewhere
+    assert volume_node not in elsewhere
 
 
 def test_task_with_a_volume_is_not_moved_off_a_drained_node() -> None:
     cluster = a_running_database(settings(1, drain_start_first=True))
-    home = running_on(cluster)
-    cluster.drain(number_of(home))
+    volume_node = running_on(cluster)
+    cluster.drain(number_of(volume_node))
     cluster.until(lambda: not cluster.running())
-    assert "which is being drained" in the_reason(cluster)[1]
-    cluster.drain(number_of(home), Availability.ACTIVE)
+    assert "which is being drained" in pending_reason(cluster)[1]
+    cluster.drain(number_of(volume_node), Availability.ACTIVE)
     cluster.settle()
-    assert running_on(cluster) == home
+    assert running_on(cluster) == volume_node
 
 
 def test_update_of_a_task_with_a_volume_is_always_stop_first_on_the_same_node() -> None:
     start_first = replace(QUICK, order=UpdateOrder.START_FIRST)
     cluster = a_running_database(settings(1, update=start_first))
-    home = running_on(cluster)
+    volume_node = running_on(cluster)
     cluster.run(a_database("v2"), settings(1, update=start_first))
 
     def done() -> bool:
@@ -112,7 +112,7 @@ def test_update_of_a_task_with_a_volume_is_always_stop_first_on_the_same_node() 
 
     cluster.until(done)
     cluster.settle()
-    assert running_on(cluster) == home
+    assert running_on(cluster) == volume_node
 
 
 def test_each_slot_with_a_volume_stays_on_its_node_through_updates() -> None:
@@ -137,11 +137,11 @@ def test_task_that_never_started_does_not_pin_its_slot_to_a_node() -> None:
     cluster.broken.add("v1")
     cluster.run(a_database(), settings(1))
     cluster.until(lambda: any(cluster.state(task) is TaskState.REJECTED for task in cluster.tasks()))
-    home = cluster.tasks()[0].node_id
-    cluster.drain(number_of(home))
+    volume_node = cluster.tasks()[0].node_id
+    cluster.drain(number_of(volume_node))
     cluster.broken.clear()
     cluster.settle()
-    assert running_on(cluster) != home
+    assert running_on(cluster) != volume_node
 
 
 def test_volume_of_a_task_that_ran_while_stopping_stays_pinned_after_it_is_reaped() -> None:
@@ -156,16 +156,16 @@ def test_volume_of_a_task_that_ran_while_stopping_stays_pinned_after_it_is_reape
     assert not cluster.tasks()
     cluster.drain(number_of(first.node_id))
     cluster.run(a_database("v2"), settings(1))
-    assert the_reason(cluster)[0] == "schedule.volume_elsewhere"
+    assert pending_reason(cluster)[0] == "schedule.volume_elsewhere"
 
 
 def test_volumes_of_existing_tasks_are_recorded_when_the_feature_level_is_raised() -> None:
     cluster = a_running_database(level=1)
     assert not len(cluster.view.volumes)
-    home = running_on(cluster)
+    volume_node = running_on(cluster)
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     (copy,) = cluster.view.volumes.values()
-    assert (copy.name, copy.node_id) == ("shop_data", home)
+    assert (copy.name, copy.node_id) == ("shop_data", volume_node)
     assert copy.since
 
 
@@ -185,22 +185,24 @@ def test_lost_fenced_task_does_not_reclaim_a_released_volume() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_database(fence=True), settings(1, when_lost=WhenLost.EMPTY))
     cluster.settle()
-    home = running_on(cluster)
+    volume_node = running_on(cluster)
     cluster.run(a_database("v2", fence=True, placement=NOWHERE), settings(1, when_lost=WhenLost.EMPTY))
-    cluster.trouble(number_of(home), NodeTrouble(reason="no answer from its engine", unattended=True, lasting=True))
-    cluster.until(lambda: "volume.given_up" in cluster.kinds())
+    cluster.report_condition(
+        number_of(volume_node), NodeCondition(reason="no answer from its engine", unattended=True, lasting=True)
+    )
+    cluster.until(lambda: "volume.given_up" in cluster.event_kinds())
     cluster.submit(Wake(services=(cluster.service().id,)))
-    assert cluster.kinds().count("volume.given_up") == 1
+    assert cluster.event_kinds().count("volume.given_up") == 1
 
 
 def test_redeployed_stack_returns_to_the_node_with_its_volume() -> None:
     cluster = a_running_database()
-    home = running_on(cluster)
+    volume_node = running_on(cluster)
     cluster.submit(RemoveStack(name="shop", principal=SYSTEM))
     cluster.until(lambda: not cluster.services() and not len(cluster.view.services))
     cluster.run(a_database("v2"), settings(1))
     cluster.settle()
-    assert running_on(cluster) == home
+    assert running_on(cluster) == volume_node
 
 
 def test_global_service_has_a_volume_copy_on_each_node() -> None:
@@ -222,18 +224,20 @@ def test_global_service_has_a_volume_copy_on_each_node() -> None:
     ],
 )
 def test_bind_anonymous_remote_and_per_task_volumes_do_not_pin_a_task(mount: Mount) -> None:
-    assert kept_volumes(a_database("v1", mount)) == ()
+    assert persistent_volumes(a_database("v1", mount)) == ()
 
 
 def test_local_volume_backed_by_a_host_directory_pins_its_task() -> None:
     mount = a_volume(driver="local", driver_options=(("device", "/srv/pg"), ("o", "bind"), ("type", "none")))
-    assert kept_volumes(a_database("v1", mount)) == ("shop_data",)
+    assert persistent_volumes(a_database("v1", mount)) == ("shop_data",)
 
 
 def test_imported_volume_locations_decide_where_each_slot_starts() -> None:
     cluster = ToyCluster(nodes=4)
     where = {1: "node3", 2: "node2"}
-    homes = tuple(VolumeHome(volume="shop_data", service="shop_web", slot=slot, node_id=node) for slot, node in where.items())
+    homes = tuple(
+        VolumeLocation(volume="shop_data", service="shop_web", slot=slot, node_id=node) for slot, node in where.items()
+    )
     cluster.run(a_database(), settings(2), homes=homes)
     cluster.settle()
     assert {task.slot: task.node_id for task in cluster.running("shop_web")} == where

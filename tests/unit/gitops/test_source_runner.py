@@ -11,7 +11,7 @@ from stackd.base.time import MINUTE, after
 from stackd.daemon.clock import SystemClock
 from stackd.engine.admit.inputs import Rejected, Violation
 from stackd.engine.admit.sources import UNAPPROVED
-from stackd.engine.state.values import PassedCommit, Wait, WaitReason
+from stackd.engine.state.values import SkippedCommit, Wait, WaitReason
 from stackd.gitops.runner import SourceRunner, SourceRunners
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.simulation.loop import VirtualClock, run
@@ -148,10 +148,10 @@ def test_runner_reports_a_long_outage_once_then_deploys_the_newest_commit() -> N
 
 
 def test_runner_reports_skipped_rejected_and_waiting_commits() -> None:
-    between = (PassedCommit(commit="two", author="Ann", subject="typo", newer="three"),)
+    between = (SkippedCommit(commit="two", author="Ann", subject="typo", newer="three"),)
     asked: list[str] = []
 
-    async def overtaken(known: str) -> tuple[PassedCommit, ...]:
+    async def overtaken(known: str) -> tuple[SkippedCommit, ...]:
         asked.append(known)
         return between
 

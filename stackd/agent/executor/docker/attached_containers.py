@@ -20,7 +20,7 @@ from stackd.agent.executor.docker.network.overlay import TaskNetworks
 from stackd.base.errors import NotFound, Refused, TaskFault, Unavailable
 from stackd.base.ids import NetworkId, TaskId
 from stackd.base.time import Instant
-from stackd.engine.state.model import Guest
+from stackd.engine.state.model import AttachedContainer
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.net.desired_state import NodeNetworks
@@ -45,7 +45,7 @@ class Guests:
         self.report: Callable[[TaskStatus], None] = lambda _status: None
         self._containers = containers
         self._networks = networks
-        self._wanted: dict[TaskId, Guest] = {}
+        self._wanted: dict[TaskId, AttachedContainer] = {}
         self._due: dict[TaskId, None] = {}
         self._faults: dict[TaskId, TaskFault] = {}
         self._is_due = asyncio.Event()
@@ -148,7 +148,7 @@ class Guests:
                 raise
         return guest is None or self._say(guest, container)
 
-    def _say(self, guest: Guest, container: Container | None) -> bool:
+    def _say(self, guest: AttachedContainer, container: Container | None) -> bool:
         """Report the container's state if the manager's view is out of date. Return True if no report was needed."""
         runs = container is not None and bool(container.pid)
         if container is not None and runs is guest.runs:

@@ -45,7 +45,7 @@ from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
 from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
-from stackd.engine.state.values import NodeDescription, NodeTrouble
+from stackd.engine.state.values import NodeCondition, NodeDescription
 from stackd.spec.stack import CONTAINER, Resources
 from stackd.util.files import write_atomic
 from stackd.util.retry import wait_event
@@ -140,7 +140,7 @@ class DockerExecutor:
         why = why_not_ours(self._engine.home)
         return why or ("" if self._host.tasks.features else "nftables is missing")
 
-    async def trouble(self) -> NodeTrouble | None:
+    async def trouble(self) -> NodeCondition | None:
         now = asyncio.get_running_loop().time()
         is_thorough = now >= self._thorough_at
         try:
@@ -148,12 +148,12 @@ class DockerExecutor:
         except (EngineRefused, TaskFault):
             self._thorough_at = now
             # Managers, including older ones, match this text to choose a hint (`manager.views.hints`).
-            return NodeTrouble(reason="no answer from its Docker engine", unattended=True)
+            return NodeCondition(reason="no answer from its Docker engine", unattended=True)
         if is_thorough:
             self._thorough_at = now + THOROUGH_SECONDS
         room = self._engine.room
         if room is not None and room < ROOM_BYTES:
-            return NodeTrouble(reason="no space left in Docker's data directory")
+            return NodeCondition(reason="no space left in Docker's data directory")
         return check_process_limit()
 
     async def strangers(self) -> str:

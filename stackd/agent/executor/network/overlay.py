@@ -19,7 +19,7 @@ from stackd.agent.executor.task_dir import TaskDirectory, TaskRecord
 from stackd.api.agent.messages import ENCRYPTS, KNOWS_NETWORKS, SPANS_NETWORKS
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
-from stackd.engine.allocate.networks import is_addressed
+from stackd.engine.allocate.networks import has_managed_addresses
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment
 from stackd.net.bridge.ipam import DEFAULT_POOLS, prefix_length
@@ -151,7 +151,7 @@ class ClusterNetworks:
 def addresses_on(context: TaskContext) -> dict[str, str]:
     """Return a task's IPv4 address on each overlay network, by network name. The manager lists them in the spec's order."""
     specs = (context.networks.get(attachment.network) for attachment in context.spec.networks)
-    names = [spec.name for spec in specs if spec is not None and is_addressed(spec)]
+    names = [spec.name for spec in specs if spec is not None and has_managed_addresses(spec)]
     given = [attachment.v4.partition("/")[0] for attachment in context.assignment.attachments]
     return dict(zip(names, given, strict=True)) if len(names) == len(given) else {}
 

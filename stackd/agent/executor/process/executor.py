@@ -20,7 +20,7 @@ from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.process.orphans import end_ghosts
 from stackd.agent.executor.process.plan.rootless import may_isolate, trouble_with_images
 from stackd.base.ids import TaskId
-from stackd.engine.state.values import NodeDescription, NodeTrouble
+from stackd.engine.state.values import NodeCondition, NodeDescription
 from stackd.net.ports.backend import find_publishing
 
 log = logging.getLogger(__name__)
@@ -72,7 +72,7 @@ class ProcessExecutor:
     async def describe(self) -> NodeDescription:
         return self._host.describe()
 
-    async def trouble(self) -> NodeTrouble | None:
+    async def trouble(self) -> NodeCondition | None:
         return check_process_limit()
 
     async def strangers(self) -> str:

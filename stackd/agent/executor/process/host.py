@@ -32,8 +32,8 @@ from stackd.api.agent.messages import REMOVES_VOLUMES
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
-from stackd.engine.schedule.filters import SHARES_PORTS, SHARES_TOLD_PORTS
-from stackd.engine.state.policy import lies_in
+from stackd.engine.schedule.filters import SHARES_ASSIGNED_PORTS, SHARES_PORTS
+from stackd.engine.state.policy import is_within
 from stackd.engine.state.values import NodeDescription
 from stackd.net.bridge.host_network import HostNetwork
 from stackd.net.ports.relay_client import PortUnusable, Relays
@@ -99,7 +99,7 @@ class ProcessHost:
 
     def _words_for_ports(self) -> tuple[str, ...]:
         if not self.isolated:
-            return (SHARES_TOLD_PORTS,)
+            return (SHARES_ASSIGNED_PORTS,)
         if self._network is None:
             return ()
         if self._network.publishing.nft is not None:
@@ -197,7 +197,7 @@ class ProcessHost:
         `service update --image` accepts any name, so a name that is a path outside the roots directory counts as unregistered.
         """
         registered = self.roots / image
-        is_registered = lies_in(str(registered), str(self.roots)) and registered.is_dir()
+        is_registered = is_within(str(registered), str(self.roots)) and registered.is_dir()
         return str(registered) if self.isolated and is_registered else HOST
 
     def make_sources(self, directory: TaskDirectory, mounts: tuple[Mount, ...]) -> None:

@@ -23,7 +23,7 @@ from stackd.base.ids import NodeId
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.stack_files import StackFile
 from stackd.cli.wait.poll import poll_until
-from stackd.engine.state.values import VolumeHome
+from stackd.engine.state.values import VolumeLocation
 from stackd.spec.stack import MountType, PublishMode, ServiceMode, ServiceSpec, TaskSpec
 
 DRAIN_SECONDS = 10.0
@@ -127,10 +127,10 @@ class SwarmMove:
         )
 
     @property
-    def homes(self) -> tuple[VolumeHome, ...]:
+    def homes(self) -> tuple[VolumeLocation, ...]:
         """Return the volume affinities of the migrating services: the node that holds each slot's data."""
         return tuple(
-            VolumeHome(volume=volume, service=task.service, slot=task.slot, node_id=NodeId(view.node_id))
+            VolumeLocation(volume=volume, service=task.service, slot=task.slot, node_id=NodeId(view.node_id))
             for view in self._views
             for task in view.tasks
             for volume in task.volumes

@@ -15,7 +15,7 @@ from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import Following
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveSource, SuspendSource
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import SYSTEM, Outlets, SourceKind
+from stackd.engine.state.values import SYSTEM, NotificationSettings, SourceKind
 from stackd.simulation.loop import VirtualClock
 from tests.support.builders.live_manager import NODE, LiveManager
 from tests.support.builders.sources import Repository, a_stack_file
@@ -96,8 +96,8 @@ def test_source_settings_are_stored_once_the_feature_level_allows_it(tmp_path: P
         repository.commit({"a/.stackd.yaml": "notify: [chat]"})
         await manager.submit(put(repository, "one", "a"))
         await sync(following, "one")
-        assert manager.view.source_statuses["one"].outlets == Outlets()
+        assert manager.view.source_statuses["one"].outlets == NotificationSettings()
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-        await manager.until(lambda: manager.view.source_statuses["one"].outlets != Outlets())
+        await manager.until(lambda: manager.view.source_statuses["one"].outlets != NotificationSettings())
 
     follow(tmp_path, story, level=3)

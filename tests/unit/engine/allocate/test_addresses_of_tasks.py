@@ -11,14 +11,14 @@ from stackd.engine.admit.inputs import RemoveService, RemoveStack
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import NodeState
 from stackd.spec.stack import EndpointMode, NetworkAttachment, NetworkSpec, Pool, ServiceMode
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import (
     FRONT,
     a_network,
+    a_spec_on,
     address_of,
     addresses_in_use,
     endpoint_of,
-    joining,
     run_on,
     status_of,
 )
@@ -78,7 +78,7 @@ def test_task_keeps_its_address_until_it_has_shut_down() -> None:
     task = cluster.tasks()[0]
     network = status_of(cluster.view, "shop_front").id
     before = cluster.view.ledger.addresses
-    cluster.submit(RemoveService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RemoveService(name="shop_web", principal=TEST_USER))
     assert before.uses(network, task.attachments[0].v4) == 1
     cluster.report(task, TaskState.SHUTDOWN)
     assert before.uses(network, task.attachments[0].v4) == 0
@@ -95,7 +95,7 @@ def test_exhausted_address_pool_is_reported_in_task_status() -> None:
         assert status.reason == "allocate.address.exhausted"
         assert status.error == 'no free address in network "shop_front" (10.9.0.0/29)'
         assert not task.node_id
-    assert cluster.kinds().count("task.unaddressable") == 1
+    assert cluster.event_kinds().count("task.unaddressable") == 1
 
 
 def test_freeing_one_address_unblocks_exactly_one_task() -> None:
@@ -103,7 +103,9 @@ def test_freeing_one_address_unblocks_exactly_one_task() -> None:
     run_on(cluster, TINY, replicas=6)
     cluster.rounds(4)
     assert len(cluster.running()) == 4
-    cluster.deploy(("web", joining("shop_front"), settings(6)), ("gone", a_spec(), settings(1)), objects={"networks": (TINY,)})
+    cluster.deploy(
+        ("web", a_spec_on("shop_front"), settings(6)), ("gone", a_spec(), settings(1)), objects={"networks": (TINY,)}
+    )
     victim = cluster.running()[0]
     cluster.report(victim, TaskState.FAILED, error="gone")
     with_address = [task for task in cluster.live() if task.attachments]
@@ -114,9 +116,9 @@ def test_freeing_one_address_unblocks_exactly_one_task() -> None:
 def test_addresses_of_a_removed_unscheduled_service_are_reallocated_immediately() -> None:
     cluster = ToyCluster(nodes=0)
     run_on(cluster, TINY, replicas=4)
-    cluster.deploy(("web", joining("shop_front"), settings(2)), stack="late", objects={})
+    cluster.deploy(("web", a_spec_on("shop_front"), settings(2)), stack="late", objects={})
     assert {cluster.view.status_of(task.id).reason for task in cluster.tasks("late_web")} == {"allocate.address.exhausted"}
-    cluster.submit(RemoveService(name="shop_web", principal=SOMEBODY))  # none of its tasks was ever scheduled
+    cluster.submit(RemoveService(name="shop_web", principal=TEST_USER))  # none of its tasks was ever scheduled
     assert all(task.attachments for task in cluster.tasks("late_web"))
 
 
@@ -146,7 +148,7 @@ def test_dual_stack_network_allocates_ipv4_and_ipv6_addresses() -> None:
 def test_task_on_two_networks_gets_an_address_on_each() -> None:
     cluster = ToyCluster()
     networks = (a_network("shop_front"), a_network("shop_back"))
-    cluster.deploy(("web", joining("shop_front", "shop_back"), settings()), objects={"networks": networks})
+    cluster.deploy(("web", a_spec_on("shop_front", "shop_back"), settings()), objects={"networks": networks})
     (task,) = cluster.tasks()
     assert [one.network for one in task.attachments] == [status_of(cluster.view, one.name).id for one in networks]
 
@@ -154,11 +156,11 @@ def test_task_on_two_networks_gets_an_address_on_each() -> None:
 def test_task_gets_no_addresses_if_one_of_its_networks_is_full() -> None:
     cluster = ToyCluster()
     full = a_network("shop_full", subnet="10.9.0.0/30")  # its only address becomes the virtual IP
-    spec = joining("shop_front", "shop_full")
+    spec = a_spec_on("shop_front", "shop_full")
     cluster.deploy(("web", spec, settings()), objects={"networks": (FRONT, full)})
     (task,) = cluster.tasks()
     assert task.attachments == ()
-    assert cluster.view.ledger.addresses.population(status_of(cluster.view, "shop_front").id) == 1  # the virtual IP
+    assert cluster.view.ledger.addresses.count_in_use(status_of(cluster.view, "shop_front").id) == 1  # the virtual IP
 
 
 def test_second_replica_with_the_same_static_address_stays_unallocated() -> None:
@@ -190,7 +192,7 @@ def test_tasks_on_node_local_networks_get_no_address() -> None:
 
 def test_tasks_on_the_host_network_get_no_address() -> None:
     cluster = ToyCluster()
-    cluster.run(joining("host"))
+    cluster.run(a_spec_on("host"))
     cluster.settle()
     assert cluster.tasks()[0].attachments == ()
 
@@ -204,12 +206,12 @@ def test_tasks_of_a_global_service_get_addresses() -> None:
 def test_address_usage_warning_fires_at_80_percent_and_rearms_after_usage_drops() -> None:
     cluster = ToyCluster()
     network = a_network(subnet="10.9.0.0/28")  # 13 addresses, one of which is the virtual IP
-    told = []
+    warnings = []
     for replicas in (9, 10, 12, 9, 10, 2, 9, 10):
         run_on(cluster, network, replicas=replicas)
         cluster.settle()
-        told.append(cluster.kinds().count("network.crowded"))
-    assert told == [0, 1, 1, 1, 1, 1, 1, 2]
+        warnings.append(cluster.event_kinds().count("network.crowded"))
+    assert warnings == [0, 1, 1, 1, 1, 1, 1, 2]
 
 
 def test_virtual_ip_is_kept_through_updates() -> None:
@@ -228,11 +230,11 @@ def test_dnsrr_mode_frees_the_virtual_ip_and_vip_mode_allocates_one() -> None:
     run_on(cluster, FRONT)
     cluster.settle()
     network = status_of(cluster.view, "shop_front").id
-    assert cluster.view.ledger.addresses.population(network) == 2
+    assert cluster.view.ledger.addresses.count_in_use(network) == 2
     run_on(cluster, FRONT, endpoint_mode=EndpointMode.DNSRR)
     cluster.settle()
     assert endpoint_of(cluster).virtual == ()
-    assert cluster.view.ledger.addresses.population(network) == 1
+    assert cluster.view.ledger.addresses.count_in_use(network) == 1
     run_on(cluster, FRONT)
     cluster.settle()
     assert len(endpoint_of(cluster).virtual) == 1
@@ -241,13 +243,13 @@ def test_dnsrr_mode_frees_the_virtual_ip_and_vip_mode_allocates_one() -> None:
 def test_leaving_a_network_frees_its_virtual_ip() -> None:
     cluster = ToyCluster()
     both = (FRONT, a_network("shop_back"))
-    cluster.deploy(("web", joining("shop_front", "shop_back"), settings()), objects={"networks": both})
+    cluster.deploy(("web", a_spec_on("shop_front", "shop_back"), settings()), objects={"networks": both})
     cluster.settle()
     kept = endpoint_of(cluster).virtual[0]
-    cluster.deploy(("web", joining("shop_front"), settings()), objects={"networks": both})
+    cluster.deploy(("web", a_spec_on("shop_front"), settings()), objects={"networks": both})
     cluster.settle()
     assert endpoint_of(cluster).virtual == (kept,)
-    assert cluster.view.ledger.addresses.population(status_of(cluster.view, "shop_back").id) == 0
+    assert cluster.view.ledger.addresses.count_in_use(status_of(cluster.view, "shop_back").id) == 0
 
 
 def test_removing_a_service_frees_its_virtual_ip() -> None:
@@ -255,9 +257,9 @@ def test_removing_a_service_frees_its_virtual_ip() -> None:
     run_on(cluster, FRONT)
     cluster.settle()
     network = status_of(cluster.view, "shop_front").id
-    cluster.submit(RemoveService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RemoveService(name="shop_web", principal=TEST_USER))
     cluster.rounds(5)
-    assert cluster.view.ledger.addresses.population(network) == 0
+    assert cluster.view.ledger.addresses.count_in_use(network) == 0
 
 
 def test_removed_network_is_released_when_its_last_task_ends() -> None:
@@ -266,7 +268,7 @@ def test_removed_network_is_released_when_its_last_task_ends() -> None:
     cluster.settle()
     network = status_of(cluster.view, "shop_front")
     task = cluster.tasks()[0]
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     assert network.id in cluster.view.network_statuses
     cluster.report(task, TaskState.SHUTDOWN)
     assert "shop_front" not in cluster.view.networks
@@ -279,7 +281,7 @@ def test_network_recreated_while_old_tasks_stop_does_not_reuse_their_addresses()
     cluster.settle()
     old = status_of(cluster.view, "shop_front")
     task = cluster.tasks()[0]
-    cluster.submit(RemoveStack(name="shop", principal=SOMEBODY))
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
     run_on(cluster, FRONT)
     cluster.settle()
     assert cluster.live()[0].attachments[0].v4 != task.attachments[0].v4

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.engine.admit.inputs import Applied, Rejected, RemoveService, Reply
 from stackd.spec.stack import EndpointMode, Port, PublishMode, TaskSpec
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import endpoint_of
 
 DYNAMIC_FIRST, DYNAMIC_LAST = 30_000, 32_767
@@ -73,7 +73,7 @@ def test_dynamic_port_is_stable_across_updates_and_leader_changes() -> None:
     deploy(cluster, "early", ingress())
     deploy(cluster, "shop", ingress())
     before = numbers(cluster)
-    cluster.submit(RemoveService(name="early_web", principal=SOMEBODY))
+    cluster.submit(RemoveService(name="early_web", principal=TEST_USER))
     cluster.restore()
     cluster.deploy(("web", publishing(ingress(target=81), ingress(), image="v2"), settings(3)))
     assert numbers(cluster)[1:] == before
@@ -117,7 +117,7 @@ def test_removing_a_service_frees_its_published_ports() -> None:
     deploy(cluster, "shop", ingress(), ingress(8080, target=81))
     cluster.settle()
     ports = numbers(cluster)
-    cluster.submit(RemoveService(name="shop_web", principal=SOMEBODY))
+    cluster.submit(RemoveService(name="shop_web", principal=TEST_USER))
     assert isinstance(deploy(cluster, "late", *(ingress(port, target=port) for port in ports)), Applied)
 
 
@@ -135,5 +135,5 @@ def test_exhausted_dynamic_port_range_is_reported_in_task_status() -> None:
     deploy(cluster, "shop", ingress())
     status = cluster.view.status_of(cluster.tasks()[0].id)
     assert status.reason == "allocate.port.exhausted"
-    cluster.submit(RemoveService(name="crowd_web", principal=SOMEBODY))
+    cluster.submit(RemoveService(name="crowd_web", principal=TEST_USER))
     assert cluster.tasks()[0].node_id

@@ -6,16 +6,16 @@ import pytest
 
 from stackd.engine.admit.inputs import Applied, CreateNetwork, Rejected, RemoveObject, Reply, UpdateCluster
 from stackd.spec.stack import ExternalKind, NetworkSpec, Pool
-from tests.support.builders.engine import SOMEBODY, ToyCluster
+from tests.support.builders.engine import TEST_USER, ToyCluster
 from tests.support.builders.network import a_network, status_of
 
 
 def create(cluster: ToyCluster, spec: NetworkSpec) -> Reply:
-    return cluster.submit(CreateNetwork(spec=spec, principal=SOMEBODY))
+    return cluster.submit(CreateNetwork(spec=spec, principal=TEST_USER))
 
 
 def remove(cluster: ToyCluster, name: str) -> Reply:
-    return cluster.submit(RemoveObject(kind=ExternalKind.NETWORK, name=name, principal=SOMEBODY))
+    return cluster.submit(RemoveObject(kind=ExternalKind.NETWORK, name=name, principal=TEST_USER))
 
 
 def subnet_of(cluster: ToyCluster, name: str) -> str:
@@ -24,7 +24,7 @@ def subnet_of(cluster: ToyCluster, name: str) -> str:
 
 def use_pools(cluster: ToyCluster, *pools: str, bits: int | None = None) -> Reply:
     """Set the cluster's address pools and subnet prefix length."""
-    return cluster.submit(UpdateCluster(principal=SOMEBODY, address_pools=pools or None, subnet_bits=bits))
+    return cluster.submit(UpdateCluster(principal=TEST_USER, address_pools=pools or None, subnet_bits=bits))
 
 
 def test_networks_get_the_first_free_slash_20_subnets() -> None:

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from stackd.engine.schedule.filters import FETCHES_FILES
-from stackd.engine.schedule.placement import Discount, NodeInfo
-from stackd.engine.state.ledger import is_open
+from stackd.engine.schedule.placement import NodeInfo, ReusableResources
+from stackd.engine.state.ledger import is_schedulable
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import ContainerSpec, GenericResource, LogDriver, Mount, MountType, Placement, Resources, TaskSpec
 from tests.support.builders.scheduler import a_group, a_node, a_spec, a_task, listeners, place
@@ -34,14 +34,14 @@ def offering(name: str, *generic: GenericResource, **fields: Any) -> NodeInfo:
     return node
 
 
-def takers(wanted: TaskSpec, *nodes: NodeInfo, tasks: int = 1) -> Counter[str]:
+def placements_by_node(wanted: TaskSpec, *nodes: NodeInfo, tasks: int = 1) -> Counter[str]:
     return Counter(place(a_group(tasks, wanted), nodes, {}).assigned.values())
 
 
-def refusal(wanted: TaskSpec, *nodes: NodeInfo) -> tuple[str, str]:
+def failure_of(wanted: TaskSpec, *nodes: NodeInfo) -> tuple[str, str]:
     group = a_group(1, wanted)
-    verdict = place(group, nodes, {}).unplaced[group.tasks[0].id]
-    return verdict.code, verdict.sentence
+    failure = place(group, nodes, {}).unplaced[group.tasks[0].id]
+    return failure.code, failure.message
 
 
 # Schedulable nodes.
@@ -60,15 +60,15 @@ def refusal(wanted: TaskSpec, *nodes: NodeInfo) -> tuple[str, str]:
 )
 def test_unavailable_node_is_not_schedulable(fields: dict[str, Any]) -> None:
     closed = a_node("n1", **fields)
-    assert not is_open(closed.node, closed.status)
+    assert not is_schedulable(closed.node, closed.status)
     assert place(a_group(1), [closed], {}).assigned == {}
 
 
 def test_ready_active_node_with_an_executor_is_schedulable() -> None:
     node = a_node()
-    assert is_open(node.node, node.status)
-    assert not is_open(None, node.status)
-    assert not is_open(node.node, None)
+    assert is_schedulable(node.node, node.status)
+    assert not is_schedulable(None, node.status)
+    assert not is_schedulable(node.node, None)
 
 
 # Generic resources.
@@ -90,11 +90,11 @@ def test_named_generic_resources_are_assigned_in_order_to_one_task_each() -> Non
 
 
 def test_insufficient_generic_resources_are_reported_in_the_failure_message() -> None:
-    assert refusal(wanting("gpu", 2), offering("n1", GenericResource(kind="gpu", names=("a",)))) == (
+    assert failure_of(wanting("gpu", 2), offering("n1", GenericResource(kind="gpu", names=("a",)))) == (
         "schedule.resources",
         "no suitable node (insufficient resources on 1 node): the task reserves 2 gpu (the largest node has no gpu)",
     )
-    assert refusal(wanting("gpu", 1), a_node("n1"))[0] == "schedule.resources"
+    assert failure_of(wanting("gpu", 1), a_node("n1"))[0] == "schedule.resources"
 
 
 def with_all_in_use(name: str, *generic: GenericResource) -> NodeInfo:
@@ -113,7 +113,7 @@ def test_stop_first_replacement_reuses_the_named_resource_of_its_predecessor() -
     held = Resources(generic=(gpu,))
     task = a_task(1)
     group = a_group([task, a_task(2)], wanting("gpu", 1))
-    result = place(group, [node], {task.id: Discount(node_id=node.id, resources=held)})
+    result = place(group, [node], {task.id: ReusableResources(node_id=node.id, resources=held)})
     assert result.given == {task.id: (GenericResource(kind="gpu", names=("a",)),)}
     assert len(result.unplaced) == 1
 
@@ -123,7 +123,9 @@ def test_replacement_does_not_inherit_a_resource_the_node_no_longer_has() -> Non
     for offered in ((), (left,)):
         node = with_all_in_use("n1", *offered)
         task = a_task(1)
-        result = place(a_group([task], wanting("gpu", 1)), [node], {task.id: Discount(node.id, Resources(generic=(gone,)))})
+        result = place(
+            a_group([task], wanting("gpu", 1)), [node], {task.id: ReusableResources(node.id, Resources(generic=(gone,)))}
+        )
         assert list(result.unplaced) == [task.id]
 
 
@@ -132,8 +134,8 @@ def test_replacement_does_not_inherit_a_resource_the_node_no_longer_has() -> Non
 
 def test_task_is_scheduled_on_a_node_with_its_requested_executor() -> None:
     nodes = a_node("n1", executors=("docker",)), a_node("n2", executors=("docker", "process"))
-    assert takers(spec(executor="process"), *nodes) == {"n2": 1}
-    assert refusal(spec(executor="process"), nodes[0])[0] == "schedule.executor_missing"
+    assert placements_by_node(spec(executor="process"), *nodes) == {"n2": 1}
+    assert failure_of(spec(executor="process"), nodes[0])[0] == "schedule.executor_missing"
 
 
 @pytest.mark.parametrize(
@@ -147,18 +149,18 @@ def test_plugin_filter_rejects_nodes_that_list_plugins_but_not_the_driver(wanted
     kind = word.partition(":")[0]
     has, lacks = a_node("n1", features=(word, f"{kind}:local")), a_node("n2", features=(f"{kind}:local",))
     latest, silent = a_node("n3", features=(f"{word}:latest",)), a_node("n4", features=())
-    assert set(takers(wanted, has, lacks, latest, silent, tasks=6)) == {"n1", "n3", "n4"}
-    assert refusal(wanted, lacks) == ("schedule.plugin", f"no suitable node (missing plugin on 1 node): {word}")
+    assert set(placements_by_node(wanted, has, lacks, latest, silent, tasks=6)) == {"n1", "n3", "n4"}
+    assert failure_of(wanted, lacks) == ("schedule.plugin", f"no suitable node (missing plugin on 1 node): {word}")
 
 
 def test_plugin_filter_ignores_features_that_only_resemble_a_plugin_prefix() -> None:
-    assert takers(spec(log=LogDriver(name="gelf")), a_node("n1", features=("login", "logs"))) == {"n1": 1}
+    assert placements_by_node(spec(log=LogDriver(name="gelf")), a_node("n1", features=("login", "logs"))) == {"n1": 1}
 
 
 def test_built_in_volume_and_log_drivers_need_no_plugin() -> None:
     mount = Mount(type=MountType.VOLUME, source="data", target="/data", driver="local")
-    assert takers(running(mounts=(mount,)), a_node("n1", features=("volume:other",))) == {"n1": 1}
-    assert takers(spec(log=LogDriver(name="none")), a_node("n1", features=("log:other",))) == {"n1": 1}
+    assert placements_by_node(running(mounts=(mount,)), a_node("n1", features=("volume:other",))) == {"n1": 1}
+    assert placements_by_node(spec(log=LogDriver(name="none")), a_node("n1", features=("log:other",))) == {"n1": 1}
 
 
 def test_task_is_scheduled_on_a_node_with_its_network_driver() -> None:
@@ -184,21 +186,23 @@ def test_task_is_scheduled_on_a_node_with_its_network_driver() -> None:
 def test_platform_filter_accepts_architecture_aliases(platform: str, arch: str, fits: bool) -> None:
     node = a_node("n1")
     node.status = msgspec.structs.replace(node.status, description=msgspec.structs.replace(node.status.description, arch=arch))
-    assert bool(takers(running(platform=platform), node)) is fits
+    assert bool(placements_by_node(running(platform=platform), node)) is fits
     if not fits:
-        assert refusal(running(platform=platform), node)[1] == f"no suitable node (unsupported platform on 1 node): {platform}"
+        assert (
+            failure_of(running(platform=platform), node)[1] == f"no suitable node (unsupported platform on 1 node): {platform}"
+        )
 
 
 def test_cluster_volumes_need_a_node_that_can_attach_them() -> None:
     wanted = running(mounts=(Mount(type=MountType.CLUSTER, source="data", target="/data"),))
-    assert takers(wanted, a_node("n1", features=("cluster-volumes",)), a_node("n2")) == {"n1": 1}
-    assert refusal(wanted, a_node("n2"))[0] == "schedule.volumes"
+    assert placements_by_node(wanted, a_node("n1", features=("cluster-volumes",)), a_node("n2")) == {"n1": 1}
+    assert failure_of(wanted, a_node("n2"))[0] == "schedule.volumes"
 
 
 def test_task_mounting_files_from_git_needs_a_node_that_can_fetch_them() -> None:
     wanted = running(mounts=(Mount(type=MountType.BIND, source="./html", target="/www", content="a1" * 32),))
-    assert takers(wanted, a_node("n1", features=(FETCHES_FILES,)), a_node("n2")) == {"n1": 1}
-    assert refusal(wanted, a_node("n2"))[0] == "schedule.files"
+    assert placements_by_node(wanted, a_node("n1", features=(FETCHES_FILES,)), a_node("n2")) == {"n1": 1}
+    assert failure_of(wanted, a_node("n2"))[0] == "schedule.files"
 
 
 # Replicas per node.
@@ -212,20 +216,20 @@ def test_max_replicas_per_node_leaves_excess_tasks_unplaced() -> None:
     nodes = [a_node(f"n{i}") for i in range(3)]
     result = place(a_group(8, at_most(2)), nodes, {})
     assert Counter(result.assigned.values()) == {"n0": 2, "n1": 2, "n2": 2}
-    assert {verdict.code for verdict in result.unplaced.values()} == {"schedule.max_per_node"}
+    assert {failure.code for failure in result.unplaced.values()} == {"schedule.max_per_node"}
 
 
 def test_stop_first_replacement_does_not_count_against_max_replicas_per_node() -> None:
     node = a_node("n1", tasks_of_service=1, tasks_total=1, slots_of_service=1)
     task = a_task(1)
-    result = place(a_group([task, a_task(2)], at_most(1)), [node], {task.id: Discount(node_id=node.id)})
+    result = place(a_group([task, a_task(2)], at_most(1)), [node], {task.id: ReusableResources(node_id=node.id)})
     assert result.assigned == {task.id: "n1"}
 
 
 def test_tasks_being_replaced_still_block_new_replicas_under_max_per_node() -> None:
     nodes = [a_node("n1", tasks_of_service=1, slots_of_service=1), a_node("n2", tasks_of_service=1, slots_of_service=1)]
     first, second = a_task(1), a_task(2)
-    discounts = {first.id: Discount(node_id=nodes[0].id), second.id: Discount(node_id=nodes[1].id)}
+    discounts = {first.id: ReusableResources(node_id=nodes[0].id), second.id: ReusableResources(node_id=nodes[1].id)}
     result = place(a_group([first, second, a_task(3)], at_most(1)), nodes, discounts)
     assert set(result.assigned) == {first.id, second.id}
 
@@ -244,7 +248,7 @@ def test_failure_message_lists_the_filter_with_most_rejected_nodes_first() -> No
         a_node("n2", availability=Availability.PAUSE),
         a_node("n3", used_ports={("tcp", 80)}),
     ]
-    assert refusal(a_spec(ports=listeners(80)), *nodes) == (
+    assert failure_of(a_spec(ports=listeners(80)), *nodes) == (
         "schedule.no_node",
         "no suitable node (2 nodes not available for new tasks; published port already in use on 1 node): "
         "1 down, 1 paused; 80/tcp, which can be bound only once per node",

@@ -6,7 +6,7 @@ from collections import Counter
 import msgspec
 
 from stackd.base.ids import NodeId
-from stackd.engine.schedule.placement import Discount, NodeInfo, Verdict
+from stackd.engine.schedule.placement import NodeInfo, PlacementFailure, ReusableResources
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import ContainerSpec, Port, PublishMode, Resources
 from tests.support.builders.scheduler import a_group, a_node, a_spec, a_task, listeners, place
@@ -14,11 +14,11 @@ from tests.support.builders.scheduler import a_group, a_node, a_spec, a_task, li
 MIB = 1 << 20
 
 
-def sentence_of(nodes: list[NodeInfo], **spec: object) -> str:
-    return verdict_of(nodes, **spec).sentence
+def failure_message(nodes: list[NodeInfo], **spec: object) -> str:
+    return placement_failure(nodes, **spec).message
 
 
-def verdict_of(nodes: list[NodeInfo], **spec: object) -> Verdict:
+def placement_failure(nodes: list[NodeInfo], **spec: object) -> PlacementFailure:
     group = a_group(1, a_spec(**spec))  # type: ignore[arg-type]
     result = place(group, nodes, {})
     assert not result.assigned
@@ -56,7 +56,7 @@ def test_memory_reservations_never_exceed_node_capacity() -> None:
     group = a_group(5, a_spec(memory=100 * MIB))
     result = place(group, nodes, {})
     assert Counter(result.assigned.values()) == {"n1": 2, "n2": 1}
-    assert {verdict.sentence for verdict in result.unplaced.values()} == {
+    assert {failure.message for failure in result.unplaced.values()} == {
         "no suitable node (insufficient resources on 2 nodes): the task reserves 100MiB of memory"
     }
 
@@ -65,7 +65,7 @@ def test_published_port_is_bound_once_per_node() -> None:
     group = a_group(3, a_spec(ports=listeners(80)))
     result = place(group, [a_node("n1"), a_node("n2")], {})
     assert sorted(result.assigned.values()) == ["n1", "n2"]
-    assert [verdict.code for verdict in result.unplaced.values()] == ["schedule.port_in_use"]
+    assert [failure.code for failure in result.unplaced.values()] == ["schedule.port_in_use"]
 
 
 def test_udp_port_in_use_does_not_block_the_same_tcp_port() -> None:
@@ -90,8 +90,8 @@ def test_ingress_port_is_shared_only_with_tasks_of_the_same_service() -> None:
 
 def test_failure_message_explains_when_a_node_cannot_share_a_port() -> None:
     result = place(a_group(2, a_spec(ports=listeners(80))), [a_node()], {})
-    (verdict,) = result.unplaced.values()
-    assert verdict.sentence == (
+    (failure,) = result.unplaced.values()
+    assert failure.message == (
         "no suitable node (published port already in use on 1 node): "
         "80/tcp, used by another task of the service on nodes that cannot share ports"
     )
@@ -99,11 +99,11 @@ def test_failure_message_explains_when_a_node_cannot_share_a_port() -> None:
 
 def test_rootless_node_shares_and_maps_ports_if_tasks_use_their_assigned_port() -> None:
     node = a_node(features=("ports-told",))
-    told = ContainerSpec(image="web:1", env=("PORT={{.Task.Port}}",))
+    with_assigned_port = ContainerSpec(image="web:1", env=("PORT={{.Task.Port}}",))
     for ports, placed in ([Port(target=80, published=8080)], 0), (listeners(80), 1):
         spec = a_spec(ports=ports)
         assert len(place(a_group(3, spec), [node], {}).assigned) == placed
-        assert len(place(a_group(3, msgspec.structs.replace(spec, container=told)), [node], {}).assigned) == 3
+        assert len(place(a_group(3, msgspec.structs.replace(spec, container=with_assigned_port)), [node], {}).assigned) == 3
 
 
 def test_host_mode_port_is_never_shared() -> None:
@@ -129,41 +129,43 @@ def test_failure_message_counts_rejected_nodes_per_filter() -> None:
         a_node("n2", availability=Availability.DRAIN),
         a_node("n3", memory=1),
     ]
-    verdict = verdict_of(nodes, memory=MIB)
-    assert verdict.sentence == (
+    failure = placement_failure(nodes, memory=MIB)
+    assert failure.message == (
         "no suitable node (2 nodes not available for new tasks; insufficient resources on 1 node): "
         "1 down, 1 drained; the task reserves 1MiB of memory (the largest node has 1B of memory)"
     )
-    assert verdict.code == "schedule.no_node"
+    assert failure.code == "schedule.no_node"
 
 
 def test_failure_message_lists_the_unsatisfied_constraints() -> None:
     wanted = ["node.role == worker", *(f"node.labels.{name} == yes" for name in "abcde")]
-    assert sentence_of([a_node("n1")], constraints=wanted).endswith(
+    assert failure_message([a_node("n1")], constraints=wanted).endswith(
         "not satisfied on 1 node): node.labels.a == yes, node.labels.b == yes, node.labels.c == yes and 2 more"
     )
 
 
 def test_each_scheduler_filter_has_a_failure_message() -> None:
     other_port = [Port(target=80, published=8080)]
-    assert "1 node not available for new tasks" in sentence_of([a_node(state=NodeState.UNKNOWN)])
-    assert "1 node not available for new tasks" in sentence_of([a_node(availability=Availability.PAUSE)])
-    assert "insufficient resources on 1 node" in sentence_of([a_node(cpus=1)], cpus=2)
-    assert "no executor available on 1 node" in sentence_of([a_node(executors=())])
-    assert "published ports have to equal target ports on 1 node" in sentence_of([a_node(features=())], ports=other_port)
-    assert "scheduling constraints not satisfied on 1 node" in sentence_of([a_node()], constraints=["node.role == manager"])
-    assert "published port already in use on 1 node" in sentence_of([a_node(used_ports={("tcp", 80)})], ports=listeners(80))
+    assert "1 node not available for new tasks" in failure_message([a_node(state=NodeState.UNKNOWN)])
+    assert "1 node not available for new tasks" in failure_message([a_node(availability=Availability.PAUSE)])
+    assert "insufficient resources on 1 node" in failure_message([a_node(cpus=1)], cpus=2)
+    assert "no executor available on 1 node" in failure_message([a_node(executors=())])
+    assert "published ports have to equal target ports on 1 node" in failure_message([a_node(features=())], ports=other_port)
+    assert "scheduling constraints not satisfied on 1 node" in failure_message([a_node()], constraints=["node.role == manager"])
+    assert "published port already in use on 1 node" in failure_message([a_node(used_ports={("tcp", 80)})], ports=listeners(80))
 
 
 def test_failure_message_for_a_cluster_without_nodes() -> None:
-    assert sentence_of([]) == "no suitable node (no nodes are available)"
+    assert failure_message([]) == "no suitable node (no nodes are available)"
 
 
 def test_placement_failure_flags_whether_freed_capacity_could_help() -> None:
-    assert verdict_of([a_node(cpus=1)], cpus=2).lacks_room
-    assert verdict_of([a_node(state=NodeState.DOWN), a_node("n2", used_ports={("tcp", 80)})], ports=listeners(80)).lacks_room
-    assert not verdict_of([a_node(state=NodeState.DOWN)]).lacks_room
-    assert not verdict_of([a_node(cpus=1)], cpus=2, constraints=["node.role == manager"]).lacks_room
+    assert placement_failure([a_node(cpus=1)], cpus=2).lacks_room
+    assert placement_failure(
+        [a_node(state=NodeState.DOWN), a_node("n2", used_ports={("tcp", 80)})], ports=listeners(80)
+    ).lacks_room
+    assert not placement_failure([a_node(state=NodeState.DOWN)]).lacks_room
+    assert not placement_failure([a_node(cpus=1)], cpus=2, constraints=["node.role == manager"]).lacks_room
 
 
 def test_node_without_port_mapping_accepts_equal_published_and_target_ports() -> None:
@@ -191,24 +193,24 @@ def test_replacement_reuses_the_reservation_and_port_of_its_predecessor() -> Non
     full = a_node("n1", cpus=0, used_ports={("tcp", 80)}, tasks_total=1, tasks_of_service=1)
     task = a_task(1)
     spec = a_spec(cpus=1, ports=listeners(80))
-    held = Discount(NodeId("n1"), Resources(nano_cpus=1_000_000_000), frozenset({("tcp", 80)}))
+    held = ReusableResources(NodeId("n1"), Resources(nano_cpus=1_000_000_000), frozenset({("tcp", 80)}))
     assert place(a_group([task], spec), [full], {task.id: held}).assigned == {task.id: "n1"}
     assert full.available == Resources()
 
 
 def test_reservation_of_a_replaced_task_is_unavailable_to_other_tasks() -> None:
     full = a_node("n1", used_ports={("tcp", 80)}, tasks_total=1, tasks_of_service=1)
-    heir, stranger = a_task(2), a_task(1)
-    held = Discount(NodeId("n1"), Resources(nano_cpus=2_000_000_000), frozenset({("tcp", 80)}))
-    result = place(a_group([stranger, heir], a_spec(cpus=1)), [full], {heir.id: held})
-    assert result.assigned == {heir.id: "n1"}
-    assert stranger.id in result.unplaced
+    replacement, other = a_task(2), a_task(1)
+    held = ReusableResources(NodeId("n1"), Resources(nano_cpus=2_000_000_000), frozenset({("tcp", 80)}))
+    result = place(a_group([other, replacement], a_spec(cpus=1)), [full], {replacement.id: held})
+    assert result.assigned == {replacement.id: "n1"}
+    assert other.id in result.unplaced
 
 
 def test_rolling_update_keeps_replacements_on_their_nodes() -> None:
     names = ["n1", "n2", "n3"]
     tasks = [a_task(slot) for slot in (1, 2, 3)]
-    discounts = {task.id: Discount(NodeId(name)) for task, name in zip(tasks, reversed(names), strict=True)}
+    discounts = {task.id: ReusableResources(NodeId(name)) for task, name in zip(tasks, reversed(names), strict=True)}
     nodes = [a_node(name, tasks_total=1, tasks_of_service=1) for name in names]
     result = place(a_group(tasks), nodes, discounts)
     assert result.assigned == {task.id: discounts[task.id].node_id for task in tasks}
@@ -217,14 +219,14 @@ def test_rolling_update_keeps_replacements_on_their_nodes() -> None:
 def test_replacement_moves_to_a_less_loaded_node() -> None:
     crowded = a_node("n1", tasks_total=3, tasks_of_service=3)
     task = a_task(1)
-    result = place(a_group([task]), [crowded, a_node("n2")], {task.id: Discount(NodeId("n1"))})
+    result = place(a_group([task]), [crowded, a_node("n2")], {task.id: ReusableResources(NodeId("n1"))})
     assert result.assigned == {task.id: "n2"}
 
 
 def test_replacement_moves_off_a_drained_node() -> None:
     task = a_task(1)
     nodes = [a_node("n1", availability=Availability.DRAIN), a_node("n2", tasks_total=5, tasks_of_service=5)]
-    assert place(a_group([task]), nodes, {task.id: Discount(NodeId("n1"))}).assigned == {task.id: "n2"}
+    assert place(a_group([task]), nodes, {task.id: ReusableResources(NodeId("n1"))}).assigned == {task.id: "n2"}
 
 
 def test_placing_10000_tasks_on_1000_nodes_takes_under_3_seconds() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.engine.schedule.placement import Discount, NodeInfo, Placements
+from stackd.engine.schedule.placement import NodeInfo, Placements, ReusableResources
 from stackd.spec.stack import Placement, Resources, TaskSpec
 from tests.support.builders.scheduler import a_group, a_node, a_spec, a_task, place
 
@@ -88,12 +88,12 @@ def test_spread_supports_engine_labels_and_ignores_other_attributes() -> None:
 def test_replacement_stays_on_its_node_if_no_spread_branch_is_better() -> None:
     nodes = [in_rack("n1", "a", tasks_of_service=2, tasks_total=2), in_rack("n2", "b", tasks_of_service=1, tasks_total=1)]
     task = a_task(1)
-    stays = place(a_group([task], spread_over(*RACKS)), nodes, {task.id: Discount(node_id=nodes[0].id)})
+    stays = place(a_group([task], spread_over(*RACKS)), nodes, {task.id: ReusableResources(node_id=nodes[0].id)})
     assert stays.assigned == {task.id: "n1"}
 
 
 def test_replacement_moves_to_a_spread_branch_with_fewer_tasks() -> None:
     nodes = [in_rack("n1", "a", tasks_of_service=3, tasks_total=3), in_rack("n2", "b")]
     task = a_task(1)
-    moves = place(a_group([task], spread_over(*RACKS)), nodes, {task.id: Discount(node_id=nodes[0].id)})
+    moves = place(a_group([task], spread_over(*RACKS)), nodes, {task.id: ReusableResources(node_id=nodes[0].id)})
     assert moves.assigned == {task.id: "n2"}

@@ -16,7 +16,7 @@ from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.base.time import Instant
-from stackd.engine.state.model import Authority, Node, Row, User
+from stackd.engine.state.model import CertificateAuthority, Node, Row, User
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
 from stackd.engine.state.view import TABLE_OF
@@ -36,7 +36,9 @@ class State:
     def __init__(self) -> None:
         self.store = Store()
         self.access = Access(lambda: self.store.view)
-        authority = Authority(cluster="c1", root_pem=b"", issuer="k", sealed_key=b"", sealed_secrets=b"", created_at=Instant(0))
+        authority = CertificateAuthority(
+            cluster="c1", root_pem=b"", issuer="k", sealed_key=b"", sealed_secrets=b"", created_at=Instant(0)
+        )
         self.write(authority, WORKER, MANAGER, ANN)
 
     def write(self, *rows: Row, delete: tuple[Row, ...] = ()) -> None:

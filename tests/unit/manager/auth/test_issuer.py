@@ -13,8 +13,8 @@ from stackd.api.transport.join_protocol import JoinAnswer, JoinRequest, Redirect
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import DAY, HOUR, Duration, Instant
-from stackd.engine.admit.inputs import FoundAuthority, FullPass, Input, Reply, UpdateNode
-from stackd.engine.state.model import Authority
+from stackd.engine.admit.inputs import CreateAuthority, FullPass, Input, Reply, UpdateNode
+from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.store import Store, encode_transaction
 from stackd.engine.state.values import SYSTEM, Availability, Role, UserRole
 from stackd.engine.step import step
@@ -57,10 +57,10 @@ class Desk:
         managers = Managers(NodeId("m1"), self.members)  # type: ignore[arg-type]  # only two attributes are read
         self.joiners = Joiners(lambda: self.store.view, self.submit, self.issuer, managers)
         asyncio.run(self.submit(FullPass()))
-        asyncio.run(self.submit(FoundAuthority(authority=new_authority(SEALER, "c1", FOUNDED), principal=SYSTEM)))
+        asyncio.run(self.submit(CreateAuthority(authority=new_authority(SEALER, "c1", FOUNDED), principal=SYSTEM)))
 
     @property
-    def row(self) -> Authority:
+    def row(self) -> CertificateAuthority:
         return self.issuer.row
 
     async def submit(self, command: Input) -> Reply:

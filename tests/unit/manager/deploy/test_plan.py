@@ -25,7 +25,7 @@ from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Placement, Resources, ServiceMode, ServiceSpec, StackSpec, UpdateOrder
 from tests.support.builders.engine import ENDING, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, play
-from tests.support.builders.releases import after, migrated, run_of
+from tests.support.builders.releases import a_job_spec, after, deploy_with_migration
 
 KEY = RootKey(bytes(KEY_BYTES))
 
@@ -239,7 +239,7 @@ def test_plan_base_version_is_never_zero() -> None:
 def test_plan_runs_in_a_thread_and_stops_when_the_client_cancels(monkeypatch: pytest.MonkeyPatch) -> None:
     """Runs in real time. An endless plan must block neither the event loop nor the process's exit."""
     monkeypatch.setattr(forecast, "EVENTS_MAX", 10**9)
-    monkeypatch.setattr(forecast, "LOOKS_MAX", 10**9)
+    monkeypatch.setattr(forecast, "SCANNED_TASKS_MAX", 10**9)
 
     async def story() -> None:
         manager = LiveManager(threads=True)
@@ -337,7 +337,7 @@ def test_plan_task_counts_match_the_simulated_rollout(seed: int) -> None:
 
 def test_plan_shows_the_dependency_that_an_update_waits_for() -> None:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
     job = a_service("migrate", ENDING, mode=ServiceMode.REPLICATED_JOB)
     plan = plan_of(cluster.store, a_stack("shop", job, a_service(image="img:v2", replicas=2, completed="migrate")))
@@ -352,8 +352,8 @@ def test_plan_shows_the_dependency_that_an_update_waits_for() -> None:
 def test_plan_includes_a_job_that_reruns_on_every_deployment() -> None:
     cluster = ToyCluster()
     smoke = after("web", mode=ServiceMode.REPLICATED_JOB, each_deploy=True)
-    cluster.deploy(("smoke", run_of("same"), smoke), ("web", a_spec(), settings()))
+    cluster.deploy(("smoke", a_job_spec("same"), smoke), ("web", a_spec(), settings()))
     cluster.settle()
-    job = msgspec.structs.replace(a_service("smoke"), task=run_of("same"), settings=smoke)
+    job = msgspec.structs.replace(a_service("smoke"), task=a_job_spec("same"), settings=smoke)
     plan = plan_of(cluster.store, a_stack("shop", job, a_service(image="img:v2")))
     assert (planned(plan, "shop_smoke").action, planned(plan, "shop_smoke").created) == ("update", 1)

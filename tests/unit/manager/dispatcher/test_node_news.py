@@ -10,7 +10,7 @@ from stackd.api.agent.messages import Heartbeat
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.time import HOUR, SECOND, Instant
 from stackd.engine.admit.inputs import RegisterNode
-from stackd.engine.state.values import NodeTrouble
+from stackd.engine.state.values import NodeCondition
 from stackd.manager.dispatcher.session import remark_on
 from stackd.simulation.loop import run
 from tests.support.builders.manager import Desk, a_hello
@@ -44,7 +44,7 @@ def test_node_fault_is_submitted_once_and_a_persistent_fault_on_every_heartbeat(
             found = [one.trouble for one in desk.inputs if isinstance(one, RegisterNode) and one.trouble]
             return [(one.reason, one.lasting) for one in found]
 
-        async def say(trouble: NodeTrouble | None) -> None:
+        async def say(trouble: NodeCondition | None) -> None:
             await agent.send(Heartbeat(trouble=trouble))
             await asyncio.sleep(0.1)
 
@@ -52,10 +52,10 @@ def test_node_fault_is_submitted_once_and_a_persistent_fault_on_every_heartbeat(
         await agent.send(a_hello())
         await asyncio.sleep(0.1)
         for _ in range(2):
-            await say(NodeTrouble(reason="away"))
+            await say(NodeCondition(reason="away"))
         assert told() == [("away", False)]
         for _ in range(2):
-            await say(NodeTrouble(reason="away", lasting=True))
+            await say(NodeCondition(reason="away", lasting=True))
         assert told() == [("away", False), ("away", True), ("away", True)]
         await say(None)
         assert desk.inputs[-1].trouble is None

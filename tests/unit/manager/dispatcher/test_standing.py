@@ -11,13 +11,15 @@ from stackd.api.rpc.stream import memory_pair
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import RegisterNode
-from stackd.engine.state.model import Authority, Node, Row
+from stackd.engine.state.model import CertificateAuthority, Node, Row
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import ManagerStatus, NodeCertificate, NodeDescription, NodeState, Role, RootRotation
 from tests.support.builders.manager import NODE, NOW, Desk
 
-AUTHORITY = Authority(cluster="c1", root_pem=b"old;", issuer="k1", sealed_key=b"", sealed_secrets=b"", created_at=NOW)
-ROTATING = Authority(
+AUTHORITY = CertificateAuthority(
+    cluster="c1", root_pem=b"old;", issuer="k1", sealed_key=b"", sealed_secrets=b"", created_at=NOW
+)
+ROTATING = CertificateAuthority(
     cluster="c1",
     root_pem=b"old;",
     issuer="k1",

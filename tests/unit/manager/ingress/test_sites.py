@@ -9,7 +9,7 @@ from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import pairs
 from stackd.base.time import DAY, MINUTE, Instant
 from stackd.engine.admit.inputs import PutCertificates, RegisterNode, UpdateCluster, UpdateNode
-from stackd.engine.state.model import ENTRY_LABEL, Blob, Certificate, NameOrder, Secret
+from stackd.engine.state.model import ENTRY_LABEL, Blob, Certificate, CertificateOrder, Secret
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import NOTHING, NodeEntry, known_after
@@ -17,9 +17,9 @@ from stackd.manager.ingress.routes import ALL, Sites
 from stackd.manager.views.ingress import name_problems, name_views
 from stackd.security import names
 from stackd.spec.stack import Port, Route, ServiceSettings
-from tests.support.builders.engine import SOMEBODY, ToyCluster, a_description, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, settings
 from tests.support.builders.manager import NOW, opened
-from tests.support.builders.network import FRONT, joining
+from tests.support.builders.network import FRONT, a_spec_on
 
 NODE1, NODE2 = NodeId("node1"), NodeId("node2")
 
@@ -43,11 +43,11 @@ class Told:
         return self.cluster.view
 
     def entry(self, node: NodeId, value: str = "on") -> None:
-        self.cluster.submit(UpdateNode(id=node, labels=pairs({ENTRY_LABEL: value}), principal=SOMEBODY))
+        self.cluster.submit(UpdateNode(id=node, labels=pairs({ENTRY_LABEL: value}), principal=TEST_USER))
 
     def deploy(self, image: str = "v1", *routes: Route, **fields: object) -> None:
         wanted: ServiceSettings = settings(2, routes=routes or (Route(host="app.test", port=80),), **fields)
-        self.cluster.deploy(("web", joining("shop_front", image=image), wanted), objects={"networks": (FRONT,)})
+        self.cluster.deploy(("web", a_spec_on("shop_front", image=image), wanted), objects={"networks": (FRONT,)})
 
     def servers(self, node: NodeId, host: str = "app.test") -> set[str]:
         """Apply all pending updates and return the backend tasks that a node has for a route."""
@@ -131,12 +131,12 @@ def test_route_view_shows_certificate_errors_and_the_old_certificates_expiry() -
     told.entry(NODE1)
     told.deploy("v1", Route(host="*.example.com", port=80), Route(host="app.example.com", port=80))
     told.cluster.settle()
-    told.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com"), principal=SOMEBODY))
+    told.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com"), principal=TEST_USER))
     star, app = name_views(told.view)
     assert "--acme-hook PROGRAM" in star.message
     assert app.message == "the certificate is being ordered"
 
-    refused = NameOrder(
+    refused = CertificateOrder(
         host="app.example.com", trouble='the authority refused: "no"', attempts=1, next_try=Instant(90 * MINUTE)
     )
     told.cluster.submit(PutCertificates(orders=(refused,)))
@@ -148,7 +148,7 @@ def test_route_view_shows_certificate_errors_and_the_old_certificates_expiry() -
     assert app.message.startswith('certificate renewal failed: the authority refused: "no".')
     assert app.message.endswith("The current certificate is valid until 1970-01-10")
 
-    told.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com", hook="/bin/dns"), principal=SOMEBODY))
+    told.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com", hook="/bin/dns"), principal=TEST_USER))
     assert told.view.name_orders["app.example.com"].next_try == 0, "what was wrong may be right now"
     assert name_views(told.view)[0].message == "the certificate is being ordered"
 
@@ -156,7 +156,7 @@ def test_route_view_shows_certificate_errors_and_the_old_certificates_expiry() -
 def test_service_that_publishes_an_ingress_port_is_reported_as_a_problem() -> None:
     told = Told()
     told.entry(NODE1)
-    spec = joining("shop_front", ports=(Port(target=8000, published=80),))
+    spec = a_spec_on("shop_front", ports=(Port(target=8000, published=80),))
     told.cluster.deploy(("web", spec, settings()), objects={"networks": (FRONT,)})
     assert [problem.what for problem in name_problems(told.view)] == ["shop_web publishes port 80"]
     told.entry(NODE1, "8080:8443")

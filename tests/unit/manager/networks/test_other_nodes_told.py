@@ -10,7 +10,7 @@ import pytest
 from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
 from stackd.base.ids import NetworkId, NodeId, TaskId
 from stackd.base.records import encode
-from stackd.engine.state.model import Guest, Network, Row, Task
+from stackd.engine.state.model import AttachedContainer, Network, Row, Task
 from stackd.engine.state.nodekeys import KEY
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus
 from stackd.engine.state.store import Store, Transaction
@@ -112,9 +112,11 @@ def test_encrypted_network_routes_through_wireguard_between_nodes_with_keys() ->
 
 
 def test_attached_container_is_resolvable_by_name_while_it_runs() -> None:
-    def a_guest(node: str, *, runs: bool = True) -> Guest:
+    def a_guest(node: str, *, runs: bool = True) -> AttachedContainer:
         held = (Attachment(network=FRONT, v4="10.0.0.50/24"),)
-        return Guest(id=TaskId("c0ffee"), name="shell", node_id=NodeId(node), created_at=NOW, attachments=held, runs=runs)
+        return AttachedContainer(
+            id=TaskId("c0ffee"), name="shell", node_id=NodeId(node), created_at=NOW, attachments=held, runs=runs
+        )
 
     told = Told(a_guest(THERE))
     found = {service.name: service for service in told.known[FRONT].services}["shell"]

@@ -13,9 +13,9 @@ from stackd.api.control.sources import TRY_NEWS, TryNewsRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Problem, Retry, StackdError
 from stackd.base.time import HOUR, MINUTE, Instant
-from stackd.engine.admit.inputs import PutSource, ReportNews
+from stackd.engine.admit.inputs import PutSource, ReportNotifications
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import SYSTEM, SourceKind, Told
+from stackd.engine.state.values import SYSTEM, SentNotification, SourceKind
 from stackd.gitops.settings import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.notify.pending import Situation, Topic, due
@@ -33,8 +33,8 @@ def a_topic(subject: str = "shop_web", commit: str = "aaaa") -> Topic:
 
 
 def tell(
-    told: tuple[Told, ...], now: int, *topics: Topic, unsettled: tuple[str, ...] = ()
-) -> tuple[list[str], tuple[Told, ...]]:
+    told: tuple[SentNotification, ...], now: int, *topics: Topic, unsettled: tuple[str, ...] = ()
+) -> tuple[list[str], tuple[SentNotification, ...]]:
     """Return the notifications that are due and the records stored afterwards."""
     found = due(Situation(topics, frozenset(unsettled)), told, Instant(now))
     return [news.what for news, _ in found.news], (*found.kept, *(record for _, record in found.news))
@@ -211,7 +211,7 @@ def test_test_notification_reports_the_result_for_each_target() -> None:
             web, pager = (await manager.calls.call(TRY_NEWS, request, ANN)).items
             assert (web.error, pager.error_code) == ("", "news.secret")
             status = manager.view.source_statuses.get("main")
-            await manager.submit(ReportNews(name="main", told=status.told, untold="pager: nobody answers"))
+            await manager.submit(ReportNotifications(name="main", told=status.told, untold="pager: nobody answers"))
             await manager.calls.call(CREATE_SECRET, FileRequest(name="pager", data=listener.address.encode()), ANN)
             await manager.calls.call(TRY_NEWS, request, ANN)
             assert manager.view.source_statuses.get("main").untold == ""

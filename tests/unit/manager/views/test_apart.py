@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.stack import NetworkSpec, Placement
 from tests.support.builders.engine import ToyCluster, on, settings
-from tests.support.builders.network import a_network, joining
+from tests.support.builders.network import a_network, a_spec_on
 
 TOGETHER = on("node.hostname == host1")
 
@@ -13,7 +13,7 @@ TOGETHER = on("node.hostname == host1")
 def warned(network: NetworkSpec, placement: Placement | None = None) -> list[str]:
     """Return the warnings for two services that share a network in a two-node cluster."""
     cluster = ToyCluster(nodes=2)
-    spec = joining(network.name, placement=placement or Placement())
+    spec = a_spec_on(network.name, placement=placement or Placement())
     cluster.deploy(("web", spec, settings()), ("db", spec, settings()), objects={"networks": (network,)})
     cluster.settle()
     return [one.message for one in warnings_of(cluster.view, "shop")]

@@ -10,7 +10,7 @@ from stackd.api.rpc.method import Empty
 from stackd.base.errors import Position, Problem
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
-from stackd.engine.state.values import SYSTEM, PassedCommit
+from stackd.engine.state.values import SYSTEM, SkippedCommit
 from stackd.gitops.settings import NO_SETTINGS, DeployRules, SourceSettings
 from stackd.manager.views import history
 from stackd.simulation.stacks import a_service, a_stack
@@ -19,7 +19,7 @@ from stackd.spec.stack import ServiceSpec
 from tests.support.builders.commits import FaultyNode, Repository
 from tests.support.builders.engine import ToyCluster
 from tests.support.builders.live_manager import ANN, LiveManager, play
-from tests.support.builders.releases import migrated
+from tests.support.builders.releases import deploy_with_migration
 
 
 def with_environment(*variables: str) -> ServiceSpec:
@@ -92,9 +92,9 @@ def test_history_keeps_a_failed_revisions_evidence_after_its_tasks_are_gone() ->
 
 def test_history_shows_what_a_rolling_revision_waits_for() -> None:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2", image="never ends")
+    deploy_with_migration(cluster, "v2", image="never ends")
     assert [one.message for one in history(cluster.view)] == [
         "shop_web waits until shop_migrate has completed (0 of 1)",
         "all services have converged",
@@ -114,7 +114,7 @@ def test_history_includes_commits_that_were_not_deployed() -> None:
         await manager.submit(PutSource(source=needy, principal=SYSTEM, with_credentials=True))
         assert (await manager.calls.call(STATUS, Empty(), ANN)).sources[0].awaits == "", "approving it would change nothing"
         await manager.submit(PutSource(source=source, principal=SYSTEM, with_credentials=True))
-        repository.between = (PassedCommit(commit="cccc3333", author="Bob", subject="half of it", newer="dddd4444"),)
+        repository.between = (SkippedCommit(commit="cccc3333", author="Bob", subject="half of it", newer="dddd4444"),)
         repository.settings = SourceSettings(stacks={"shop": DeployRules(needs_approval=True)})
         await repository.push("dddd4444", shop="v2")
         repository.between = ()

@@ -8,7 +8,7 @@ from stackd.api.control.service import STATUS, Empty
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PauseService, PutSource, ReportSource, ScaleService
-from stackd.engine.slots.explain import service_trouble
+from stackd.engine.slots.explain import service_condition
 from stackd.engine.state.model import Source
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, SourceKind
@@ -18,9 +18,9 @@ from stackd.manager.views.problems import by_urgency, service_problem
 from stackd.manager.views.stacks import stack_view
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import FailureAction, Placement, RestartCondition, RestartPolicy, UpdateConfig
-from tests.support.builders.engine import BAD, FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, play
-from tests.support.builders.releases import migrated
+from tests.support.builders.releases import deploy_with_migration
 
 ONCE = RestartPolicy(condition=RestartCondition.NONE)
 
@@ -134,7 +134,7 @@ def test_manual_change_to_a_sources_service_is_reported_as_a_problem() -> None:
     cluster = ToyCluster()
     cluster.run(source="main")
     cluster.settle()
-    cluster.submit(ScaleService(name="shop_web", replicas=2, principal=SOMEBODY, override=True))
+    cluster.submit(ScaleService(name="shop_web", replicas=2, principal=TEST_USER, override=True))
     cluster.settle()
     found = the_problem(cluster)
     assert (found.level, found.kind, found.what) == ("know", "by-hand", "shop_web was changed by hand")
@@ -181,13 +181,13 @@ def test_problems_are_sorted_by_need_for_action_and_then_newest_first() -> None:
 
 def test_manually_paused_rollout_is_reported_with_the_resume_command() -> None:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2")
-    cluster.until(lambda: "rollout.updating" in cluster.kinds())
-    cluster.submit(PauseService(name="shop_web", principal=SOMEBODY))
+    deploy_with_migration(cluster, "v2")
+    cluster.until(lambda: "rollout.updating" in cluster.event_kinds())
+    cluster.submit(PauseService(name="shop_web", principal=TEST_USER))
     service = cluster.service()
-    problem = service_problem(cluster.view, service, service_trouble(cluster.view, service))
+    problem = service_problem(cluster.view, service, service_condition(cluster.view, service))
     assert problem is not None
     assert (problem.level, problem.what, problem.why) == ("know", "shop_web: update paused", "by somebody")
     assert "stackd service resume shop_web" in problem.next
@@ -195,8 +195,8 @@ def test_manually_paused_rollout_is_reported_with_the_resume_command() -> None:
 
 def test_stack_message_prefers_the_dependency_that_it_waits_for() -> None:
     cluster = ToyCluster()
-    migrated(cluster, "v1")
+    deploy_with_migration(cluster, "v1")
     cluster.settle()
-    migrated(cluster, "v2", image="never ends")
+    deploy_with_migration(cluster, "v2", image="never ends")
     (stack,) = cluster.view.stacks.values()
     assert stack_view(cluster.view, stack).message == "waits until shop_migrate has completed (0 of 1)"

@@ -14,7 +14,7 @@ from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, ReportSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.values import SYSTEM, NodeTrouble, SourceKind
+from stackd.engine.state.values import SYSTEM, NodeCondition, SourceKind
 from stackd.manager import views as present
 from stackd.spec.stack import FailureAction, Placement, UpdateConfig
 from tests.support.builders.engine import ToyCluster, a_spec, settings
@@ -190,7 +190,7 @@ def test_status_reports_the_cause_effect_and_fix_of_a_common_fault(name: str) ->
 )
 def test_status_suggests_a_fix_for_an_unhealthy_node(reason: str, then: str) -> None:
     cluster = ToyCluster()
-    cluster.trouble(1, NodeTrouble(reason=reason))
+    cluster.report_condition(1, NodeCondition(reason=reason))
     (found,) = present.status_view(cluster.view, leader="host1", version="1", looks={}).problems or ()
     assert found.why == reason
     assert found.next.startswith(then)

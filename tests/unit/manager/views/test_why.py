@@ -17,7 +17,7 @@ from stackd.manager.views.placement import _REASONS
 from stackd.manager.views.why import why_view
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Placement, Port, PublishMode, Resources, ServiceMode
-from tests.support.builders.engine import FLAPPING, SOMEBODY, ToyCluster, a_spec, settings
+from tests.support.builders.engine import FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, play
 
 GPU = Placement(constraints=("node.labels.gpu == yes",))
@@ -41,7 +41,7 @@ def do(cluster: ToyCluster, command: str) -> None:
             availability=Availability(pairs["--availability"]) if "--availability" in pairs else None,
             labels=(tuple(label.split("=", 1)),) if label else (),  # type: ignore[arg-type]  # key and value
             labels_removed=(pairs["--label-rm"],) if "--label-rm" in pairs else (),
-            principal=SOMEBODY,
+            principal=TEST_USER,
         )
     )
 

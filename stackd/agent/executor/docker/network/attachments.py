@@ -18,8 +18,8 @@ from stackd.agent.executor.network.aliases import service_names
 from stackd.agent.executor.network.overlay import addresses_on
 from stackd.agent.executor.task_dir import EngineRecord, NetworkRecord, ResolverRecord, TaskRecord
 from stackd.base.errors import TaskFault
-from stackd.engine.allocate.networks import PREDEFINED, is_addressed
-from stackd.engine.state.model import Guest
+from stackd.engine.allocate.networks import PREDEFINED, has_managed_addresses
+from stackd.engine.state.model import AttachedContainer
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import NodeNetworks
 from stackd.spec.stack import NetworkAttachment, TaskSpec
@@ -28,7 +28,9 @@ from stackd.spec.stack import NetworkAttachment, TaskSpec
 def own_attachments(context: TaskContext) -> tuple[NetworkAttachment, ...]:
     """Return the task's attachments to networks that stackd implements. Docker handles the others."""
     specs = ((one, context.networks.get(one.network)) for one in context.spec.networks)
-    return tuple(one for one, spec in specs if spec is not None and is_addressed(spec) and one.network not in PREDEFINED)
+    return tuple(
+        one for one, spec in specs if spec is not None and has_managed_addresses(spec) and one.network not in PREDEFINED
+    )
 
 
 def with_addresses(context: TaskContext, message: NodeNetworks) -> TaskContext | None:
@@ -66,7 +68,7 @@ def _is_for_engine(context: TaskContext, attachment: NetworkAttachment) -> bool:
     return bool(attachment.driver_options or bridge_options(context.networks[attachment.network]))
 
 
-def check_subnets(guest: Guest, container: Container) -> None:
+def check_subnets(guest: AttachedContainer, container: Container) -> None:
     """Raise TaskFault if a cluster network's subnet overlaps one of the container's Docker networks."""
     for held in guest.attachments:
         ours = IPv4Interface(held.v4).network if held.v4 else None
@@ -76,7 +78,7 @@ def check_subnets(guest: Guest, container: Container) -> None:
                 raise TaskFault("net.subnet.overlap", text, hint="change the subnet of one of the two networks")
 
 
-def guest_record(guest: Guest, container: Container, servers: tuple[str, ...]) -> TaskRecord:
+def guest_record(guest: AttachedContainer, container: Container, servers: tuple[str, ...]) -> TaskRecord:
     """Return the on-disk record for an attached container. Its Docker networks are not recorded, because they may change."""
     return TaskRecord(
         name=guest.name,

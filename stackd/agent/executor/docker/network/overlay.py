@@ -36,7 +36,7 @@ from stackd.agent.executor.network.overlay import ClusterNetworks, addresses_on
 from stackd.agent.executor.task_dir import HOSTS_FILE, TaskDirectory, TaskRecord
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import NetworkId, TaskId
-from stackd.engine.state.model import Guest
+from stackd.engine.state.model import AttachedContainer
 from stackd.net.desired_state import NodeNetworks
 from stackd.net.kernel.nftables import NftFailed
 
@@ -117,7 +117,7 @@ class TaskNetworks:
 
     # Attached containers
 
-    async def take_in(self, guest: Guest, container: Container) -> None:
+    async def take_in(self, guest: AttachedContainer, container: Container) -> None:
         """Connect a running standalone container to its overlay networks. Idempotent. Raises TaskFault."""
         directory = self._directory(guest.id)
         try:

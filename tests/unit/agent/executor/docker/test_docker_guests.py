@@ -18,7 +18,7 @@ from stackd.agent.executor.docker.network.etc_files import lead_back, lead_to_us
 from stackd.base.errors import NotFound, Refused, TaskFault
 from stackd.base.ids import NetworkId, NodeId, TaskId
 from stackd.base.time import Instant
-from stackd.engine.state.model import Guest
+from stackd.engine.state.model import AttachedContainer
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Attachment
@@ -28,9 +28,9 @@ SHELL = TaskId("c0ffee")
 FRONT = NetworkId("front")
 
 
-def a_guest(**fields: Any) -> Guest:
+def a_guest(**fields: Any) -> AttachedContainer:
     held = (Attachment(network=FRONT, v4="10.9.0.5/24"),)
-    return Guest(id=SHELL, name="shell", node_id=NodeId("n1"), created_at=Instant(1), attachments=held, **fields)
+    return AttachedContainer(id=SHELL, name="shell", node_id=NodeId("n1"), created_at=Instant(1), attachments=held, **fields)
 
 
 def inspected(*, running: bool = True, mode: str = "bridge", label: str = "", address: str = "172.17.0.2") -> dict[str, Any]:
@@ -58,14 +58,14 @@ class Host:
 
     def __init__(self) -> None:
         self.found: dict[str, Any] = inspected()
-        self.on: dict[TaskId, Guest] = {}
+        self.on: dict[TaskId, AttachedContainer] = {}
         self.refuses = ""
         self.said: list[TaskState] = []
 
     async def inspect(self, _container: str) -> dict[str, Any]:
         return self.found
 
-    async def take_in(self, guest: Guest, _container: object) -> None:
+    async def take_in(self, guest: AttachedContainer, _container: object) -> None:
         if self.refuses:
             raise TaskFault("net.subnet.overlap", self.refuses)
         self.on[guest.id] = guest
@@ -101,7 +101,7 @@ def play(scenario: Callable[[Host, Guests], Any], monkeypatch: pytest.MonkeyPatc
     asyncio.run(run())
 
 
-def told(*guests: Guest) -> NodeNetworks:
+def told(*guests: AttachedContainer) -> NodeNetworks:
     return NodeNetworks(generation=1, complete=False, guests=guests)
 
 
