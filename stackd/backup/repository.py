@@ -16,10 +16,10 @@ VARIABLES = frozenset({KEY_ID, KEY, REGION, "AWS_SESSION_TOKEN"})
 MAX_BYTES = 64 * 1024
 """Maximum size of each credential (password, SSH key, known hosts, CA certificate), in bytes."""
 
-_WHO = r"(?:\w[\w.-]*@)?\w[\w.-]*"
-_SFTP = re.compile(rf"sftp:(?://(?P<who>{_WHO})(?::(?P<port>\d{{1,5}}))?/\S+|(?P<short>{_WHO}):\S+)")
+_SSH_DESTINATION = r"(?:\w[\w.-]*@)?\w[\w.-]*"
+_SFTP = re.compile(rf"sftp:(?://(?P<who>{_SSH_DESTINATION})(?::(?P<port>\d{{1,5}}))?/\S+|(?P<short>{_SSH_DESTINATION}):\S+)")
 _S3 = re.compile(r"s3:(?:https?://)?[\w.-]+(?::\d{1,5})?/[\w./-]+")
-_KINDS = "a directory (/mnt/nas/backups), sftp:ann@host:/backups or s3:https://host/bucket"
+_LOCATION_EXAMPLES = "a directory (/mnt/nas/backups), sftp:ann@host:/backups or s3:https://host/bucket"
 
 
 class Repository(Record):
@@ -51,46 +51,52 @@ class Repository(Record):
         return self.location.startswith("/")
 
 
-class SftpPlace(NamedTuple):
+class SftpDestination(NamedTuple):
     """SSH destination of an SFTP repository. An empty `port` means the default port."""
 
-    who: str
+    destination: str
     port: str
 
 
-def sftp_place(location: str) -> SftpPlace | None:
+def parse_sftp_location(location: str) -> SftpDestination | None:
     """Return the SSH destination of a repository location, or None if the location is not SFTP."""
-    found = _SFTP.fullmatch(location)
-    return SftpPlace(found["who"] or found["short"], found["port"] or "") if found else None
+    match = _SFTP.fullmatch(location)
+    return SftpDestination(match["who"] or match["short"], match["port"] or "") if match else None
 
 
 def check_repository(repository: Repository) -> None:
     """Validate a repository's location and credentials. Raises StackdError `backup.target.*`."""
     location = repository.location
-    is_sftp, is_s3 = sftp_place(location) is not None, bool(_S3.fullmatch(location))
+    is_sftp, is_s3 = parse_sftp_location(location) is not None, bool(_S3.fullmatch(location))
     if not (is_sftp or is_s3 or (repository.is_directory and location.isprintable())):
-        raise StackdError("backup.target.location", f'invalid backup location "{location}"', hint=f"specify {_KINDS}")
+        raise StackdError(
+            "backup.target.location", f'invalid backup location "{location}"', hint=f"specify {_LOCATION_EXAMPLES}"
+        )
     if not repository.password or not repository.password.isprintable():
-        raise _bad("the password must be a single non-empty line", "choose a password, and keep a copy outside the cluster")
-    given = dict(repository.variables)
-    if unknown := sorted(given.keys() - VARIABLES):
-        raise _bad(f"unsupported variable {unknown[0]}", f"use only {PASSWORD}, {', '.join(sorted(VARIABLES))}")
-    if is_s3 and not (given.get(KEY_ID) and given.get(KEY)):
-        raise _bad("S3 needs an access key", f"set {KEY_ID} and {KEY}")
-    if not is_s3 and (given or repository.authority):
-        raise _bad("S3 keys and CA certificates apply only to S3 locations", "omit the S3 key and the CA certificate")
+        raise _invalid_credentials(
+            "the password must be a single non-empty line", "choose a password, and keep a copy outside the cluster"
+        )
+    variables = dict(repository.variables)
+    if unknown := sorted(variables.keys() - VARIABLES):
+        raise _invalid_credentials(f"unsupported variable {unknown[0]}", f"use only {PASSWORD}, {', '.join(sorted(VARIABLES))}")
+    if is_s3 and not (variables.get(KEY_ID) and variables.get(KEY)):
+        raise _invalid_credentials("S3 needs an access key", f"set {KEY_ID} and {KEY}")
+    if not is_s3 and (variables or repository.authority):
+        raise _invalid_credentials(
+            "S3 keys and CA certificates apply only to S3 locations", "omit the S3 key and the CA certificate"
+        )
     if bool(repository.ssh_key) != bool(repository.known_hosts) or (repository.ssh_key and not is_sftp):
-        raise _bad(
+        raise _invalid_credentials(
             "an ssh key requires an sftp location and the server's host key",
             "run `ssh-keyscan HOST > FILE` to get the host key",
         )
     sizes = [len(part) for part in (repository.password, repository.ssh_key, repository.known_hosts, repository.authority)]
-    if max(sizes) > MAX_BYTES or not all(value.isprintable() for value in given.values()):
-        raise _bad(
+    if max(sizes) > MAX_BYTES or not all(value.isprintable() for value in variables.values()):
+        raise _invalid_credentials(
             f"a credential exceeds {MAX_BYTES >> 10} KiB, or an S3 key has more than one line",
             "specify a file that contains only the credential",
         )
 
 
-def _bad(message: str, hint: str) -> StackdError:
+def _invalid_credentials(message: str, hint: str) -> StackdError:
     return StackdError("backup.target.bad", f"invalid repository credentials: {message}", hint=hint)

@@ -21,25 +21,25 @@ from typing import Any
 
 import msgspec
 
-from stackd.backup.repository import PASSWORD, Repository, sftp_place
+from stackd.backup.repository import PASSWORD, Repository, parse_sftp_location
 from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import Retry, StackdError
 from stackd.base.records import Record
 from stackd.base.time import SECOND, Instant
 
 RESTIC = "restic"
-_BOUND = ("setpriv", "--pdeathsig", "INT", "--")
+_EXIT_WITH_PARENT = ("setpriv", "--pdeathsig", "INT", "--")
 """Command prefix that sends SIGINT to a program when its parent exits. restic releases its lock on SIGINT."""
 
-_GENTLE = ("nice", "-n", "10")
-_MODEST = {"GOMAXPROCS": "1", "GOGC": "20"}
+_LOW_PRIORITY = ("nice", "-n", "10")
+_LOW_MEMORY_ENV = {"GOMAXPROCS": "1", "GOGC": "20"}
 """Go runtime settings that halve restic's memory use at a small cost in time, to favour the node's workloads."""
 
 _LINE_BYTES = 64 * 1024**2
 """Maximum length of a line of restic output. restic lists all snapshots on one line."""
 
-_WORDS_BYTES = 64 * 1024
-_END_SECONDS = 5.0
+_STDERR_TAIL_BYTES = 64 * 1024
+_STOP_TIMEOUT_SECONDS = 5.0
 
 OPEN_SECONDS = 30.0
 """Timeout for the first response from a repository. restic itself would retry for 15 minutes."""
@@ -49,24 +49,24 @@ STALLED_SECONDS = 1800.0
 forever for a server that accepts requests and never responds.
 """
 
-LOCKED_SECONDS = 120.0
-LOOK_AGAIN_SECONDS = 1.0
+LOCK_TIMEOUT_SECONDS = 120.0
+LOCK_RETRY_SECONDS = 1.0
 """Timeout and retry interval when another process holds the repository's exclusive lock. `restic forget` holds it briefly, and
 `restic prune` for longer.
 """
 
-_IMPATIENT = ("forget", "prune")
+_NO_LOCK_WAIT_COMMANDS = ("forget", "prune")
 
-_UNREADABLE = 3
+_EXIT_UNREADABLE_FILES = 3
 """restic's exit code when some files could not be read; the snapshot contains the rest. This is expected while a volume is in
 use, because files may be deleted during the backup.
 """
 
-_UNKNOWN = "no matching ID"
+_UNKNOWN_PARENT_TEXT = "no matching ID"
 """Text of restic's error when the parent snapshot has been removed."""
 
 
-class Made(Record):
+class SnapshotResult(Record):
     """Result of a backup: the snapshot ID, the volume's size and the bytes added to the repository. `changed` is True if the
     snapshot differs from its parent or has no parent.
     """
@@ -79,7 +79,7 @@ class Made(Record):
 
 def is_installed() -> bool:
     """Return True if restic and setpriv are installed on this host."""
-    return all(map(shutil.which, (RESTIC, _BOUND[0])))
+    return all(map(shutil.which, (RESTIC, _EXIT_WITH_PARENT[0])))
 
 
 class Restic:
@@ -93,24 +93,27 @@ class Restic:
         self._cache = cache
         self._files = ExitStack()
         self._options: tuple[str, ...] = ()
-        self._has_answered = repository.is_directory
+        self._is_reachable = repository.is_directory
 
     def __enter__(self) -> Restic:
         repository = self._repository
-        if place := sftp_place(repository.location):
+        if place := parse_sftp_location(repository.location):
             ssh = ["ssh", "-o", "BatchMode=yes", *(("-p", place.port) if place.port else ())]
             if repository.ssh_key:
-                key, hosts = self._file(f"{repository.ssh_key.strip()}\n"), self._file(repository.known_hosts)
+                key, hosts = (
+                    self._create_memory_file(f"{repository.ssh_key.strip()}\n"),
+                    self._create_memory_file(repository.known_hosts),
+                )
                 ssh += ["-i", key, "-o", "IdentitiesOnly=yes", "-o", f"UserKnownHostsFile={hosts}"]
-            self._options = ("-o", f"sftp.command={shlex.join([*ssh, place.who, '-s', 'sftp'])}")
+            self._options = ("-o", f"sftp.command={shlex.join([*ssh, place.destination, '-s', 'sftp'])}")
         if repository.authority:
-            self._options = ("--cacert", self._file(repository.authority))
+            self._options = ("--cacert", self._create_memory_file(repository.authority))
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         self._files.close()
 
-    def _file(self, text: str) -> str:
+    def _create_memory_file(self, text: str) -> str:
         """Write `text` to a memfd and return its path. Only this user can open the file, and only while the daemon runs."""
         descriptor = os.memfd_create("stackd")
         self._files.callback(os.close, descriptor)
@@ -121,20 +124,20 @@ class Restic:
     async def open(self) -> None:
         """Open the repository, and initialize it if it doesn't exist."""
         try:
-            await self._ask("cat", "config", "--no-lock")
+            await self._run_with_timeout("cat", "config", "--no-lock")
         except StackdError as error:
             if error.code != "backup.repository.missing":
                 raise
-            await self._ask("init")
+            await self._run_with_timeout("init")
 
-    async def _ask(self, *words: str) -> None:
+    async def _run_with_timeout(self, *words: str) -> None:
         """Run a quick restic command, and fail if the repository doesn't respond within `OPEN_SECONDS`."""
         try:
             async with asyncio.timeout(OPEN_SECONDS):
-                await self._try(*words)
+                await self._run_with_lock_retry(*words)
         except TimeoutError:
             raise _failure(f"{self._repository.location} did not respond within {OPEN_SECONDS:.0f} s") from None
-        self._has_answered = True
+        self._is_reachable = True
 
     async def back_up(
         self,
@@ -145,7 +148,7 @@ class Restic:
         *,
         gently: bool = False,
         heed: Callable[[float], None] = lambda _share: None,
-    ) -> Made:
+    ) -> SnapshotResult:
         """Create a snapshot of a directory, stored under the directory's own name.
 
         `label` identifies the volume (restic's `--host`). `on_progress` receives the completed fraction.
@@ -154,36 +157,38 @@ class Restic:
             raise StackdError("backup.volume.missing", f"volume directory {folder} does not exist")
         words = ["backup", folder.name, "--host", label, *(word for tag in tags for word in ("--tag", tag))]
         try:
-            given = (*words, "--parent", parent) if parent else words
-            said = await self._make(*given, folder=folder.parent, gently=gently, heed=heed)
+            backup_args = (*words, "--parent", parent) if parent else words
+            messages = await self._run_backup(*backup_args, folder=folder.parent, low_priority=gently, on_progress=heed)
         except StackdError as error:
-            if not parent or _UNKNOWN not in error.message:
+            if not parent or _UNKNOWN_PARENT_TEXT not in error.message:
                 raise
-            said, parent = await self._make(*words, folder=folder.parent, gently=gently, heed=heed), ""
-        summary = next((one for one in reversed(said) if one.get("message_type") == "summary"), None)
+            messages, parent = await self._run_backup(*words, folder=folder.parent, low_priority=gently, on_progress=heed), ""
+        summary = next((one for one in reversed(messages) if one.get("message_type") == "summary"), None)
         if summary is None:
             raise _failure("no snapshot was created")
-        return Made(
+        return SnapshotResult(
             snapshot=summary["snapshot_id"],
             size_bytes=summary["total_bytes_processed"],
             added_bytes=summary["data_added"],
             changed=not parent or any(summary[key] for key in ("files_new", "files_changed", "dirs_new", "dirs_changed")),
         )
 
-    async def _make(self, *words: str, folder: Path, gently: bool, heed: Callable[[float], None]) -> list[dict[str, Any]]:
+    async def _run_backup(
+        self, *words: str, folder: Path, low_priority: bool, on_progress: Callable[[float], None]
+    ) -> list[dict[str, Any]]:
         """Run a backup, and abort it if it makes no progress for `STALLED_SECONDS`."""
         loop, done = asyncio.get_running_loop(), 0.0
 
-        def hear(share: float) -> None:
+        def track_progress(fraction: float) -> None:
             nonlocal done
-            if share != done:
-                done = share
-                patience.reschedule(loop.time() + STALLED_SECONDS)
-            heed(share)
+            if fraction != done:
+                done = fraction
+                stall_timeout.reschedule(loop.time() + STALLED_SECONDS)
+            on_progress(fraction)
 
         try:
-            async with asyncio.timeout(STALLED_SECONDS) as patience:
-                return await self._run(*words, folder=folder, gently=gently, heed=hear)
+            async with asyncio.timeout(STALLED_SECONDS) as stall_timeout:
+                return await self._run(*words, folder=folder, low_priority=low_priority, on_progress=track_progress)
         except TimeoutError:
             raise _failure(
                 f"backup to {self._repository.location} made no progress for {STALLED_SECONDS / 60:.0f} minutes"
@@ -191,10 +196,10 @@ class Restic:
 
     async def snapshots(self, label: str) -> tuple[Snapshot, ...]:
         """Return all snapshots with the given label."""
-        said = await self._run("snapshots", "--no-lock", "--host", label)
+        messages = await self._run("snapshots", "--no-lock", "--host", label)
         return tuple(
-            Snapshot(id=one["short_id"], at=_instant(one["time"]), tree=one["tree"], tags=tuple(one.get("tags") or ()))
-            for one in said
+            Snapshot(id=one["short_id"], at=_parse_time(one["time"]), tree=one["tree"], tags=tuple(one.get("tags") or ()))
+            for one in messages
         )
 
     async def restore(self, snapshot: str, target: Path) -> None:
@@ -207,91 +212,91 @@ class Restic:
 
     async def prune(self) -> None:
         """Delete data that no snapshot references. This is slow and locks the repository exclusively."""
-        await self._run("prune", gently=True)
+        await self._run("prune", low_priority=True)
 
     async def _run(
         self,
         *words: str,
         folder: Path | None = None,
-        gently: bool = False,
-        heed: Callable[[float], None] = lambda _share: None,
+        low_priority: bool = False,
+        on_progress: Callable[[float], None] = lambda _share: None,
     ) -> list[dict[str, Any]]:
         """Run a restic command and return its JSON messages, except progress updates. Check first that a remote repository
         responds.
         """
-        if not self._has_answered:
-            await self._ask("cat", "config", "--no-lock")
-        return await self._try(*words, folder=folder, gently=gently, heed=heed)
+        if not self._is_reachable:
+            await self._run_with_timeout("cat", "config", "--no-lock")
+        return await self._run_with_lock_retry(*words, folder=folder, low_priority=low_priority, on_progress=on_progress)
 
-    async def _try(
+    async def _run_with_lock_retry(
         self,
         *words: str,
         folder: Path | None = None,
-        gently: bool = False,
-        heed: Callable[[float], None] = lambda _share: None,
+        low_priority: bool = False,
+        on_progress: Callable[[float], None] = lambda _share: None,
     ) -> list[dict[str, Any]]:
         """Run a restic command, and retry while the repository is locked.
 
         Stale locks from crashed hosts are removed first. `restic unlock` keeps the locks of running processes.
         """
         loop = asyncio.get_running_loop()
-        patient_until = loop.time() + (0 if words[0] in _IMPATIENT else LOCKED_SECONDS)
+        deadline = loop.time() + (0 if words[0] in _NO_LOCK_WAIT_COMMANDS else LOCK_TIMEOUT_SECONDS)
         for attempt in count():
             try:
-                return await self._once(*words, folder=folder, gently=gently, heed=heed)
+                return await self._run_once(*words, folder=folder, low_priority=low_priority, on_progress=on_progress)
             except StackdError as error:
-                if error.code != "backup.repository.locked" or (attempt and loop.time() >= patient_until):
+                if error.code != "backup.repository.locked" or (attempt and loop.time() >= deadline):
                     raise
-            await (asyncio.sleep(LOOK_AGAIN_SECONDS) if attempt else self._once("unlock"))
+            await (asyncio.sleep(LOCK_RETRY_SECONDS) if attempt else self._run_once("unlock"))
         raise AssertionError
 
-    async def _once(
+    async def _run_once(
         self,
         *words: str,
         folder: Path | None = None,
-        gently: bool = False,
-        heed: Callable[[float], None] = lambda _share: None,
+        low_priority: bool = False,
+        on_progress: Callable[[float], None] = lambda _share: None,
     ) -> list[dict[str, Any]]:
         if not is_installed():
             raise StackdError(
                 "backup.restic.missing", "restic is not installed on the node", hint="run `apt install restic` on the node"
             )
         options = ("--json", *(() if self._cache else ("--no-cache",)), *self._options)
-        command = (*_BOUND, *(_GENTLE if gently else ()), RESTIC, *options, *words)
+        command = (*_EXIT_WITH_PARENT, *(_LOW_PRIORITY if low_priority else ()), RESTIC, *options, *words)
         process = await asyncio.create_subprocess_exec(
             *command,
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
             cwd=folder,
-            env=self._environment(gently=gently),
+            env=self._environment(low_priority=low_priority),
             start_new_session=True,
             limit=_LINE_BYTES,
         )
         assert process.stdout is not None
         assert process.stderr is not None
-        errors = asyncio.create_task(_end_of(process.stderr), name="restic's errors")
-        said: list[dict[str, Any]] = []
+        errors = asyncio.create_task(_read_tail(process.stderr), name="restic's errors")
+        messages: list[dict[str, Any]] = []
         try:
             async for line in process.stdout:
-                for one in _read(line):
+                for one in _parse_json_line(line):
                     if one.get("message_type") == "status":
-                        heed(one.get("percent_done", 0.0))
+                        on_progress(one.get("percent_done", 0.0))
                     else:
-                        said.append(one)
+                        messages.append(one)
             code, text = await process.wait(), await errors
         finally:
             errors.cancel()
-            await _end(process)
-        if code and not (gently and code == _UNREADABLE):
-            raise _error(code, text)
-        return said
+            await _stop_process(process)
+        if code and not (low_priority and code == _EXIT_UNREADABLE_FILES):
+            raise _convert_error(code, text)
+        return messages
 
-    def _environment(self, *, gently: bool) -> dict[str, str]:
+    def _environment(self, *, low_priority: bool) -> dict[str, str]:
         repository = self._repository
         return {
             **{name: os.environ[name] for name in ("PATH", "HOME", "SSH_AUTH_SOCK", "TMPDIR") if name in os.environ},
-            **(_MODEST if gently else {}),
+            **(_LOW_MEMORY_ENV if low_priority else {}),
             **dict(repository.variables),
             "RESTIC_REPOSITORY": repository.location,
             PASSWORD: repository.password,
@@ -300,28 +305,28 @@ class Restic:
         }
 
 
-async def _end_of(stream: asyncio.StreamReader) -> str:
+async def _read_tail(stream: asyncio.StreamReader) -> str:
     """Read a stream to EOF and return its last `_STDERR_TAIL_BYTES` as text."""
     text = b""
-    while data := await stream.read(_WORDS_BYTES):
-        text = (text + data)[-_WORDS_BYTES:]
+    while data := await stream.read(_STDERR_TAIL_BYTES):
+        text = (text + data)[-_STDERR_TAIL_BYTES:]
     return text.decode(errors="replace")
 
 
-async def _end(process: asyncio.subprocess.Process) -> None:
+async def _stop_process(process: asyncio.subprocess.Process) -> None:
     """Stop restic if it is still running: send SIGINT so that it can release its lock, then SIGKILL."""
     for number in (signal.SIGINT, signal.SIGKILL):
         if process.returncode is not None:
             return
         process.send_signal(number)
         try:
-            async with asyncio.timeout(_END_SECONDS):
+            async with asyncio.timeout(_STOP_TIMEOUT_SECONDS):
                 await process.wait()
         except TimeoutError:
             continue
 
 
-def _read(line: bytes) -> list[dict[str, Any]]:
+def _parse_json_line(line: bytes) -> list[dict[str, Any]]:
     """Return the JSON objects in a line of restic output. Lines that are not JSON are ignored."""
     try:
         found = msgspec.json.decode(line)
@@ -330,33 +335,35 @@ def _read(line: bytes) -> list[dict[str, Any]]:
     return [one for one in (found if isinstance(found, list) else [found]) if isinstance(one, dict)]
 
 
-def _instant(text: str) -> Instant:
+def _parse_time(text: str) -> Instant:
     return Instant(round(msgspec.convert(text, datetime).timestamp() * SECOND))
 
 
-_MISSING = ("no such file or directory", "does not exist", "file does not exist", "not exist")
+_MISSING_REPOSITORY_TEXTS = ("no such file or directory", "does not exist", "file does not exist", "not exist")
 """Error texts that mean the repository doesn't exist yet, as opposed to an unreachable server. S3 uses the same text for an
 unknown access key.
 """
 
 
-def _error(code: int, text: str) -> StackdError:
+def _convert_error(code: int, text: str) -> StackdError:
     """Convert restic's exit code and stderr to a StackdError. Before restic 0.17, every failure has exit code 1."""
-    words = _fatal_words(text)
+    words = _extract_fatal_message(text)
     if code == 12 or "wrong password" in words:
         return StackdError("backup.repository.password", "wrong password for the backup repository")
     locked = next((line for line in text.splitlines() if "already locked" in line), "")
     if code == 11 or locked:
         return StackdError("backup.repository.locked", f"the backup repository is locked: {locked or words}", retry=Retry.LATER)
-    if code == 10 or ("config file" in words and "Access Key" not in words and any(sign in words for sign in _MISSING)):
+    if code == 10 or (
+        "config file" in words and "Access Key" not in words and any(sign in words for sign in _MISSING_REPOSITORY_TEXTS)
+    ):
         hint = "mount the repository's disk if it isn't mounted, or run `stackd backup target add` to create a repository"
         return StackdError("backup.repository.missing", "no restic repository found", hint=hint)
-    if code == _UNREADABLE:
+    if code == _EXIT_UNREADABLE_FILES:
         return _failure(f"some files could not be read: {words}")
     return _failure(words or f"exited with code {code}")
 
 
-def _fatal_words(text: str) -> str:
+def _extract_fatal_message(text: str) -> str:
     """Extract the fatal error message from restic's stderr, without the advice that follows it."""
     lines = [line for line in text.splitlines() if line.strip()]
     fatal = next((place for place, line in enumerate(lines) if line.startswith("Fatal:")), None)

@@ -14,10 +14,10 @@ from stackd.base.records import Record
 from stackd.base.time import HOUR, SECOND, Instant
 from stackd.spec.stack import Keep
 
-WHOLE = "whole"
+CONSISTENT_TAG = "whole"
 """Tag of consistent snapshots, which were taken while no task wrote to the volume."""
 
-NODE = "node:"
+NODE_TAG_PREFIX = "node:"
 """Prefix of the snapshot tag that holds the node name."""
 
 
@@ -32,47 +32,53 @@ class Snapshot(Record):
     @property
     def node(self) -> str:
         """Return the name of the node that created the snapshot."""
-        return next((tag.removeprefix(NODE) for tag in self.tags if tag.startswith(NODE)), "")
+        return next((tag.removeprefix(NODE_TAG_PREFIX) for tag in self.tags if tag.startswith(NODE_TAG_PREFIX)), "")
 
 
-def whole_ones(snapshots: Iterable[Snapshot]) -> list[Snapshot]:
+def restorable_snapshots(snapshots: Iterable[Snapshot]) -> list[Snapshot]:
     """Return the snapshots that are safe to restore, newest first."""
     found = list(snapshots)
-    contents = {one.tree for one in found if WHOLE in one.tags}
-    return sorted((one for one in found if one.tree in contents), key=lambda one: one.at, reverse=True)
+    contents = {snapshot.tree for snapshot in found if CONSISTENT_TAG in snapshot.tags}
+    return sorted((snapshot for snapshot in found if snapshot.tree in contents), key=lambda snapshot: snapshot.at, reverse=True)
 
 
-UNDER_WAY_NS = 24 * HOUR
+IN_PROGRESS_GRACE_NS = 24 * HOUR
 """Age up to which an inconsistent snapshot is kept, because it may belong to a running backup."""
 
 
-def to_forget(snapshots: Iterable[Snapshot], keep: Keep, now: Instant, zone: tzinfo = UTC) -> list[str]:
+def select_expired_snapshots(snapshots: Iterable[Snapshot], keep: Keep, now: Instant, zone: tzinfo = UTC) -> list[str]:
     """Return the IDs of snapshots to remove: those of aborted backups, and those outside the `keep` policy. Day boundaries use
     `zone`.
     """
     found = list(snapshots)
-    whole = whole_ones(found)
-    kept = set() if keep != Keep() else {one.id for one in whole}
+    restorable = restorable_snapshots(found)
+    kept = set() if keep != Keep() else {snapshot.id for snapshot in restorable}
     for number, period in _periods(keep, zone):
         latest: dict[object, str] = {}
-        for one in whole:
-            latest.setdefault(period(one), one.id)
+        for snapshot in restorable:
+            latest.setdefault(period(snapshot), snapshot.id)
         kept.update(list(latest.values())[:number])
-    for tree in {one.tree for one in whole if one.id in kept}:  # a live snapshot is valid only with its consistent twin
-        same = [one for one in whole if one.tree == tree and WHOLE in one.tags]
-        if not any(one.id in kept for one in same):
+    for tree in {
+        snapshot.tree for snapshot in restorable if snapshot.id in kept
+    }:  # a live snapshot is valid only with its consistent twin
+        same = [snapshot for snapshot in restorable if snapshot.tree == tree and CONSISTENT_TAG in snapshot.tags]
+        if not any(snapshot.id in kept for snapshot in same):
             kept.add(same[0].id)
-    counting = {one.id for one in whole}
-    return [one.id for one in found if one.id not in kept and (one.id in counting or one.at < now - UNDER_WAY_NS)]
+    restorable_ids = {snapshot.id for snapshot in restorable}
+    return [
+        snapshot.id
+        for snapshot in found
+        if snapshot.id not in kept and (snapshot.id in restorable_ids or snapshot.at < now - IN_PROGRESS_GRACE_NS)
+    ]
 
 
 def _periods(keep: Keep, zone: tzinfo) -> tuple[tuple[int, Callable[[Snapshot], object]], ...]:
-    def day(one: Snapshot) -> datetime:
-        return datetime.fromtimestamp(one.at / SECOND, zone)
+    def day(snapshot: Snapshot) -> datetime:
+        return datetime.fromtimestamp(snapshot.at / SECOND, zone)
 
     return (
-        (keep.last, lambda one: one.id),
-        (keep.daily, lambda one: day(one).date()),
-        (keep.weekly, lambda one: day(one).isocalendar()[:2]),
-        (keep.monthly, lambda one: (day(one).year, day(one).month)),
+        (keep.last, lambda snapshot: snapshot.id),
+        (keep.daily, lambda snapshot: day(snapshot).date()),
+        (keep.weekly, lambda snapshot: day(snapshot).isocalendar()[:2]),
+        (keep.monthly, lambda snapshot: (day(snapshot).year, day(snapshot).month)),
     )

@@ -18,7 +18,7 @@ from typing import Any
 
 from stackd.base.errors import Unavailable
 from stackd.http.client import fetch, open_socket, read_head, send_request
-from stackd.http.messages import Head, Takeover
+from stackd.http.messages import Hijack, RequestHead
 from stackd.http.stream import Stream
 
 KNOWN_SECONDS = 30.0
@@ -70,7 +70,7 @@ class EngineWay:
                 while line := await reader.readline():
                     yield line
 
-    async def passage(self, head: Head, body: bytes | None = None) -> Takeover:
+    async def passage(self, head: RequestHead, body: bytes | None = None) -> Hijack:
         """Return a takeover that connects the client directly to Docker for the rest of the connection.
 
         `body` is the request's body, if it has already been read. Raises Unavailable.
@@ -84,7 +84,7 @@ class EngineWay:
         async def carry(client: Stream) -> None:
             sending = asyncio.create_task(_send(client, engine, request), name="send to Docker")
             try:
-                await client.pour(engine)
+                await client.copy_from(engine)
             except OSError:
                 pass  # one side disconnected, and closing the connection tells the other
             finally:
@@ -92,7 +92,7 @@ class EngineWay:
                 await asyncio.wait([sending])
                 engine.close()
 
-        return Takeover(carry)
+        return Hijack(carry)
 
     @contextlib.contextmanager
     def _translate_errors(self) -> Iterator[None]:

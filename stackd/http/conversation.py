@@ -11,20 +11,20 @@ from http import HTTPStatus
 
 import h11
 
-from stackd.http.messages import Head, HttpError, Response
+from stackd.http.messages import HttpError, RequestHead, Response
 
 _HEAD_END = re.compile(rb"\n\r?\n")
 _HOST = re.compile(rb"\nhost:", re.IGNORECASE)
 _AUTHORITY = re.compile(r"^https?://[^/?]*", re.IGNORECASE)
 """Scheme and host of an absolute-form request target, as sent to proxies (RFC 9112, section 3.2.2)."""
 
-_LEAST_BYTE = 0x21
+_MIN_FIRST_BYTE = 0x21
 """Lowest valid first byte of an HTTP request. Lower values indicate TLS or an unknown protocol."""
 
 _BODILESS = (204, 304)
 
 
-class Conversation:
+class HttpConnection:
     """Parser and serializer for the requests and responses of one connection.
 
     For each request, call `receive` until `head` returns it, read its `body`, `begin` the response, then call
@@ -36,7 +36,7 @@ class Conversation:
         self._unread = bytearray()
         self._searched = 0
         """Offset up to which the buffer is known not to contain the end of a request head."""
-        self._present: h11.Connection | None = None
+        self._current: h11.Connection | None = None
         self.has_body = True
         """True if the response body is sent; False for HEAD requests."""
 
@@ -45,18 +45,18 @@ class Conversation:
         """Return the h11 connection of the current request. Create one if needed, so that malformed input can get a
         response.
         """
-        if self._present is None:
-            self._present = h11.Connection(h11.SERVER)
-        return self._present
+        if self._current is None:
+            self._current = h11.Connection(h11.SERVER)
+        return self._current
 
     def receive(self, data: bytes) -> None:
         """Buffer data from the client. Empty data signals EOF."""
-        if self._present is None:
+        if self._current is None:
             self._unread += data
         else:
-            self._present.receive_data(data)
+            self._current.receive_data(data)
 
-    def head(self) -> Head | None:
+    def head(self) -> RequestHead | None:
         """Return the next request head, or None if it is incomplete. Raises HttpError: 400, or 431 if the head is too long."""
         self.has_body = True
         if not self._searched:
@@ -65,7 +65,7 @@ class Conversation:
         size = end.end() if end else len(self._unread)
         if size > self._head_bytes:
             raise HttpError(431, f"request headers exceed {self._head_bytes} bytes")
-        if self._unread and self._unread[0] < _LEAST_BYTE:
+        if self._unread and self._unread[0] < _MIN_FIRST_BYTE:
             raise HttpError(400, "not an HTTP request")
         if end is None:
             self._searched = max(0, size - 2)
@@ -76,7 +76,7 @@ class Conversation:
         request = self._next()
         assert isinstance(request, h11.Request)
         self.has_body = request.method != b"HEAD"
-        return _head_of(request, raw)
+        return _build_head(request, raw)
 
     def body(self) -> bytes | None:
         """Return the next chunk of the request body: b"" at the end, or None if more data is needed. Raises HttpError(400)."""
@@ -88,7 +88,7 @@ class Conversation:
                 return bytes(event.data)
         return b""
 
-    def encouragement(self) -> bytes:
+    def continue_response(self) -> bytes:
         """Return a `100 Continue` response if the client is waiting for one (`Expect: 100-continue`), else b""."""
         if not self._http.they_are_waiting_for_100_continue:
             return b""
@@ -106,15 +106,15 @@ class Conversation:
         the caller can then send a different response.
         """
         headers = dict(response.headers)
-        if is_last or not self._is_read():
+        if is_last or not self._discard_buffered_body():
             headers["Connection"] = "close"
         body = response.body if isinstance(response.body, bytes) else None
         if body is not None and response.status not in _BODILESS:
             headers["Content-Length"] = str(len(body))
-        data = self._send(_encoded(response.status, headers))
-        return data if body is None else data + self.piece(body) + self.end()
+        data = self._send(_build_h11_response(response.status, headers))
+        return data if body is None else data + self.encode_chunk(body) + self.end()
 
-    def piece(self, data: bytes) -> bytes:
+    def encode_chunk(self, data: bytes) -> bytes:
         """Serialize one chunk of the response body."""
         return self._send(h11.Data(data=data)) if data and self.has_body else b""
 
@@ -122,20 +122,20 @@ class Conversation:
         """Return the bytes that terminate the response body."""
         return self._send(h11.EndOfMessage())
 
-    def goes_on(self) -> bool:
+    def start_next_request(self) -> bool:
         """Prepare for the next request after a response. Return False if the connection cannot be reused."""
         if not (self._http.our_state is self._http.their_state is h11.DONE):
             return False
-        self._unread, self._present = bytearray(self.unread()), None
+        self._unread, self._current = bytearray(self.unread()), None
         return True
 
-    def _is_read(self) -> bool:
+    def _discard_buffered_body(self) -> bool:
         try:
-            while piece := self.body():
+            while chunk := self.body():
                 pass
         except HttpError:
             return False
-        return piece is not None
+        return chunk is not None
 
     def _send(self, event: h11.InformationalResponse | h11.Response | h11.Data | h11.EndOfMessage) -> bytes:
         data: bytes = self._http.send(event)
@@ -156,16 +156,16 @@ def _with_host(head: bytes) -> bytes:
     return line + b"\nHost:\r\n" + rest
 
 
-def _head_of(request: h11.Request, raw: bytes) -> Head:
+def _build_head(request: h11.Request, raw: bytes) -> RequestHead:
     path, _, query = _AUTHORITY.sub("", request.target.decode("ascii")).partition("?")
     headers: dict[str, str] = {}
     for key, content in request.headers:
         name, value = key.decode("ascii"), content.decode("latin-1")
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
-    return Head(method=request.method.decode("ascii"), path=path, query=query, headers=headers, raw=raw)
+    return RequestHead(method=request.method.decode("ascii"), path=path, query=query, headers=headers, raw=raw)
 
 
-def _encoded(status: int, headers: dict[str, str]) -> h11.Response:
+def _build_h11_response(status: int, headers: dict[str, str]) -> h11.Response:
     lines = [(name.encode("ascii"), value.encode("latin-1")) for name, value in headers.items()]
     try:
         return h11.Response(status_code=status, headers=lines, reason=HTTPStatus(status).phrase.encode())

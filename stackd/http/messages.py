@@ -28,7 +28,7 @@ class HttpError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Head:
+class RequestHead:
     """Request line and headers of an HTTP request.
 
     `path` and `query` are still percent-encoded. Header names are lower case, and repeated headers are joined with commas.
@@ -56,20 +56,20 @@ class Request:
     returns, and raises HttpError.
     """
 
-    head: Head
+    head: RequestHead
     address: str
     certificate: bytes
     read: Callable[[], Awaitable[bytes]]
 
     async def body(self, limit: int) -> bytes:
         """Read the whole request body. Raises HttpError(413) if it exceeds `limit` bytes."""
-        pieces: list[bytes] = []
+        chunks: list[bytes] = []
         size = 0
         while max(size, int(self.head.headers.get("content-length", 0))) <= limit:
-            if not (piece := await self.read()):
-                return b"".join(pieces)
-            pieces.append(piece)
-            size += len(piece)
+            if not (chunk := await self.read()):
+                return b"".join(chunks)
+            chunks.append(chunk)
+            size += len(chunk)
         raise HttpError(413, f"request body exceeds {limit} bytes")
 
 
@@ -85,15 +85,15 @@ class Response:
 
 
 @dataclass(frozen=True, slots=True)
-class Takeover:
+class Hijack:
     """Handler result that hijacks the connection until `run` returns.
 
     `run` writes raw bytes, including its own response head. It continues reading where the handler stopped: after the request
     head, or after the body if the handler read it.
     """
 
-    carry: Callable[[Stream], Awaitable[None]]
+    run: Callable[[Stream], Awaitable[None]]
 
 
-Answer = Callable[[Request], Awaitable[Response | Takeover]]
+HttpHandler = Callable[[Request], Awaitable[Response | Hijack]]
 """Request handler of a listener. It may raise HttpError; any other exception becomes a generic 500 response."""

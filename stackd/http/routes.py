@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from urllib.parse import unquote
 
-from stackd.http.messages import HttpError, Request, Response, Takeover
+from stackd.http.messages import Hijack, HttpError, Request, Response
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,18 +17,18 @@ class Route:
 
     method: str
     path: str
-    handler: Callable[..., Awaitable[Response | Takeover]]
+    handler: Callable[..., Awaitable[Response | Hijack]]
 
-    def arguments(self, parts: list[str]) -> dict[str, str] | None:
+    def match(self, parts: list[str]) -> dict[str, str] | None:
         """Return the handler's arguments from the given path segments, or None if the path doesn't match."""
-        own = self.path.split("/")
-        if len(own) != len(parts):
+        pattern = self.path.split("/")
+        if len(pattern) != len(parts):
             return None
         found: dict[str, str] = {}
-        for mine, theirs in zip(own, parts, strict=True):
-            if mine.startswith("{") and theirs:
-                found[mine[1:-1]] = unquote(theirs)
-            elif mine != theirs:
+        for expected, actual in zip(pattern, parts, strict=True):
+            if expected.startswith("{") and actual:
+                found[expected[1:-1]] = unquote(actual)
+            elif expected != actual:
                 return None
         return found
 
@@ -36,22 +36,22 @@ class Route:
 class Routes:
     """Request handler that dispatches to the first matching route. `not_found_message` is the body of 404 responses."""
 
-    def __init__(self, *routes: Route, elsewhere: str = "path not found") -> None:
+    def __init__(self, *routes: Route, not_found_message: str = "path not found") -> None:
         self._routes = routes
-        self._elsewhere = elsewhere
+        self._not_found_message = not_found_message
 
-    async def __call__(self, request: Request) -> Response | Takeover:
+    async def __call__(self, request: Request) -> Response | Hijack:
         """Dispatch a request. Raises HttpError: 404, or 405 with the path's allowed methods."""
         method, parts = request.head.method, request.head.path.split("/")
         allowed: list[str] = []
         for route in self._routes:
-            if (arguments := route.arguments(parts)) is None:
+            if (arguments := route.match(parts)) is None:
                 continue
-            answered = ("GET", "HEAD") if route.method == "GET" else (route.method,)
-            if method in answered:
+            route_methods = ("GET", "HEAD") if route.method == "GET" else (route.method,)
+            if method in route_methods:
                 return await route.handler(request, **arguments)
-            allowed += answered
+            allowed += route_methods
         if allowed:
             methods = ", ".join(allowed)
             raise HttpError(405, f"method not allowed; use {methods}", {"Allow": methods})
-        raise HttpError(404, self._elsewhere)
+        raise HttpError(404, self._not_found_message)

@@ -17,8 +17,8 @@ from email.utils import formatdate
 from pathlib import Path
 
 from stackd.base.errors import Refused
-from stackd.http.conversation import Conversation
-from stackd.http.messages import Answer, Head, HttpError, Request, Response, Takeover
+from stackd.http.conversation import HttpConnection
+from stackd.http.messages import Hijack, HttpError, HttpHandler, Request, RequestHead, Response
 from stackd.http.stream import Stream
 
 log = logging.getLogger(__name__)
@@ -26,12 +26,12 @@ log = logging.getLogger(__name__)
 STOP_SECONDS = 1.0
 """Grace period for in-flight responses at shutdown. Streaming responses would otherwise never finish."""
 
-PARTING_SECONDS = 2.0
+LINGER_SECONDS = 2.0
 """Time to wait for the client to close its side after the server has. Closing earlier could reset the connection, and the
 client's host would discard the last response.
 """
 
-_PIECE_BYTES = 256 * 1024
+_CHUNK_BYTES = 256 * 1024
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +48,7 @@ class Limits:
     """Timeout for completing a request head. On a new connection, it also limits the TLS handshake and the wait for the first
     byte.
     """
-    silent_seconds: float = 300.0
+    idle_seconds: float = 300.0
     """Idle timeout between a response and the next request. It is longer than any usual metrics scrape interval."""
     stalled_seconds: float = 30.0
     """Timeout without progress while reading a request body or writing a response."""
@@ -61,7 +61,7 @@ DEFAULT = Limits()
 async def serve_tcp(
     host: str,
     port: int,
-    answer: Answer,
+    handler: HttpHandler,
     *,
     tls: ssl.SSLContext | Callable[[], ssl.SSLContext] | None = None,
     limits: Limits = DEFAULT,
@@ -70,7 +70,7 @@ async def serve_tcp(
 
     If `tls` is a function, it is called for each connection. Raises Refused("api.listen.failed").
     """
-    listener = _Listener(answer, limits)
+    listener = _Listener(handler, limits)
     try:
         server = await asyncio.get_running_loop().create_server(
             lambda: Stream(listener.serve, tls() if callable(tls) else tls), host, port, backlog=limits.connections
@@ -84,10 +84,10 @@ async def serve_tcp(
 
 
 @asynccontextmanager
-async def serve_unix(path: Path, answer: Answer, *, limits: Limits = DEFAULT) -> AsyncIterator[None]:
+async def serve_unix(path: Path, handler: HttpHandler, *, limits: Limits = DEFAULT) -> AsyncIterator[None]:
     """Serve HTTP on a Unix socket that only its owner can access. A stale socket file is replaced."""
-    listener = _Listener(answer, limits)
-    endpoint = _bound(path)
+    listener = _Listener(handler, limits)
+    endpoint = _bind_unix_socket(path)
     server = await asyncio.get_running_loop().create_unix_server(
         lambda: Stream(listener.serve, None), sock=endpoint, backlog=limits.connections
     )
@@ -98,7 +98,7 @@ async def serve_unix(path: Path, answer: Answer, *, limits: Limits = DEFAULT) ->
         path.unlink(missing_ok=True)
 
 
-def _bound(path: Path) -> socket.socket:
+def _bind_unix_socket(path: Path) -> socket.socket:
     endpoint = socket.socket(socket.AF_UNIX)
     mask = os.umask(0o177)
     try:
@@ -116,13 +116,13 @@ def _bound(path: Path) -> socket.socket:
 class _Listener:
     """Serves and tracks the connections of one HTTP listener."""
 
-    def __init__(self, answer: Answer, limits: Limits) -> None:
-        self._answer = answer
+    def __init__(self, handler: HttpHandler, limits: Limits) -> None:
+        self._handler = handler
         self._limits = limits
         self._open: set[Stream] = set()
-        self._silent: dict[Stream, None] = {}
+        self._idle: dict[Stream, None] = {}
         """Connections without a request in progress, longest idle first."""
-        self._is_ending = False
+        self._is_stopping = False
 
     @asynccontextmanager
     async def serving(self, server: asyncio.Server) -> AsyncIterator[None]:
@@ -131,8 +131,8 @@ class _Listener:
             yield
         finally:
             server.close()
-            self._is_ending = True
-            for stream in list(self._silent):
+            self._is_stopping = True
+            for stream in list(self._idle):
                 stream.close()
             tasks = [stream.task for stream in self._open if stream.task is not None]
             if tasks:
@@ -146,10 +146,10 @@ class _Listener:
         self._open.add(stream)
         try:
             if len(self._open) > self._limits.connections:
-                next(iter(self._silent), stream).close()
-            await self._converse(stream, Conversation(self._limits.head_bytes))
+                next(iter(self._idle), stream).close()
+            await self._serve_requests(stream, HttpConnection(self._limits.head_bytes))
             stream.end()
-            async with asyncio.timeout(PARTING_SECONDS):
+            async with asyncio.timeout(LINGER_SECONDS):
                 while await stream.read():
                     pass
         except OSError:
@@ -160,94 +160,94 @@ class _Listener:
             self._open.discard(stream)
             stream.close()
 
-    async def _converse(self, stream: Stream, conversation: Conversation) -> None:
+    async def _serve_requests(self, stream: Stream, connection: HttpConnection) -> None:
         seconds = self._limits.head_seconds
-        for left in reversed(range(self._limits.requests)):
-            self._silent[stream] = None
+        for remaining in reversed(range(self._limits.requests)):
+            self._idle[stream] = None
             try:
-                head = await self._next_head(stream, conversation, seconds)
+                head = await self._next_head(stream, connection, seconds)
             except HttpError as error:
-                await self._send(stream, conversation, error.response, is_last=True)
+                await self._send(stream, connection, error.response, is_last=True)
                 return
             finally:
-                del self._silent[stream]
+                del self._idle[stream]
             if head is None:
                 return
-            response = await self._respond(stream, conversation, head)
-            if isinstance(response, Takeover):
-                stream.unread(conversation.unread())
-                stream.keep_listener()
-                await response.carry(stream)
+            response = await self._respond(stream, connection, head)
+            if isinstance(response, Hijack):
+                stream.unread(connection.unread())
+                stream.disable_half_close_timeout()
+                await response.run(stream)
                 return
-            await self._send(stream, conversation, response, is_last=self._is_ending or not left)
-            if not conversation.goes_on():
+            await self._send(stream, connection, response, is_last=self._is_stopping or not remaining)
+            if not connection.start_next_request():
                 return
-            seconds = self._limits.silent_seconds
+            seconds = self._limits.idle_seconds
 
-    async def _next_head(self, stream: Stream, conversation: Conversation, seconds: float) -> Head | None:
+    async def _next_head(self, stream: Stream, connection: HttpConnection, seconds: float) -> RequestHead | None:
         """Read the next request head, or return None at EOF. `seconds` limits the wait for its first byte. Raises HttpError or
         TimeoutError.
         """
         has_begun = False
         async with asyncio.timeout(seconds) as limit:
-            while (head := conversation.head()) is None:
+            while (head := connection.head()) is None:
                 if not (data := await stream.read()):
                     return None
-                conversation.receive(data)
+                connection.receive(data)
                 if not has_begun:
                     limit.reschedule(asyncio.get_running_loop().time() + self._limits.head_seconds)
                     has_begun = True
         return head
 
-    async def _respond(self, stream: Stream, conversation: Conversation, head: Head) -> Response | Takeover:
+    async def _respond(self, stream: Stream, connection: HttpConnection, head: RequestHead) -> Response | Hijack:
         """Call the handler and return its response, or an error response if it raises."""
 
         async def read() -> bytes:
-            while (piece := conversation.body()) is None:
-                if encouragement := conversation.encouragement():
-                    await stream.write(encouragement)
+            while (chunk := connection.body()) is None:
+                if continue_response := connection.continue_response():
+                    await stream.write(continue_response)
                 try:
                     async with asyncio.timeout(self._limits.stalled_seconds):
-                        conversation.receive(await stream.read())
+                        connection.receive(await stream.read())
                 except TimeoutError:
                     raise HttpError(408, "timed out reading the request body") from None
-            return piece
+            return chunk
 
         try:
-            return await self._answer(Request(head=head, address=stream.address, certificate=stream.certificate, read=read))
+            return await self._handler(Request(head=head, address=stream.address, certificate=stream.certificate, read=read))
         except HttpError as error:
             return error.response
         except Exception:
             log.exception("request failed: method=%s path=%s", head.method, head.path)
-            return _INTERNAL
+            return _INTERNAL_ERROR
 
-    async def _send(self, stream: Stream, conversation: Conversation, response: Response, *, is_last: bool) -> None:
+    async def _send(self, stream: Stream, connection: HttpConnection, response: Response, *, is_last: bool) -> None:
         """Send a response. Raises TimeoutError if the client stops reading."""
         response = replace(response, headers={"Date": formatdate(usegmt=True), **response.headers})
         try:
-            begin = conversation.begin(response, is_last=is_last)
+            begin = connection.begin(response, is_last=is_last)
         except ValueError:
             log.exception("failed to encode response headers")
-            begin, response = conversation.begin(_INTERNAL, is_last=is_last), _INTERNAL
+            begin, response = connection.begin(_INTERNAL_ERROR, is_last=is_last), _INTERNAL_ERROR
         await self._write(stream, begin)
         if isinstance(response.body, bytes):
             return
-        async with aclosing(response.body) as pieces:
-            while conversation.has_body:
+        async with aclosing(response.body) as chunks:
+            while connection.has_body:
                 try:
-                    piece = await anext(pieces, None)
+                    chunk = await anext(chunks, None)
                 except Exception:
                     log.exception("failed to stream response body")
                     return  # omit the final chunk, so that the client detects the truncation
-                if piece is None:
+                if chunk is None:
                     break
-                await self._write(stream, conversation.piece(piece))
-        await self._write(stream, conversation.end())
+                await self._write(stream, connection.encode_chunk(chunk))
+        await self._write(stream, connection.end())
 
     async def _write(self, stream: Stream, data: bytes) -> None:
-        for start in range(0, len(data), _PIECE_BYTES):
+        for start in range(0, len(data), _CHUNK_BYTES):
             async with asyncio.timeout(self._limits.stalled_seconds):
-                await stream.write(data[start : start + _PIECE_BYTES])
+                await stream.write(data[start : start + _CHUNK_BYTES])
 
 
-_INTERNAL = HttpError(500, "internal error; the daemon's log has the details").response
+_INTERNAL_ERROR = HttpError(500, "internal error; the daemon's log has the details").response

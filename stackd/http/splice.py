@@ -19,24 +19,24 @@ from concurrent.futures import ThreadPoolExecutor
 _PIPE_BYTES = 1 << 20
 """Requested size of the pipe between the two sockets. The kernel may grant less."""
 
-_MANY_BYTES = 4 << 20
+_THREAD_THRESHOLD_BYTES = 4 << 20
 """Number of bytes after which a connection is moved to a thread."""
 
 _THREADS = 8
 """Maximum number of splice threads. Further connections stay in the event loop."""
 
-_SILENT_MS = 50
+_IDLE_MS = 50
 """Idle time after which a connection releases its thread."""
 
-_FEW_BYTES, _GATHER_SECONDS = 128 << 10, 0.0002
+_SMALL_TRANSFER_BYTES, _BATCH_DELAY_SECONDS = 128 << 10, 0.0002
 """After a transfer smaller than this size, the thread sleeps briefly to batch data. Waking the thread and the client for every
 small write would cost 10% of the throughput.
 """
 
-_MOVE = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
+_SPLICE_FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
 
 _threads = ThreadPoolExecutor(_THREADS, "splice")
-_free = threading.Semaphore(_THREADS)
+_thread_slots = threading.Semaphore(_THREADS)
 
 
 async def splice(source: socket.socket, target: int) -> None:
@@ -47,13 +47,13 @@ async def splice(source: socket.socket, target: int) -> None:
     reader, writer = _pipe()
     total = 0
     try:
-        while moved := await _from(source.fileno(), writer):
+        while moved := await _fill_pipe(source.fileno(), writer):
             total += moved
             while moved:
-                moved -= await _to(target, reader, moved)
-            if total >= _MANY_BYTES and _free.acquire(blocking=False):
+                moved -= await _drain_pipe(target, reader, moved)
+            if total >= _THREAD_THRESHOLD_BYTES and _thread_slots.acquire(blocking=False):
                 total = 0
-                if await _in_thread(source.fileno(), target):
+                if await _splice_in_thread(source.fileno(), target):
                     return
             await asyncio.sleep(0)  # don't starve other tasks when both sockets are always ready
     finally:
@@ -68,76 +68,76 @@ def _pipe() -> tuple[int, int]:
     return reader, writer
 
 
-async def _from(source: int, pipe: int) -> int:
+async def _fill_pipe(source: int, pipe: int) -> int:
     while True:
         try:
-            return os.splice(source, pipe, _PIPE_BYTES, flags=_MOVE)
+            return os.splice(source, pipe, _PIPE_BYTES, flags=_SPLICE_FLAGS)
         except BlockingIOError:
-            await _ready(source, is_source=True)
+            await _wait_ready(source, is_source=True)
 
 
-async def _to(target: int, pipe: int, size: int) -> int:
+async def _drain_pipe(target: int, pipe: int, size: int) -> int:
     while True:
         try:
-            return os.splice(pipe, target, size, flags=_MOVE)
+            return os.splice(pipe, target, size, flags=_SPLICE_FLAGS)
         except BlockingIOError:
-            await _ready(target, is_source=False)
+            await _wait_ready(target, is_source=False)
 
 
-async def _ready(descriptor: int, *, is_source: bool) -> None:
+async def _wait_ready(descriptor: int, *, is_source: bool) -> None:
     loop, ready = asyncio.get_running_loop(), asyncio.Event()
-    watch, forget = (loop.add_reader, loop.remove_reader) if is_source else (loop.add_writer, loop.remove_writer)
+    watch, unwatch = (loop.add_reader, loop.remove_reader) if is_source else (loop.add_writer, loop.remove_writer)
     watch(descriptor, ready.set)
     try:
         await ready.wait()
     finally:
-        forget(descriptor)
+        unwatch(descriptor)
 
 
-async def _in_thread(source: int, target: int) -> bool:
+async def _splice_in_thread(source: int, target: int) -> bool:
     """Copy in a thread. Return True at EOF, or False when the source goes idle. Raises OSError.
 
     Cancellation returns immediately: the thread has duplicates of the descriptors and exits shortly afterwards.
     """
-    leave, own = threading.Event(), (os.dup(source), os.dup(target))
-    moving = _threads.submit(_move_on, *own, leave)
+    stop, duplicates = threading.Event(), (os.dup(source), os.dup(target))
+    future = _threads.submit(_splice_blocking, *duplicates, stop)
     try:
-        return await asyncio.wrap_future(moving)
+        return await asyncio.wrap_future(future)
     finally:
-        leave.set()
-        if moving.cancel():  # the thread had not started yet
-            _give_back(*own)
+        stop.set()
+        if future.cancel():  # the thread had not started yet
+            _release_thread(*duplicates)
 
 
-def _give_back(*descriptors: int) -> None:
+def _release_thread(*descriptors: int) -> None:
     for descriptor in descriptors:
         os.close(descriptor)
-    _free.release()
+    _thread_slots.release()
 
 
-def _move_on(source: int, target: int, leave: threading.Event) -> bool:
+def _splice_blocking(source: int, target: int, stop: threading.Event) -> bool:
     reader, writer = _pipe()
-    arrival, room = select.poll(), select.poll()
-    arrival.register(source, select.POLLIN)
-    room.register(target, select.POLLOUT)
+    readable, writable = select.poll(), select.poll()
+    readable.register(source, select.POLLIN)
+    writable.register(target, select.POLLOUT)
     try:
-        while not leave.is_set():
+        while not stop.is_set():
             try:
-                moved = os.splice(source, writer, _PIPE_BYTES, flags=_MOVE)
+                moved = os.splice(source, writer, _PIPE_BYTES, flags=_SPLICE_FLAGS)
             except BlockingIOError:
-                if not arrival.poll(_SILENT_MS):
+                if not readable.poll(_IDLE_MS):
                     return False
                 continue
             if not moved:
                 return True
-            are_few = moved < _FEW_BYTES
-            while moved and not leave.is_set():
+            is_small = moved < _SMALL_TRANSFER_BYTES
+            while moved and not stop.is_set():
                 try:
-                    moved -= os.splice(reader, target, moved, flags=_MOVE)
+                    moved -= os.splice(reader, target, moved, flags=_SPLICE_FLAGS)
                 except BlockingIOError:
-                    room.poll(_SILENT_MS)
-            if are_few:
-                time.sleep(_GATHER_SECONDS)
+                    writable.poll(_IDLE_MS)
+            if is_small:
+                time.sleep(_BATCH_DELAY_SECONDS)
         return True
     finally:
-        _give_back(reader, writer, source, target)
+        _release_thread(reader, writer, source, target)

@@ -11,15 +11,15 @@ import ssl
 _RECORD_BYTES = 16 * 1024
 
 
-class Tls:
+class TlsSession:
     """Server side of a TLS session. `certificate` is the client certificate (DER), available once `receive` has returned
     data.
     """
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self.certificate = b""
-        self._arrived, self._sealed = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._arrived, self._sealed, server_side=True)
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._is_open = False
 
     def receive(self, data: bytes) -> tuple[bytes, bool]:
@@ -27,7 +27,7 @@ class Tls:
 
         Call `take_outgoing` afterwards, even after an error. Raises ssl.SSLError.
         """
-        self._arrived.write(data)
+        self._incoming.write(data)
         pieces: list[bytes] = []
         try:
             if not self._is_open:
@@ -53,5 +53,5 @@ class Tls:
         except ssl.SSLError:
             pass  # close_notify is queued; the client's may arrive later
 
-    def to_send(self) -> bytes:
-        return self._sealed.read()
+    def take_outgoing(self) -> bytes:
+        return self._outgoing.read()

@@ -16,11 +16,11 @@ from pathlib import Path
 import msgspec
 
 from stackd.base.errors import StackdError
-from stackd.images.logins import RegistryLogin, registry_named
-from stackd.images.reference import EVERYBODYS
+from stackd.images.logins import RegistryLogin, normalize_registry
+from stackd.images.reference import DEFAULT_REGISTRY
 from stackd.util.http import tls_context
 
-_OLD_ADDRESS = f"https://index.{EVERYBODYS}/v1/"
+_DOCKER_HUB_AUTH_KEY = f"https://index.{DEFAULT_REGISTRY}/v1/"
 """Address under which `docker login` stores Docker Hub credentials."""
 
 _TOKEN_USER = "<token>"
@@ -30,7 +30,7 @@ _SYSTEM_CERTIFICATES = Path("/etc/docker/certs.d")
 
 
 @dataclass(frozen=True, slots=True)
-class Login:
+class RegistryCredentials:
     """Registry credentials: a user and password, or an identity token. `error` says why the lookup failed; the pull is then
     tried anonymously.
     """
@@ -38,7 +38,7 @@ class Login:
     user: str = ""
     secret: str = ""
     token: str = ""
-    trouble: str = ""
+    error: str = ""
 
     @property
     def basic(self) -> str:
@@ -59,70 +59,76 @@ class _Config(msgspec.Struct, rename="camel"):
     creds_store: str = ""
 
 
-class _Told(msgspec.Struct, rename="pascal"):
+class _HelperOutput(msgspec.Struct, rename="pascal"):
     """Output of a Docker credential helper."""
 
     username: str = ""
     secret: str = ""
 
 
-def config_folder() -> Path:
+def docker_config_dir() -> Path:
     """Return the Docker configuration directory of the current user."""
     return Path(os.environ.get("DOCKER_CONFIG") or Path.home() / ".docker")
 
 
-def login_for(registry: str, folder: Path, given: RegistryLogin | None = None) -> Login:
+def find_credentials(registry: str, folder: Path, cluster_login: RegistryLogin | None = None) -> RegistryCredentials:
     """Return the credentials for a registry: the cluster's login if given, otherwise those from config.json or its credential
     helper.
     """
-    if given is not None and (given.user or given.token):
-        return Login(given.user, given.password, given.token)
+    if cluster_login is not None and (cluster_login.user or cluster_login.token):
+        return RegistryCredentials(cluster_login.user, cluster_login.password, cluster_login.token)
     try:
         config = msgspec.json.decode((folder / "config.json").read_bytes(), type=_Config)
-        helpers = {registry_named(address): helper for address, helper in config.cred_helpers.items()}
-        if (helper := helpers.get(registry, config.creds_store)) and (told := _ask(helper, registry)) is not None:
-            return told
-        entry = next((entry for address, entry in config.auths.items() if registry_named(address) == registry), _Entry())
+        helpers = {normalize_registry(address): helper for address, helper in config.cred_helpers.items()}
+        if (helper := helpers.get(registry, config.creds_store)) and (
+            credentials := _query_helper(helper, registry)
+        ) is not None:
+            return credentials
+        entry = next((entry for address, entry in config.auths.items() if normalize_registry(address) == registry), _Entry())
         user, _, secret = base64.b64decode(entry.auth).decode().partition(":")
     except FileNotFoundError:
-        return Login()
+        return RegistryCredentials()
     except (OSError, ValueError, subprocess.TimeoutExpired) as error:  # unreadable config or bad helper output
-        return Login(trouble=f"no credentials for {registry}: {error}")
-    return Login(user or entry.username, secret or entry.password, entry.identitytoken)
+        return RegistryCredentials(error=f"no credentials for {registry}: {error}")
+    return RegistryCredentials(user or entry.username, secret or entry.password, entry.identitytoken)
 
 
-def _ask(helper: str, registry: str) -> Login | None:
+def _query_helper(helper: str, registry: str) -> RegistryCredentials | None:
     """Query a Docker credential helper. Return None if it has no credentials for the registry."""
     if not _HELPER.fullmatch(helper):
         raise ValueError(f"invalid credential helper name: {helper}")
-    address = _OLD_ADDRESS if registry == EVERYBODYS else registry
+    address = _DOCKER_HUB_AUTH_KEY if registry == DEFAULT_REGISTRY else registry
     command = [f"docker-credential-{helper}", "get"]
     try:
-        asked = subprocess.run(command, input=address.encode(), capture_output=True, timeout=_HELPER_SECONDS, check=False)
+        result = subprocess.run(command, input=address.encode(), capture_output=True, timeout=_HELPER_SECONDS, check=False)
     except FileNotFoundError:
         raise ValueError(f"{command[0]} isn't installed") from None
-    if asked.returncode:
+    if result.returncode:
         return None
-    told = msgspec.json.decode(asked.stdout, type=_Told)
-    return Login(token=told.secret) if told.username == _TOKEN_USER else Login(told.username, told.secret)
+    credentials = msgspec.json.decode(result.stdout, type=_HelperOutput)
+    return (
+        RegistryCredentials(token=credentials.secret)
+        if credentials.username == _TOKEN_USER
+        else RegistryCredentials(credentials.username, credentials.secret)
+    )
 
 
-def trust_for(registry: str, folder: Path, authority: str = "") -> ssl.SSLContext:
+def registry_tls_context(registry: str, folder: Path, ca_pem: str = "") -> ssl.SSLContext:
     """Return the TLS context for a registry.
 
     It trusts the system CAs, the CA of the cluster's login and Docker's `certs.d/HOST:PORT/*.crt`, and uses any client
     certificate in that directory. Raises StackdError("image.registry.certificate").
     """
-    trust = tls_context(authority)
+    context = tls_context(ca_pem)
     for certificates in (_SYSTEM_CERTIFICATES / registry, folder / "certs.d" / registry):
         if not certificates.is_dir():
             continue
         try:
             for file in sorted(certificates.glob("*.crt")):
-                trust.load_verify_locations(file)
+                context.load_verify_locations(file)
             for file in sorted(certificates.glob("*.cert")):
-                trust.load_cert_chain(file, file.with_suffix(".key"))
+                context.load_cert_chain(file, file.with_suffix(".key"))
         except (OSError, ssl.SSLError) as error:
             text = f"cannot load the certificates in {certificates}: {error}"
             raise StackdError("image.registry.certificate", text) from error
-    return trust
+    return context

@@ -7,7 +7,7 @@ from functools import lru_cache
 
 from stackd.base.errors import StackdError
 from stackd.base.records import Record
-from stackd.images.reference import EVERYBODYS, place_of
+from stackd.images.reference import DEFAULT_REGISTRY, parse_reference
 
 MAX_BYTES = 64 * 1024
 """Maximum size of a password, token or CA certificate, in bytes. Cloud tokens and CA bundles take a few KiB."""
@@ -36,35 +36,35 @@ class RegistryLogin(Record):
         return tuple(name for name, value in named.items() if value)
 
 
-class Logins:
+class RegistryLogins:
     """The registry logins that this node last received from a manager."""
 
     def __init__(self) -> None:
-        self._known: dict[str, RegistryLogin] = {}
+        self._by_registry: dict[str, RegistryLogin] = {}
 
-    def heed(self, given: tuple[RegistryLogin, ...]) -> None:
+    def replace_all(self, logins: tuple[RegistryLogin, ...]) -> None:
         """Replace all registry logins of this node."""
-        self._known = {one.registry: one for one in given}
+        self._by_registry = {one.registry: one for one in logins}
 
     def find(self, image: str) -> RegistryLogin | None:
         """Return the login for an image's registry, or None."""
-        return self._known.get(registry_of(image))
+        return self._by_registry.get(registry_of(image))
 
 
 @lru_cache(4096)
 def registry_of(image: str) -> str:
     """Return the registry that an image is pulled from, or "" if the image name is invalid."""
     try:
-        return place_of(image).registry
+        return parse_reference(image).registry
     except StackdError:
         return ""
 
 
-def registry_named(text: str) -> str:
+def normalize_registry(text: str) -> str:
     """Normalize a registry address, with optional scheme and path, to the form used in image names."""
     host = text.partition("://")[2] or text
     host = host.partition("/")[0]
-    return EVERYBODYS if host.endswith(f".{EVERYBODYS}") else host
+    return DEFAULT_REGISTRY if host.endswith(f".{DEFAULT_REGISTRY}") else host
 
 
 def check_login(login: RegistryLogin) -> None:
@@ -74,17 +74,17 @@ def check_login(login: RegistryLogin) -> None:
             "registry.name.bad", f'invalid registry name "{login.registry}"', hint="use the form HOST or HOST:PORT"
         )
     if not login.parts:
-        raise _bad("no credentials given", "specify a password, a token or a CA certificate")
+        raise _invalid_login("no credentials given", "specify a password, a token or a CA certificate")
     if bool(login.user) != bool(login.password):
-        raise _bad("a user name and a password must be given together", "specify both the user name and the password")
+        raise _invalid_login("a user name and a password must be given together", "specify both the user name and the password")
     if login.password and login.token:
-        raise _bad("a password and a token are mutually exclusive", "specify either a password or a token")
+        raise _invalid_login("a password and a token are mutually exclusive", "specify either a password or a token")
     if ":" in login.user:
-        raise _bad("the user name must not contain a colon", "pass the password separately from the user name")
+        raise _invalid_login("the user name must not contain a colon", "pass the password separately from the user name")
     if not (login.user + login.password + login.token).isprintable():
-        raise _bad("the password or token must be a single line", "pipe in the password and nothing else")
+        raise _invalid_login("the password or token must be a single line", "pipe in the password and nothing else")
     if any(len(part) > MAX_BYTES for part in (login.password, login.token, login.authority)):
-        raise _bad(
+        raise _invalid_login(
             f"a credential exceeds {MAX_BYTES >> 10} KiB", "specify a file that contains only the password or certificate"
         )
     if login.authority:
@@ -93,10 +93,10 @@ def check_login(login: RegistryLogin) -> None:
         try:
             ssl.create_default_context(cadata=login.authority)
         except (ssl.SSLError, ValueError) as error:
-            raise _bad(
+            raise _invalid_login(
                 "cannot parse the CA certificate", "use a PEM file that starts with -----BEGIN CERTIFICATE-----"
             ) from error
 
 
-def _bad(message: str, hint: str) -> StackdError:
+def _invalid_login(message: str, hint: str) -> StackdError:
     return StackdError("registry.login.bad", f"invalid registry login: {message}", hint=hint)

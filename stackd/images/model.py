@@ -52,7 +52,7 @@ class Manifest(msgspec.Struct, frozen=True, rename="camel"):
     manifests: tuple[Descriptor, ...] = ()
 
 
-class Check(msgspec.Struct, frozen=True, rename="pascal"):
+class ImageHealthcheck(msgspec.Struct, frozen=True, rename="pascal"):
     """The health check in an image config. Durations are in nanoseconds."""
 
     test: tuple[str, ...] | None = None
@@ -63,7 +63,7 @@ class Check(msgspec.Struct, frozen=True, rename="pascal"):
     retries: int = 0
 
 
-class Defaults(msgspec.Struct, frozen=True, rename="pascal"):
+class ContainerDefaults(msgspec.Struct, frozen=True, rename="pascal"):
     """Default container settings in an image config."""
 
     entrypoint: tuple[str, ...] | None = None
@@ -72,32 +72,32 @@ class Defaults(msgspec.Struct, frozen=True, rename="pascal"):
     user: str = ""
     working_dir: str = ""
     volumes: dict[str, Any] | None = None
-    healthcheck: Check | None = None
+    healthcheck: ImageHealthcheck | None = None
     stop_signal: str = ""
     shell: tuple[str, ...] | None = None
 
 
-class RootFiles(msgspec.Struct, frozen=True):
+class RootFs(msgspec.Struct, frozen=True):
     """The `rootfs` section of an image config: digests of the uncompressed layers, bottom layer first."""
 
     diff_ids: Annotated[tuple[Digest, ...], msgspec.Meta(max_length=LAYERS_LIMIT)] = ()
 
 
-class Config(msgspec.Struct, frozen=True):
+class ImageConfig(msgspec.Struct, frozen=True):
     """An OCI image config document."""
 
-    rootfs: RootFiles
+    rootfs: RootFs
     os: str = "linux"
     architecture: str = ""
     variant: str = ""
-    config: Defaults | None = None
+    config: ContainerDefaults | None = None
 
     @property
     def platform(self) -> Platform:
         return Platform(self.os, self.architecture, self.variant)
 
 
-class Settings(Record):
+class ImageSettings(Record):
     """The runtime defaults of an image that executors support."""
 
     entrypoint: tuple[str, ...] = ()
@@ -123,11 +123,11 @@ class Image(Record):
     digest: str = ""
     platform: str = ""
     layers: tuple[str, ...] = ()
-    settings: Settings = Settings()
+    settings: ImageSettings = ImageSettings()
     is_loaded: bool = False
 
 
-def parsed(data: bytes, kind: type[T], what: str) -> T:
+def parse_json(data: bytes, kind: type[T], what: str) -> T:
     """Decode untrusted JSON as `kind`. Raises StackdError("image.malformed")."""
     try:
         return msgspec.json.decode(data, type=kind)
@@ -135,34 +135,34 @@ def parsed(data: bytes, kind: type[T], what: str) -> T:
         raise StackdError("image.malformed", f"{what} is malformed: {error}") from error
 
 
-def settings_of(config: Config) -> Settings:
+def extract_settings(config: ImageConfig) -> ImageSettings:
     """Convert an image config to stackd's image settings."""
-    said = config.config or Defaults()
-    return Settings(
-        entrypoint=said.entrypoint or (),
-        command=said.cmd or (),
-        env=said.env or (),
-        user=said.user,
-        working_dir=said.working_dir,
-        volumes=tuple(sorted(said.volumes or ())),
-        healthcheck=_healthcheck(said.healthcheck, said.shell),
-        stop_signal=said.stop_signal,
+    declared = config.config or ContainerDefaults()
+    return ImageSettings(
+        entrypoint=declared.entrypoint or (),
+        command=declared.cmd or (),
+        env=declared.env or (),
+        user=declared.user,
+        working_dir=declared.working_dir,
+        volumes=tuple(sorted(declared.volumes or ())),
+        healthcheck=_healthcheck(declared.healthcheck, declared.shell),
+        stop_signal=declared.stop_signal,
     )
 
 
-def _healthcheck(said: Check | None, shell: tuple[str, ...] | None) -> Healthcheck | None:
-    if said is None or not said.test:
+def _healthcheck(declared: ImageHealthcheck | None, shell: tuple[str, ...] | None) -> Healthcheck | None:
+    if declared is None or not declared.test:
         return None
-    test = said.test
+    test = declared.test
     if shell and test[0] == "CMD-SHELL":
         test = ("CMD", *shell, *test[1:])
     return Healthcheck(
         test=test,
-        interval_ns=Duration(said.interval),
-        timeout_ns=Duration(said.timeout),
-        start_period_ns=Duration(said.start_period),
-        start_interval_ns=Duration(said.start_interval),
-        retries=said.retries,
+        interval_ns=Duration(declared.interval),
+        timeout_ns=Duration(declared.timeout),
+        start_period_ns=Duration(declared.start_period),
+        start_interval_ns=Duration(declared.start_interval),
+        retries=declared.retries,
     )
 
 
@@ -176,24 +176,28 @@ _MACHINES = {
 """Image platforms by kernel machine name (`uname -m`)."""
 
 
-def platform_of(text: str, machine: str) -> Platform:
+def parse_platform(text: str, machine: str) -> Platform:
     """Parse `os/architecture[/variant]`. Omitted parts default to those of `machine` (`uname -m`)."""
-    here = _MACHINES.get(machine, Platform("linux", machine))
+    host_platform = _MACHINES.get(machine, Platform("linux", machine))
     system, _, rest = text.partition("/")
     word, _, variant = rest.partition("/")
-    architecture = _MACHINES[word].architecture if word in _MACHINES else word or here.architecture
-    return Platform(system or here.os, architecture, variant or here.variant * (architecture == here.architecture))
+    architecture = _MACHINES[word].architecture if word in _MACHINES else word or host_platform.architecture
+    return Platform(
+        system or host_platform.os,
+        architecture,
+        variant or host_platform.variant * (architecture == host_platform.architecture),
+    )
 
 
-def chosen(manifests: Iterable[Descriptor], wanted: Platform, name: str) -> Descriptor:
+def select_manifest(manifests: Iterable[Descriptor], wanted: Platform, name: str) -> Descriptor:
     """Return the index entry for a platform, preferring the newest compatible variant. Raises StackdError("image.platform")."""
     known = [(one.platform, one) for one in manifests if one.platform is not None and one.platform.os != "unknown"]
-    fitting = [
-        (place.variant, one)
-        for place, one in known
-        if (place.os, place.architecture) == (wanted.os, wanted.architecture) and place.variant <= wanted.variant
+    compatible = [
+        (platform.variant, one)
+        for platform, one in known
+        if (platform.os, platform.architecture) == (wanted.os, wanted.architecture) and platform.variant <= wanted.variant
     ]
-    if not fitting:
-        there = ", ".join(sorted({str(place) for place, _ in known})) or "nothing"
-        raise StackdError("image.platform", f"{name} has no manifest for {wanted}, only for {there}")
-    return max(fitting, key=lambda pair: pair[0])[1]
+    if not compatible:
+        available = ", ".join(sorted({str(platform) for platform, _ in known})) or "nothing"
+        raise StackdError("image.platform", f"{name} has no manifest for {wanted}, only for {available}")
+    return max(compatible, key=lambda pair: pair[0])[1]

@@ -7,80 +7,91 @@ from collections.abc import Callable, Iterable
 from typing import BinaryIO
 
 from stackd.base.errors import StackdError
-from stackd.images.model import Config, Descriptor, Image, Manifest, Platform, chosen, parsed, settings_of
-from stackd.images.room import Room
-from stackd.images.store import Offer
+from stackd.images.model import (
+    Descriptor,
+    Image,
+    ImageConfig,
+    Manifest,
+    Platform,
+    extract_settings,
+    parse_json,
+    select_manifest,
+)
+from stackd.images.room import DiskSpaceGuard
+from stackd.images.store import ImageSource
 
-TEXT_BYTES = 4 << 20
+MAX_MANIFEST_BYTES = 4 << 20
 """Maximum size of a manifest or image config, in bytes. Registries reject larger ones."""
 
-Read = Callable[[Descriptor], bytes]
+ReadBlob = Callable[[Descriptor], bytes]
 """Function that returns a small blob: a manifest, an index or an image config."""
 
-Copy = Callable[[Descriptor, BinaryIO], None]
+CopyLayer = Callable[[Descriptor, BinaryIO], None]
 """Function that writes a layer to a file."""
 
 
-def offer_of(name: str, top: Descriptor, platform: Platform, read: Read, copy: Copy) -> Offer:
+def resolve_image(name: str, top: Descriptor, platform: Platform, read: ReadBlob, copy: CopyLayer) -> ImageSource:
     """Resolve a manifest or index to the image for one platform.
 
     Raises StackdError with image.malformed, image.platform or image.damaged, and the errors of `read`.
     """
-    manifest = parsed(checked(read(top), top, name), Manifest, f"the manifest of {name}")
+    manifest = parse_json(verify_digest(read(top), top, name), Manifest, f"the manifest of {name}")
     if manifest.manifests:
-        one = chosen(manifest.manifests, platform, name)
-        manifest = parsed(checked(read(one), one, name), Manifest, f"the manifest of {name}")
+        one = select_manifest(manifest.manifests, platform, name)
+        manifest = parse_json(verify_digest(read(one), one, name), Manifest, f"the manifest of {name}")
     if manifest.config is None:
         raise StackdError("image.malformed", f"{name} is not an image: its manifest has no config")
-    said = checked(read(manifest.config), manifest.config, name)
-    image = image_of(name, said, platform, top.digest)
+    config_json = verify_digest(read(manifest.config), manifest.config, name)
+    image = image_from_config(name, config_json, platform, top.digest)
     layers = manifest.layers
     if len(layers) != len(image.layers):
         raise StackdError("image.malformed", f"{name} has {len(layers)} layers, but its config lists {len(image.layers)}")
-    return Offer(image, lambda number, file: copy(layers[number], file))
+    return ImageSource(image, lambda number, file: copy(layers[number], file))
 
 
-def image_of(name: str, said: bytes, platform: Platform, digest: str = "", *, is_loaded: bool = False) -> Image:
+def image_from_config(name: str, config_json: bytes, platform: Platform, digest: str = "", *, is_loaded: bool = False) -> Image:
     """Build an image record from its config JSON. Raises StackdError with image.malformed, or image.platform if the image
     cannot run on `platform`.
     """
-    config = parsed(said, Config, f"the config of {name}")
+    config = parse_json(config_json, ImageConfig, f"the config of {name}")
     if (config.os, config.architecture or platform.architecture) != (platform.os, platform.architecture):
         raise StackdError("image.platform", f"{name} is for {config.platform}, and this node is {platform}")
     if not config.rootfs.diff_ids:
         raise StackdError("image.malformed", f"{name} has no layers")
     return Image(
         name=name,
-        id=hashlib.sha256(said).hexdigest(),
+        id=hashlib.sha256(config_json).hexdigest(),
         digest=digest,
         platform=str(config.platform),
         layers=tuple(one.removeprefix("sha256:") for one in config.rootfs.diff_ids),
-        settings=settings_of(config),
+        settings=extract_settings(config),
         is_loaded=is_loaded,
     )
 
 
-def checked(data: bytes, wanted: Descriptor, name: str) -> bytes:
+def verify_digest(data: bytes, descriptor: Descriptor, name: str) -> bytes:
     """Return `data` if it matches the descriptor's digest. Raises StackdError("image.damaged") otherwise."""
-    if f"sha256:{hashlib.sha256(data).hexdigest()}" != wanted.digest:
-        raise damaged(name, wanted)
+    if f"sha256:{hashlib.sha256(data).hexdigest()}" != descriptor.digest:
+        raise digest_mismatch_error(name, descriptor)
     return data
 
 
-def copy_checked(pieces: Iterable[bytes], file: BinaryIO, wanted: Descriptor, name: str, room: Room) -> None:
+def copy_verified(
+    chunks: Iterable[bytes], file: BinaryIO, descriptor: Descriptor, name: str, space_guard: DiskSpaceGuard
+) -> None:
     """Write chunks to a file. Raises StackdError("image.damaged") if their size or digest doesn't match the descriptor."""
-    digest, left = hashlib.sha256(), wanted.size
-    for piece in pieces:
-        left -= len(piece)
+    digest, left = hashlib.sha256(), descriptor.size
+    for chunk in chunks:
+        left -= len(chunk)
         if left < 0:
             break
-        digest.update(piece)
-        room.take(len(piece))
-        file.write(piece)
-    if left or f"sha256:{digest.hexdigest()}" != wanted.digest:
-        raise damaged(name, wanted)
+        digest.update(chunk)
+        space_guard.reserve(len(chunk))
+        file.write(chunk)
+    if left or f"sha256:{digest.hexdigest()}" != descriptor.digest:
+        raise digest_mismatch_error(name, descriptor)
 
 
-def damaged(name: str, wanted: Descriptor) -> StackdError:
+def digest_mismatch_error(name: str, descriptor: Descriptor) -> StackdError:
     """Return the error for a blob that doesn't match its digest."""
-    return StackdError("image.damaged", f"{name} is damaged: content does not match digest {wanted.digest[:19]}")
+    return StackdError("image.damaged", f"{name} is damaged: content does not match digest {descriptor.digest[:19]}")

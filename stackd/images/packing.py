@@ -18,21 +18,21 @@ from pathlib import Path
 from typing import BinaryIO
 
 from stackd.images.model import Image
-from stackd.images.store import ImageStore, Tell
+from stackd.images.store import ImageStore, ProgressCallback
 
 _OPAQUE = ("trusted.overlay.opaque", "user.overlay.opaque")
 """Extended attributes that mark an opaque overlayfs directory. A rootless daemon uses the `user.` form."""
 _CAPABILITY = "security.capability"
 
 
-def save(store: ImageStore, image: Image, file: BinaryIO, tell: Tell) -> None:
+def save(store: ImageStore, image: Image, file: BinaryIO, on_progress: ProgressCallback) -> None:
     """Write an image to a file in `docker save` format. Raises OSError."""
-    trees = store.trees(image)[::-1]
+    trees = store.layer_dirs(image)[::-1]
     names = [f"{number}/layer.tar" for number in range(len(trees))]
     with tarfile.open(fileobj=file, mode="w", format=tarfile.PAX_FORMAT) as archive:
         digests = []
         for number, (tree, name) in enumerate(zip(trees, names, strict=True), start=1):
-            tell(f"{image.name}: layer {number} of {len(trees)}")
+            on_progress(f"{image.name}: layer {number} of {len(trees)}")
             with tempfile.TemporaryFile(dir=Path(tree).parent) as layer:
                 _pack(tree, layer)
                 digests.append(_digest(layer))
@@ -40,7 +40,7 @@ def save(store: ImageStore, image: Image, file: BinaryIO, tell: Tell) -> None:
                 entry.size = layer.seek(0, os.SEEK_END)
                 layer.seek(0)
                 archive.addfile(entry, layer)
-        config = json.dumps(_settings_text(image, digests)).encode()
+        config = json.dumps(_build_config(image, digests)).encode()
         config_name = f"{hashlib.sha256(config).hexdigest()}.json"
         table = [{"Config": config_name, "RepoTags": [image.name], "Layers": names}]
         for name, data in ((config_name, config), ("manifest.json", json.dumps(table).encode())):
@@ -57,53 +57,53 @@ def _digest(layer: BinaryIO) -> str:
 def _pack(tree: str, file: BinaryIO) -> None:
     """Pack a layer directory as a tar file, converting overlayfs whiteouts to `.wh.` entries."""
     with tarfile.open(fileobj=file, mode="w", format=tarfile.PAX_FORMAT) as layer:
-        for path, name in _entries(tree, ""):
+        for path, name in _walk(tree, ""):
             status = os.lstat(path)
             if stat.S_ISCHR(status.st_mode):
-                above, _, last = name.rpartition("/")
-                layer.addfile(tarfile.TarInfo(f"{above}/.wh.{last}" if above else f".wh.{last}"))
+                parent, _, last = name.rpartition("/")
+                layer.addfile(tarfile.TarInfo(f"{parent}/.wh.{last}" if parent else f".wh.{last}"))
                 continue
             if stat.S_ISSOCK(status.st_mode):
                 continue  # tar cannot store sockets
             entry = layer.gettarinfo(path, name)
             entry.uname = entry.gname = ""
-            if label := _attribute(path, _CAPABILITY):
+            if label := _read_xattr(path, _CAPABILITY):
                 entry.pax_headers = {f"SCHILY.xattr.{_CAPABILITY}": label.decode("utf-8", "surrogateescape")}
             if entry.isreg():
                 with open(path, "rb") as content:
                     layer.addfile(entry, content)
             else:
                 layer.addfile(entry)
-            if entry.isdir() and any(_attribute(path, name) for name in _OPAQUE):
+            if entry.isdir() and any(_read_xattr(path, name) for name in _OPAQUE):
                 layer.addfile(tarfile.TarInfo(f"{name}/.wh..wh..opq"))
 
 
-def _entries(folder: str, above: str) -> Iterator[tuple[str, str]]:
+def _walk(folder: str, parent: str) -> Iterator[tuple[str, str]]:
     """Yield the path and archive name of every entry under a directory, parents first."""
     for entry in sorted(os.scandir(folder), key=lambda entry: entry.name):
-        name = f"{above}{entry.name}"
+        name = f"{parent}{entry.name}"
         yield entry.path, name
         if entry.is_dir(follow_symlinks=False):
-            yield from _entries(entry.path, f"{name}/")
+            yield from _walk(entry.path, f"{name}/")
 
 
-def _attribute(path: str, name: str) -> bytes:
+def _read_xattr(path: str, name: str) -> bytes:
     with suppress(OSError):
         return os.getxattr(path, name, follow_symlinks=False)
     return b""
 
 
-def _settings_text(image: Image, digests: list[str]) -> dict[str, object]:
+def _build_config(image: Image, digests: list[str]) -> dict[str, object]:
     system, architecture, *variant = image.platform.split("/")
-    said, check = image.settings, image.settings.healthcheck
+    settings, check = image.settings, image.settings.healthcheck
     config: dict[str, object] = {
-        "Entrypoint": said.entrypoint or None,
-        "Cmd": said.command or None,
-        "Env": said.env or None,
-        "User": said.user,
-        "WorkingDir": said.working_dir,
-        "Volumes": {path: {} for path in said.volumes} or None,
-        "StopSignal": said.stop_signal,
+        "Entrypoint": settings.entrypoint or None,
+        "Cmd": settings.command or None,
+        "Env": settings.env or None,
+        "User": settings.user,
+        "WorkingDir": settings.working_dir,
+        "Volumes": {path: {} for path in settings.volumes} or None,
+        "StopSignal": settings.stop_signal,
     }
     if check is not None:
         config["Healthcheck"] = {

@@ -7,14 +7,14 @@ from typing import NamedTuple
 from stackd.images.model import Image
 from stackd.spec.shorthand import image_with_tag
 
-EVERYBODYS = "docker.io"
+DEFAULT_REGISTRY = "docker.io"
 """Default registry for image names that don't specify one."""
 
 _OFFICIAL = "library/"
 """Docker Hub namespace of official images, whose names have no slash."""
 
 
-class Place(NamedTuple):
+class ImageReference(NamedTuple):
     """A parsed image reference. `version` is a tag or a digest."""
 
     registry: str
@@ -22,7 +22,7 @@ class Place(NamedTuple):
     version: str
 
 
-def stored_name(text: str) -> str:
+def normalize_image_name(text: str) -> str:
     """Normalize an image name to Docker's display form, dropping the tag if there is a digest. Raises
     StackdError("spec.image.bad").
     """
@@ -32,23 +32,23 @@ def stored_name(text: str) -> str:
 
 def matches(text: str, image: Image) -> bool:
     """Return True if a reference matches a stored image by digest or by image ID."""
-    name, at, digest = stored_name(text).partition("@")
+    name, at, digest = normalize_image_name(text).partition("@")
     if at:
         return digest == image.digest and name == _without_tag(image.name.partition("@")[0])
     return name.removeprefix("sha256:").removesuffix(":latest") == image.id
 
 
-def place_of(text: str) -> Place:
+def parse_reference(text: str) -> ImageReference:
     """Split an image name into registry, repository, and tag or digest."""
-    name, _, digest = stored_name(text).partition("@")
+    name, _, digest = normalize_image_name(text).partition("@")
     path = _without_tag(name)
     first, slash, rest = path.partition("/")
     registry, repository = (first, rest) if slash and ("." in first or ":" in first or first == "localhost") else ("", path)
     if not registry and "/" not in repository:
         repository = _OFFICIAL + repository
-    return Place(registry or EVERYBODYS, repository, digest or name.removeprefix(path).removeprefix(":"))
+    return ImageReference(registry or DEFAULT_REGISTRY, repository, digest or name.removeprefix(path).removeprefix(":"))
 
 
 def _without_tag(name: str) -> str:
-    above, slash, last = name.rpartition("/")
-    return above + slash + last.partition(":")[0]
+    prefix, slash, last = name.rpartition("/")
+    return prefix + slash + last.partition(":")[0]

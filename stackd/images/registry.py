@@ -22,19 +22,19 @@ from typing import Any, BinaryIO
 
 from stackd.base.errors import Retry, StackdError
 from stackd.base.sizes import format_binary_size
-from stackd.images.credentials import Login, config_folder, login_for, trust_for
+from stackd.images.credentials import RegistryCredentials, docker_config_dir, find_credentials, registry_tls_context
 from stackd.images.logins import RegistryLogin
 from stackd.images.model import Descriptor, Image, Platform
-from stackd.images.offers import TEXT_BYTES, copy_checked, offer_of
-from stackd.images.reference import EVERYBODYS, Place, place_of, stored_name
-from stackd.images.room import Room
-from stackd.images.store import ImageStore, Tell
+from stackd.images.offers import MAX_MANIFEST_BYTES, copy_verified, resolve_image
+from stackd.images.reference import DEFAULT_REGISTRY, ImageReference, normalize_image_name, parse_reference
+from stackd.images.room import DiskSpaceGuard
+from stackd.images.store import ImageStore, ProgressCallback
 from stackd.util.http import Redirects, opener
 
-_ADDRESSES = {EVERYBODYS: f"registry-1.{EVERYBODYS}"}
+_ADDRESSES = {DEFAULT_REGISTRY: f"registry-1.{DEFAULT_REGISTRY}"}
 """API hosts of registries whose host differs from their name."""
 
-_KINDS = ", ".join(
+_MANIFEST_MEDIA_TYPES = ", ".join(
     (
         "application/vnd.oci.image.index.v1+json",
         "application/vnd.oci.image.manifest.v1+json",
@@ -43,29 +43,29 @@ _KINDS = ", ".join(
     )
 )
 
-SILENCE_SECONDS = 60.0
+TIMEOUT_SECONDS = 60.0
 """Socket timeout for registry requests."""
 
-LOGIN_SECONDS = 15.0
+LOGIN_TIMEOUT_SECONDS = 15.0
 """Socket timeout for verifying a login, which is shorter because a user is waiting."""
 
 ATTEMPTS = 5
 """Maximum number of download attempts per layer, the same as Docker's default."""
 
-LAYERS_AT_ONCE = 3
+CONCURRENT_DOWNLOADS = 3
 """Number of concurrent layer downloads, the same as Docker's default."""
 
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _DENIED = "image.registry.denied"
 _CHUNK = 1 << 18
-_TELL_BYTES = 32 << 20
+_PROGRESS_INTERVAL_BYTES = 32 << 20
 
 
 def pull(
     store: ImageStore,
     name: str,
     platform: Platform,
-    tell: Tell,
+    on_progress: ProgressCallback,
     folder: Path | None = None,
     login: RegistryLogin | None = None,
 ) -> Image:
@@ -74,50 +74,69 @@ def pull(
     `login` is the cluster's login. `folder` is the node's Docker configuration directory, by default the current user's. Raises
     StackdError with image.registry.*, and the errors of `resolve_image` and `ImageStore.add`.
     """
-    name, place = stored_name(name), place_of(name)
-    folder = folder or config_folder()
+    name, reference = normalize_image_name(name), parse_reference(name)
+    folder = folder or docker_config_dir()
     with store.scratch(name) as scratch:
-        trust = trust_for(place.registry, folder, login.authority if login is not None else "")
-        registry = Registry(place, login_for(place.registry, folder, login), trust)
-        room = Room(str(scratch))
+        tls = registry_tls_context(reference.registry, folder, login.authority if login is not None else "")
+        registry = RegistryClient(reference, find_credentials(reference.registry, folder, login), tls)
+        space_guard = DiskSpaceGuard(str(scratch))
 
         def copy(layer: Descriptor, file: BinaryIO) -> None:
-            copy_checked(registry.layer(layer, lambda text: tell(f"{name}: {text}")), file, layer, name, room)
+            copy_verified(
+                registry.download_layer(layer, lambda text: on_progress(f"{name}: {text}")), file, layer, name, space_guard
+            )
 
-        tell(f"{name}: contacting {place.registry}")
-        return store.add(replace(offer_of(name, registry.top(), platform, registry.read, copy), at_once=LAYERS_AT_ONCE), tell)
+        on_progress(f"{name}: contacting {reference.registry}")
+        return store.add(
+            replace(
+                resolve_image(name, registry.fetch_root_descriptor(), platform, registry.read, copy),
+                concurrency=CONCURRENT_DOWNLOADS,
+            ),
+            on_progress,
+        )
 
 
-def digest_of(name: str, login: RegistryLogin | None = None, silence_seconds: float = SILENCE_SECONDS) -> str:
+def resolve_digest(name: str, login: RegistryLogin | None = None, timeout_seconds: float = TIMEOUT_SECONDS) -> str:
     """Return the current digest (`sha256:...`) of an image name without pulling it. Raises StackdError with
     image.registry.*.
     """
-    place, folder = place_of(stored_name(name)), config_folder()
-    trust = trust_for(place.registry, folder, login.authority if login is not None else "")
-    return Registry(place, login_for(place.registry, folder, login), trust, silence_seconds).digest()
+    reference, folder = parse_reference(normalize_image_name(name)), docker_config_dir()
+    tls = registry_tls_context(reference.registry, folder, login.authority if login is not None else "")
+    return RegistryClient(reference, find_credentials(reference.registry, folder, login), tls, timeout_seconds).digest()
 
 
-def try_login(login: RegistryLogin, folder: Path | None = None) -> None:
+def verify_login(login: RegistryLogin, folder: Path | None = None) -> None:
     """Check that the registry accepts a login. Raises StackdError with image.registry.*."""
-    trust = trust_for(login.registry, folder or config_folder(), login.authority)
-    registry = Registry(Place(login.registry, "", ""), Login(login.user, login.password, login.token), trust, LOGIN_SECONDS)
-    registry.greet()
+    tls = registry_tls_context(login.registry, folder or docker_config_dir(), login.authority)
+    registry = RegistryClient(
+        ImageReference(login.registry, "", ""),
+        RegistryCredentials(login.user, login.password, login.token),
+        tls,
+        LOGIN_TIMEOUT_SECONDS,
+    )
+    registry.ping()
 
 
-class Registry:
+class RegistryClient:
     """Client for one repository in an image registry."""
 
-    def __init__(self, place: Place, login: Login, trust: ssl.SSLContext, silence_seconds: float = SILENCE_SECONDS) -> None:
-        self._place = place
-        self._silence_seconds = silence_seconds
+    def __init__(
+        self,
+        reference: ImageReference,
+        login: RegistryCredentials,
+        tls: ssl.SSLContext,
+        timeout_seconds: float = TIMEOUT_SECONDS,
+    ) -> None:
+        self._reference = reference
+        self._timeout_seconds = timeout_seconds
         self._login = login
         self._authorization = ""
-        self._known: dict[str, bytes] = {}
-        self._is_near = _is_near(place.registry)
+        self._manifest_cache: dict[str, bytes] = {}
+        self._is_loopback = _is_loopback(reference.registry)
         self._scheme = "https"
-        self._opener = opener(tls=trust, use_proxy=not self._is_near, redirects=Redirects.NO_DOWNGRADE)
+        self._opener = opener(tls=tls, use_proxy=not self._is_loopback, redirects=Redirects.NO_DOWNGRADE)
 
-    def greet(self) -> None:
+    def ping(self) -> None:
         """Authenticate against `/v2/`. Without credentials, only check that the registry is reachable."""
         try:
             self._get("").close()
@@ -125,56 +144,56 @@ class Registry:
             if error.code != _DENIED or self._login.basic or self._login.token:
                 raise
 
-    def top(self) -> Descriptor:
+    def fetch_root_descriptor(self) -> Descriptor:
         """Fetch the manifest or index that the reference currently points to, and return its descriptor."""
-        with self._get(f"{self._place.repository}/manifests/{self._place.version}") as answer:
-            data = answer.read(TEXT_BYTES + 1)
+        with self._get(f"{self._reference.repository}/manifests/{self._reference.version}") as response:
+            data = response.read(MAX_MANIFEST_BYTES + 1)
         digest = f"sha256:{hashlib.sha256(data).hexdigest()}"
-        self._known[digest] = data
-        wanted = self._place.version if ":" in self._place.version else digest
-        return Descriptor(digest=wanted) if wanted in self._known else self._refuse_digest(wanted)
+        self._manifest_cache[digest] = data
+        wanted = self._reference.version if ":" in self._reference.version else digest
+        return Descriptor(digest=wanted) if wanted in self._manifest_cache else self._raise_digest_mismatch(wanted)
 
     def digest(self) -> str:
         """Return the reference's current digest using a HEAD request, which registries don't count as a pull."""
-        with self._get(f"{self._place.repository}/manifests/{self._place.version}", method="HEAD") as answer:
-            told: str = answer.headers.get("Docker-Content-Digest", "")
-        return told if _DIGEST.fullmatch(told) else self.top().digest
+        with self._get(f"{self._reference.repository}/manifests/{self._reference.version}", method="HEAD") as response:
+            reported: str = response.headers.get("Docker-Content-Digest", "")
+        return reported if _DIGEST.fullmatch(reported) else self.fetch_root_descriptor().digest
 
     def read(self, wanted: Descriptor) -> bytes:
         """Fetch a manifest or an image config."""
-        if wanted.digest in self._known:
-            return self._known[wanted.digest]
+        if wanted.digest in self._manifest_cache:
+            return self._manifest_cache[wanted.digest]
         kind = "manifests" if "manifest" in wanted.media_type or "index" in wanted.media_type else "blobs"
-        with self._get(f"{self._place.repository}/{kind}/{wanted.digest}") as answer:
-            data: bytes = answer.read(TEXT_BYTES + 1)
+        with self._get(f"{self._reference.repository}/{kind}/{wanted.digest}") as response:
+            data: bytes = response.read(MAX_MANIFEST_BYTES + 1)
         return data
 
-    def layer(self, wanted: Descriptor, tell: Tell) -> Iterator[bytes]:
+    def download_layer(self, wanted: Descriptor, on_progress: ProgressCallback) -> Iterator[bytes]:
         """Download a layer in chunks, resuming after connection failures."""
-        got = told = 0
+        received = reported = 0
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                with self._get(f"{self._place.repository}/blobs/{wanted.digest}", got) as answer:
-                    if got and answer.status != http.client.PARTIAL_CONTENT:
-                        _skip(answer, got)
-                    while piece := answer.read(_CHUNK):
-                        got += len(piece)
-                        yield piece
-                        if got - told >= _TELL_BYTES:
-                            told = got
-                            tell(f"{format_binary_size(got)} of {format_binary_size(wanted.size)}")
+                with self._get(f"{self._reference.repository}/blobs/{wanted.digest}", received) as response:
+                    if received and response.status != http.client.PARTIAL_CONTENT:
+                        _skip(response, received)
+                    while chunk := response.read(_CHUNK):
+                        received += len(chunk)
+                        yield chunk
+                        if received - reported >= _PROGRESS_INTERVAL_BYTES:
+                            reported = received
+                            on_progress(f"{format_binary_size(received)} of {format_binary_size(wanted.size)}")
             except (OSError, http.client.HTTPException) as error:
                 if attempt == ATTEMPTS:
                     raise self._unreachable(error) from error
             except StackdError as error:
                 if attempt == ATTEMPTS or error.retry is Retry.NEVER:
                     raise
-            if got >= wanted.size:
+            if received >= wanted.size:
                 return
             time.sleep(min(attempt - 1, 3))
 
-    def _refuse_digest(self, wanted: str) -> Descriptor:
-        text = f"{self._place.registry} returned content that does not match digest {wanted[:19]}"
+    def _raise_digest_mismatch(self, wanted: str) -> Descriptor:
+        text = f"{self._reference.registry} returned content that does not match digest {wanted[:19]}"
         raise StackdError("image.damaged", text, retry=Retry.LATER)
 
     # HTTP
@@ -185,41 +204,41 @@ class Registry:
         """
         try:
             return self._open(path, start, method)
-        except urllib.error.HTTPError as refused:
-            if refused.code != http.client.UNAUTHORIZED:
-                raise self._refusal(refused) from refused
-            challenge = refused.headers.get("WWW-Authenticate", "")
+        except urllib.error.HTTPError as http_error:
+            if http_error.code != http.client.UNAUTHORIZED:
+                raise self._convert_http_error(http_error) from http_error
+            challenge = http_error.headers.get("WWW-Authenticate", "")
         except OSError as error:
             raise self._unreachable(error) from error
         self._authorization = self._authorize(challenge)  # first request, or the token has expired
         try:
             return self._open(path, start, method)
-        except urllib.error.HTTPError as refused:
-            raise self._refusal(refused) from refused
+        except urllib.error.HTTPError as http_error:
+            raise self._convert_http_error(http_error) from http_error
         except OSError as error:
             raise self._unreachable(error) from error
 
     def _open(self, path: str, start: int, method: str) -> Any:
-        host = _ADDRESSES.get(self._place.registry, self._place.registry)
-        headers = {"Accept": _KINDS, "User-Agent": "stackd"} | ({"Range": f"bytes={start}-"} if start else {})
+        host = _ADDRESSES.get(self._reference.registry, self._reference.registry)
+        headers = {"Accept": _MANIFEST_MEDIA_TYPES, "User-Agent": "stackd"} | ({"Range": f"bytes={start}-"} if start else {})
         request = urllib.request.Request(f"{self._scheme}://{host}/v2/{path}", headers=headers, method=method)
         if self._authorization:
             request.add_unredirected_header("Authorization", self._authorization)  # never forward credentials to blob storage
         try:
-            return self._opener.open(request, timeout=self._silence_seconds)
+            return self._opener.open(request, timeout=self._timeout_seconds)
         except urllib.error.URLError as error:
-            if not self._speaks_plainly(error):
+            if not self._should_retry_without_tls(error):
                 raise
         self._scheme = "http"
         return self._open(path, start, method)
 
-    def _speaks_plainly(self, error: urllib.error.URLError) -> bool:
+    def _should_retry_without_tls(self, error: urllib.error.URLError) -> bool:
         """Return True if the error indicates a loopback registry without TLS. Like Docker, allow plain HTTP only on
         loopback.
         """
         reason = error.reason
         is_tls = isinstance(reason, ssl.SSLError) and not isinstance(reason, ssl.SSLCertVerificationError)
-        return self._is_near and self._scheme == "https" and is_tls
+        return self._is_loopback and self._scheme == "https" and is_tls
 
     def _authorize(self, challenge: str) -> str:
         """Return the `Authorization` header for a challenge: Basic credentials, or a bearer token from the token server."""
@@ -228,75 +247,77 @@ class Registry:
             if not self._login.basic:
                 raise self._denied()
             return self._login.basic
-        said = dict(re.findall(r'(\w+)="([^"]*)"', bearer[1]))
-        realm = said.get("realm", "")
+        challenge_params = dict(re.findall(r'(\w+)="([^"]*)"', bearer[1]))
+        realm = challenge_params.get("realm", "")
         if not realm.startswith(f"{self._scheme}://") and not realm.startswith("https://"):
             raise self._denied()  # never downgrade to plain HTTP to send a password
-        asked = {"service": said.get("service", "")}
-        if self._place.repository:
-            asked["scope"] = said.get("scope") or f"repository:{self._place.repository}:pull"
+        params = {"service": challenge_params.get("service", "")}
+        if self._reference.repository:
+            params["scope"] = challenge_params.get("scope") or f"repository:{self._reference.repository}:pull"
         try:
-            with self._opener.open(self._question(realm, asked), timeout=self._silence_seconds) as answer:
-                told = json.loads(answer.read(TEXT_BYTES))
-            return f"Bearer {told.get('token') or told['access_token']}"
-        except urllib.error.HTTPError as refused:
-            raise self._refusal(refused) from refused
+            with self._opener.open(self._build_token_request(realm, params), timeout=self._timeout_seconds) as response:
+                reported = json.loads(response.read(MAX_MANIFEST_BYTES))
+            return f"Bearer {reported.get('token') or reported['access_token']}"
+        except urllib.error.HTTPError as http_error:
+            raise self._convert_http_error(http_error) from http_error
         except OSError as error:
             raise self._unreachable(error) from error
         except (ValueError, KeyError, AttributeError) as error:
             raise self._unreachable(error) from error
 
-    def _question(self, realm: str, asked: dict[str, str]) -> urllib.request.Request:
+    def _build_token_request(self, realm: str, params: dict[str, str]) -> urllib.request.Request:
         if self._login.token:
-            form = asked | {"grant_type": "refresh_token", "client_id": "stackd", "refresh_token": self._login.token}
+            form = params | {"grant_type": "refresh_token", "client_id": "stackd", "refresh_token": self._login.token}
             return urllib.request.Request(realm, urllib.parse.urlencode(form).encode())
-        request = urllib.request.Request(f"{realm}{'&' if '?' in realm else '?'}{urllib.parse.urlencode(asked)}")
+        request = urllib.request.Request(f"{realm}{'&' if '?' in realm else '?'}{urllib.parse.urlencode(params)}")
         if self._login.basic:
             request.add_unredirected_header("Authorization", self._login.basic)
         return request
 
     # Errors
 
-    def _refusal(self, refused: urllib.error.HTTPError) -> StackdError:
-        refused.close()
-        where = f"{self._place.registry}/{self._place.repository}"
-        if refused.code in (http.client.UNAUTHORIZED, http.client.FORBIDDEN):
+    def _convert_http_error(self, http_error: urllib.error.HTTPError) -> StackdError:
+        http_error.close()
+        where = f"{self._reference.registry}/{self._reference.repository}"
+        if http_error.code in (http.client.UNAUTHORIZED, http.client.FORBIDDEN):
             return self._denied()
-        if refused.code == http.client.NOT_FOUND:
+        if http_error.code == http.client.NOT_FOUND:
             return StackdError(
                 "image.registry.missing",
-                f"{where} has no tag or digest {self._place.version}",
+                f"{where} has no tag or digest {self._reference.version}",
                 hint="check the image name and tag",
             )
-        text = f"cannot pull {where}: {refused.code} {refused.reason}"
+        text = f"cannot pull {where}: {http_error.code} {http_error.reason}"
         return StackdError("image.registry.unreachable", text, retry=Retry.LATER)
 
     def _denied(self) -> StackdError:
-        if not self._place.repository:
-            return StackdError(_DENIED, f"{self._place.registry} rejected the login", hint="check the user name and password")
+        if not self._reference.repository:
+            return StackdError(
+                _DENIED, f"{self._reference.registry} rejected the login", hint="check the user name and password"
+            )
         who = f"for user {self._login.user}" if self._login.user else "without a login"
-        hint = f"run `stackd registry login {self._place.registry}` to store a login in the cluster"
-        text = f"pull access to {self._place.registry}/{self._place.repository} denied {who}"
-        trouble = f" ({self._login.trouble})" if self._login.trouble else ""
-        return StackdError(_DENIED, f"{text}{trouble}", hint=hint)
+        hint = f"run `stackd registry login {self._reference.registry}` to store a login in the cluster"
+        text = f"pull access to {self._reference.registry}/{self._reference.repository} denied {who}"
+        lookup_error = f" ({self._login.error})" if self._login.error else ""
+        return StackdError(_DENIED, f"{text}{lookup_error}", hint=hint)
 
     def _unreachable(self, error: Exception) -> StackdError:
         reason = error.reason if isinstance(error, urllib.error.URLError) else error
         if isinstance(reason, ssl.SSLCertVerificationError):
-            text = f"{self._place.registry} has a certificate that this node doesn't trust: {reason.verify_message}"
-            hint = f"run `stackd registry login {self._place.registry} --ca FILE` to trust the registry's CA"
+            text = f"{self._reference.registry} has a certificate that this node doesn't trust: {reason.verify_message}"
+            hint = f"run `stackd registry login {self._reference.registry} --ca FILE` to trust the registry's CA"
             return StackdError("image.registry.certificate", text, hint=hint)
-        text = f"{self._place.registry} can't be reached: {reason}"
+        text = f"{self._reference.registry} can't be reached: {reason}"
         return StackdError("image.registry.unreachable", text, retry=Retry.LATER)
 
 
-def _skip(answer: Any, size: int) -> None:
+def _skip(response: Any, size: int) -> None:
     """Discard the first `size` bytes of a response, for a registry that ignores Range requests."""
-    while size and (piece := answer.read(min(size, _CHUNK))):
-        size -= len(piece)
+    while size and (chunk := response.read(min(size, _CHUNK))):
+        size -= len(chunk)
 
 
-def _is_near(registry: str) -> bool:
+def _is_loopback(registry: str) -> bool:
     """Return True if the registry is at a loopback address."""
     host = urllib.parse.urlsplit(f"//{registry}").hostname or ""
     try:

@@ -30,27 +30,27 @@ import msgspec
 from stackd.base.errors import NotFound, Refused, Retry, StackdError
 from stackd.base.records import Record, decoder, encode
 from stackd.images.model import Image
-from stackd.images.reference import matches, stored_name
-from stackd.images.room import FULL
+from stackd.images.reference import matches, normalize_image_name
+from stackd.images.room import DISK_FULL_ERRNOS
 from stackd.util.files import sync_directory, write_atomic
 
-CLAIM = "image"
+CLAIM_FILE = "image"
 """Name of the file in a task directory that records the task's image."""
 
-ENDED = "exit"
+EXIT_FILE = "exit"
 """Name of the file that exists in a task directory once the task has exited."""
 
-_NEEDS = "needs"
+_PENDING_LAYERS_FILE = "needs"
 _FULL = "image.no_room"
-_OWN = f"{os.getpid()}-"
+_SCRATCH_PREFIX = f"{os.getpid()}-"
 _PROGRAM = str(Path(__file__).with_name("__main__.py"))
 
-Tell = Callable[[str], None]
+ProgressCallback = Callable[[str], None]
 """Callback that receives short progress messages."""
 
 
 @dataclass(frozen=True, slots=True)
-class Offer:
+class ImageSource:
     """An image that can be added to the store.
 
     `fetch` writes the layer with the given index to a file, without decompressing it. Up to `concurrency` threads may call it
@@ -59,10 +59,10 @@ class Offer:
 
     image: Image
     fetch: Callable[[int, BinaryIO], None]
-    at_once: int = 1
+    concurrency: int = 1
 
 
-class Claim(Record):
+class ImageClaim(Record):
     """Record that the named task uses an image, which protects the image's layers from removal."""
 
     image: Image
@@ -70,7 +70,7 @@ class Claim(Record):
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class StoredImage:
     """A stored image with its size and usage. `exited_tasks` have exited but still exist, so a rollback may need the image
     again.
     """
@@ -78,12 +78,12 @@ class Kept:
     image: Image
     size_bytes: int
     used_by: tuple[str, ...]
-    ended: tuple[str, ...]
+    exited_tasks: tuple[str, ...]
     used_at: float
 
 
 _decode_image = decoder(Image).decode
-_decode_claim = decoder(Claim).decode
+_decode_claim = decoder(ImageClaim).decode
 
 
 class ImageStore:
@@ -93,7 +93,7 @@ class ImageStore:
     """
 
     def __init__(self, place: Path, tasks: Path, *, has_users: bool = True) -> None:
-        self._place = place
+        self._root = place
         self._has_users = has_users
         self._layers, self._names, self._new = place / "layers", place / "names", place / "new"
         self._tasks = tasks
@@ -102,24 +102,24 @@ class ImageStore:
 
     def sweep(self) -> None:
         """Remove incomplete downloads left by an earlier daemon process. Those of this process are kept."""
-        for left in self._new.iterdir():
-            if not left.name.startswith(_OWN):
-                shutil.rmtree(left)
+        for leftover in self._new.iterdir():
+            if not leftover.name.startswith(_SCRATCH_PREFIX):
+                shutil.rmtree(leftover)
 
     # Queries
 
     def find(self, name: str) -> Image | None:
         """Return the image with the given name, digest or ID, or None."""
         try:
-            return _read(self._file(stored_name(name)))
+            return _read(self._file(normalize_image_name(name)))
         except FileNotFoundError:
             return next((image for image in self._images() if matches(name, image)), None)
 
-    def kept(self) -> tuple[Kept, ...]:
+    def list_images(self) -> tuple[StoredImage, ...]:
         """Return all stored images, sorted by name."""
-        claims = sorted((claim.image.id, claim.task, (place / ENDED).exists()) for place, claim in self._claims())
+        claims = sorted((claim.image.id, claim.task, (place / EXIT_FILE).exists()) for place, claim in self._claims())
         return tuple(
-            Kept(
+            StoredImage(
                 image,
                 sum(self._size(layer) for layer in set(image.layers)),
                 tuple(task for id, task, has_ended in claims if id == image.id and not has_ended),
@@ -129,7 +129,7 @@ class ImageStore:
             for image in sorted(self._images(), key=lambda image: image.name)
         )
 
-    def trees(self, image: Image) -> tuple[str, ...]:
+    def layer_dirs(self, image: Image) -> tuple[str, ...]:
         """Return an image's overlayfs lower directories, top layer first. A repeated layer appears only at its highest
         position.
         """
@@ -137,23 +137,23 @@ class ImageStore:
 
     # Adding
 
-    def add(self, offer: Offer, tell: Tell) -> Image:
+    def add(self, source: ImageSource, on_progress: ProgressCallback) -> Image:
         """Fetch an image's missing layers and store the image.
 
         Raises StackdError with image.layer.damaged, image.layer.refused or image.no_room (Retry.LATER), and the errors of the
         image's `fetch`.
         """
-        image = offer.image
+        image = source.image
         try:
             with self.scratch(image.name) as place:
                 with self._locked():
-                    (place / _NEEDS).write_text("\n".join(image.layers))
-                self._add_layers(offer, place, tell)
+                    (place / _PENDING_LAYERS_FILE).write_text("\n".join(image.layers))
+                self._add_layers(source, place, on_progress)
                 with self._locked():
                     write_atomic(self._file(image.name), encode(image), durable=True)
         except StackdError as error:
             if error.code == _FULL:
-                self.collect()  # free the layers fetched so far; after other errors, keep them for the next attempt
+                self.collect_garbage()  # free the layers fetched so far; after other errors, keep them for the next attempt
             raise
         return image
 
@@ -162,26 +162,26 @@ class ImageStore:
         """Provide a temporary directory for work on an image. Raises StackdError("image.no_room", retry=Retry.LATER) if the
         disk fills up within the block.
         """
-        place = Path(tempfile.mkdtemp(prefix=_OWN, dir=self._new))
+        place = Path(tempfile.mkdtemp(prefix=_SCRATCH_PREFIX, dir=self._new))
         try:
             yield place
         except OSError as error:
-            if error.errno in FULL:
-                raise _no_room(name) from error
+            if error.errno in DISK_FULL_ERRNOS:
+                raise _disk_full_error(name) from error
             raise
         finally:
             shutil.rmtree(place)
 
-    def _add_layers(self, offer: Offer, place: Path, tell: Tell) -> None:
+    def _add_layers(self, source: ImageSource, place: Path, on_progress: ProgressCallback) -> None:
         """Fetch and unpack the missing layers. On the first error, wait for running downloads and raise it."""
-        layers = offer.image.layers
+        layers = source.image.layers
         missing = [layers.index(layer) for layer in dict.fromkeys(layers) if not (self._layers / layer).exists()]
 
         def add(number: int) -> None:
-            tell(f"{offer.image.name}: layer {number + 1} of {len(layers)}")
-            self._add_layer(offer, number, place)
+            on_progress(f"{source.image.name}: layer {number + 1} of {len(layers)}")
+            self._add_layer(source, number, place)
 
-        with ThreadPoolExecutor(offer.at_once) as pool:
+        with ThreadPoolExecutor(source.concurrency) as pool:
             adding = [pool.submit(add, number) for number in missing]
             try:
                 for one in as_completed(adding):
@@ -189,19 +189,19 @@ class ImageStore:
             finally:
                 pool.shutdown(wait=False, cancel_futures=True)
 
-    def _add_layer(self, offer: Offer, number: int, place: Path) -> None:
-        layer = offer.image.layers[number]
-        fresh = place / layer
-        (fresh / "tree").mkdir(parents=True)
-        (fresh / "tree").chmod(0o755)  # the task's root directory, which any user must be able to enter
+    def _add_layer(self, source: ImageSource, number: int, place: Path) -> None:
+        layer = source.image.layers[number]
+        staging = place / layer
+        (staging / "tree").mkdir(parents=True)
+        (staging / "tree").chmod(0o755)  # the task's root directory, which any user must be able to enter
         with tempfile.TemporaryFile(dir=place) as packed:
-            offer.fetch(number, packed)
+            source.fetch(number, packed)
             packed.seek(0)
-            size = _unpack(packed, fresh / "tree", layer, offer.image.name, has_users=self._has_users)
-        write_atomic(fresh / "bytes", str(size).encode(), durable=True)
+            size = _unpack(packed, staging / "tree", layer, source.image.name, has_users=self._has_users)
+        write_atomic(staging / "bytes", str(size).encode(), durable=True)
         with self._locked():
             if not (self._layers / layer).exists():  # a concurrent pull may have added it
-                fresh.rename(self._layers / layer)
+                staging.rename(self._layers / layer)
                 sync_directory(self._layers)
 
     def claim(self, image: Image, directory: Path, task: str) -> None:
@@ -211,13 +211,13 @@ class ImageStore:
         with self._locked():
             if not all((self._layers / layer).exists() for layer in image.layers):
                 raise _unknown(image.name)
-            (directory / CLAIM).write_bytes(encode(Claim(image=image, task=task)))
+            (directory / CLAIM_FILE).write_bytes(encode(ImageClaim(image=image, task=task)))
             if (file := self._file(image.name)).exists():
                 os.utime(file)
 
-    def claimed(self, directory: Path) -> Image | None:
+    def claimed_image(self, directory: Path) -> Image | None:
         """Return the image claimed by the task in `directory`, or None."""
-        claim = _claim_in(directory / CLAIM)
+        claim = _read_claim(directory / CLAIM_FILE)
         return claim.image if claim else None
 
     # Removing
@@ -225,16 +225,16 @@ class ImageStore:
     def remove(self, name: str) -> Image:
         """Remove an image by name or ID prefix. Raises NotFound("image.unknown") or Refused("image.in_use")."""
         with self._locked():
-            kept = self.kept()
-            named = [one for one in kept if one.image.name == stored_name(name)]
-            found = named or [one for one in kept if len(name) >= 4 and one.image.id.startswith(name)]
+            stored = self.list_images()
+            named = [one for one in stored if one.image.name == normalize_image_name(name)]
+            found = named or [one for one in stored if len(name) >= 4 and one.image.id.startswith(name)]
             if not found:
                 raise _unknown(name)
             if found[0].used_by:
                 text = f"{found[0].image.name} is used by {', '.join(found[0].used_by)}"
                 raise Refused("image.in_use", text, hint="stop the tasks that use the image first")
             self._file(found[0].image.name).unlink()
-        self.collect()
+        self.collect_garbage()
         return found[0].image
 
     def prune(self, *, loaded: bool = False, unused_seconds: float = 0.0) -> tuple[tuple[Image, ...], int]:
@@ -244,39 +244,39 @@ class ImageStore:
         """
         with self._locked():
             until = time.time() - unused_seconds
-            gone = [
+            removed = [
                 one.image
-                for one in self.kept()
-                if not (one.used_by or one.ended) and one.used_at <= until and (loaded or not one.image.is_loaded)
+                for one in self.list_images()
+                if not (one.used_by or one.exited_tasks) and one.used_at <= until and (loaded or not one.image.is_loaded)
             ]
-            for image in gone:
+            for image in removed:
                 self._file(image.name).unlink()
-        return tuple(gone), self.collect()
+        return tuple(removed), self.collect_garbage()
 
-    def collect(self) -> int:
+    def collect_garbage(self) -> int:
         """Remove unreferenced layers and return the number of bytes freed."""
         freed = 0
-        with self.scratch("removing unused layers") as doomed, self._locked():
+        with self.scratch("removing unused layers") as trash, self._locked():
             needed = {layer for image in self._images() for layer in image.layers}
             needed |= {layer for _, claim in self._claims() for layer in claim.image.layers}
-            needed |= {layer for file in self._new.glob(f"*/{_NEEDS}") for layer in file.read_text().split()}
+            needed |= {layer for file in self._new.glob(f"*/{_PENDING_LAYERS_FILE}") for layer in file.read_text().split()}
             for layer in self._layers.iterdir():
                 if layer.name not in needed:
                     freed += self._size(layer.name)
-                    layer.rename(doomed / layer.name)
+                    layer.rename(trash / layer.name)
         return freed
 
     # On-disk layout
 
     def _images(self) -> Iterator[Image]:
         for file in self._names.iterdir():
-            if not file.name.endswith(_FRESH):
+            if not file.name.endswith(_TEMPORARY_SUFFIX):
                 yield _read(file)
 
-    def _claims(self) -> Iterator[tuple[Path, Claim]]:
+    def _claims(self) -> Iterator[tuple[Path, ImageClaim]]:
         """Yield the directory and image claim of each task."""
-        for file in self._tasks.glob(f"*/{CLAIM}"):
-            if (claim := _claim_in(file)) is not None:
+        for file in self._tasks.glob(f"*/{CLAIM_FILE}"):
+            if (claim := _read_claim(file)) is not None:
                 yield file.parent, claim
 
     def _size(self, layer: str) -> int:
@@ -287,7 +287,7 @@ class ImageStore:
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
-        with open(self._place / "lock", "ab") as lock:
+        with open(self._root / "lock", "ab") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             yield
 
@@ -295,24 +295,24 @@ class ImageStore:
 def _unpack(packed: BinaryIO, tree: Path, layer: str, name: str, *, has_users: bool) -> int:
     """Unpack a layer in a chrooted subprocess and return its size in bytes."""
     command = [sys.executable, "-I", "-S", "-X", "utf8", _PROGRAM, str(tree), layer, "yes" if has_users else "no"]
-    ended = subprocess.run(command, stdin=packed, capture_output=True, text=True, check=False)
-    said, _, text = ended.stdout.strip().partition(" ")
-    match said:
+    result = subprocess.run(command, stdin=packed, capture_output=True, text=True, check=False)
+    status, _, text = result.stdout.strip().partition(" ")
+    match status:
         case "done":
             return int(text)
         case "no-room":
-            raise _no_room(name)
+            raise _disk_full_error(name)
         case "damaged":
             raise StackdError(
                 "image.layer.damaged", f"a layer of {name} is damaged: {text}", hint="pull or load the image again"
             )
         case "refused":
             raise StackdError("image.layer.refused", f"a layer of {name} was rejected: {text}")
-    reason = ended.stderr.strip().rpartition("\n")[2] or f"exit code {ended.returncode}"
+    reason = result.stderr.strip().rpartition("\n")[2] or f"exit code {result.returncode}"
     raise StackdError("image.layer.refused", f"a layer of {name} can't be unpacked: {reason}")
 
 
-def _no_room(name: str) -> StackdError:
+def _disk_full_error(name: str) -> StackdError:
     hint = "run `stackd image prune` to remove unused images"
     return StackdError(_FULL, f"not enough disk space for {name}", hint=hint, retry=Retry.LATER)
 
@@ -321,16 +321,16 @@ def _unknown(name: str) -> NotFound:
     return NotFound("image.unknown", f'this node has no image "{name}"', hint="run `stackd image ls` to list images")
 
 
-_FRESH = ".new"
+_TEMPORARY_SUFFIX = ".new"
 """Suffix of the temporary files of `write_atomic`, which may be incomplete."""
 
 
-def _claim_in(file: Path) -> Claim | None:
+def _read_claim(file: Path) -> ImageClaim | None:
     """Read an image claim. Return None if it is missing or was truncated by a power failure, after which its task is gone
     anyway.
     """
     try:
-        claim: Claim = _decode_claim(file.read_bytes())
+        claim: ImageClaim = _decode_claim(file.read_bytes())
     except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
         return None
     return claim

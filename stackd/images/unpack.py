@@ -22,7 +22,7 @@ import tarfile
 import zlib
 
 from stackd.images import userns, zstd
-from stackd.images.room import FULL, Room
+from stackd.images.room import DISK_FULL_ERRNOS, DiskSpaceGuard
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ LAYER_BYTES = 64 << 30
 """Maximum uncompressed size of a layer: ten times that of the largest layers in common use."""
 
 _CHUNK, _BLOCK = 1 << 20, 1 << 16
-_REMOVED, _OPAQUE, _AUFS = ".wh.", ".wh..wh..opq", ".wh..wh."
+_WHITEOUT, _OPAQUE, _AUFS = ".wh.", ".wh..wh..opq", ".wh..wh."
 _XATTR = "SCHILY.xattr."
 _KEPT_XATTRS = ("security.capability", "user.")
 """Prefixes of the extended attributes to preserve. Others belong to the kernel or the host, and overlayfs attributes could
@@ -40,7 +40,7 @@ redirect to any path.
 """
 _NOT_KEPT_XATTRS = "user.overlay."
 
-_MOST_LINKS = 40
+_MAX_SYMLINKS = 40
 """Maximum depth of symlinks to follow, the same as the kernel's limit."""
 
 _MEMORY_BYTES = 1 << 30
@@ -50,15 +50,15 @@ _GZIP = b"\x1f\x8b"
 _PR_SET_PDEATHSIG = 1
 
 
-class Unfit(Exception):
+class UnsafeLayerError(Exception):
     """The layer contains an entry that images must not have."""
 
 
-class Spoilt(Exception):
+class DigestMismatchError(Exception):
     """The layer doesn't match its expected digest."""
 
 
-class Measured:
+class HashingReader:
     """Stream wrapper that counts and hashes the bytes read."""
 
     def __init__(self, stream: BinaryIO) -> None:
@@ -71,7 +71,7 @@ class Measured:
         self._digest.update(data)
         self.bytes += len(data)
         if self.bytes > LAYER_BYTES:
-            raise Unfit(f"uncompressed size exceeds {LAYER_BYTES >> 30} GiB")
+            raise UnsafeLayerError(f"uncompressed size exceeds {LAYER_BYTES >> 30} GiB")
         return data
 
     def finish(self) -> str:
@@ -81,7 +81,7 @@ class Measured:
         return self._digest.hexdigest()
 
 
-def unpacked(packed: BinaryIO) -> BinaryIO:
+def open_decompressed(packed: BinaryIO) -> BinaryIO:
     """Return a stream that decompresses a zstd, gzip or uncompressed layer."""
     start = packed.read(4)
     packed.seek(0)
@@ -90,53 +90,53 @@ def unpacked(packed: BinaryIO) -> BinaryIO:
     return gzip.open(packed) if start.startswith(_GZIP) else packed  # type: ignore[return-value]  # a readable binary file
 
 
-class Tree:
+class LayerExtractor:
     """Extracts a layer into the root directory of this chrooted process. `has_users` preserves file ownership."""
 
     def __init__(self, layer: tarfile.TarFile, *, has_users: bool) -> None:
         self._layer = layer
         self._has_users = has_users
-        self._room = Room("/")
+        self._space_guard = DiskSpaceGuard("/")
         self._times: list[tuple[str, float]] = []
 
-    def fill(self) -> None:
+    def extract_all(self) -> None:
         for member in self._layer:
             self._layer.members = []  # type: ignore[attr-defined]  # tarfile would keep every member in memory
-            self._put(member)
+            self._extract_member(member)
         for path, time in reversed(self._times):
             os.utime(path, (time, time))
 
-    def _put(self, member: tarfile.TarInfo) -> None:
-        above, name = os.path.split(inside(member.name))
-        folder = self._folder(above)
+    def _extract_member(self, member: tarfile.TarInfo) -> None:
+        parent, name = os.path.split(to_absolute_path(member.name))
+        folder = self._resolve_directory(parent)
         path = os.path.join(folder, name)
         if name == _OPAQUE:
-            self._hide_below(folder)
+            self._mark_opaque(folder)
         elif name.startswith(_AUFS):
             pass  # AUFS metadata
-        elif name.startswith(_REMOVED):
-            self._mark_removed(os.path.join(folder, name.removeprefix(_REMOVED)))
+        elif name.startswith(_WHITEOUT):
+            self._add_whiteout(os.path.join(folder, name.removeprefix(_WHITEOUT)))
         elif not (member.ischr() or member.isblk()):
-            self._room.take(member.size)
-            self._make(member, path)
+            self._space_guard.reserve(member.size)
+            self._create_entry(member, path)
         elif not path.startswith("/dev/"):  # tasks get their own /dev
-            raise Unfit(f"{member.name} is a device file")
+            raise UnsafeLayerError(f"{member.name} is a device file")
 
-    def _folder(self, path: str, links: int = 0) -> str:
+    def _resolve_directory(self, path: str, links: int = 0) -> str:
         """Resolve the symlinks in a directory path within the layer, create missing directories, and return the real path."""
-        if links > _MOST_LINKS:
-            raise Unfit(f"{path} has a symlink loop")
+        if links > _MAX_SYMLINKS:
+            raise UnsafeLayerError(f"{path} has a symlink loop")
         done = "/"
         for part in filter(None, path.split("/")):
             step = os.path.join(done, part)
             if os.path.islink(step):
-                step = self._folder(inside(os.path.join(done, os.readlink(step))), links + 1)
+                step = self._resolve_directory(to_absolute_path(os.path.join(done, os.readlink(step))), links + 1)
             elif not os.path.isdir(step):
                 self._make_folder(step)
             done = step
         return done
 
-    def _make(self, member: tarfile.TarInfo, path: str) -> None:
+    def _create_entry(self, member: tarfile.TarInfo, path: str) -> None:
         """Create one tar entry, replacing any earlier entry at the same path."""
         if member.isdir():
             if os.path.islink(path) or not os.path.isdir(path):
@@ -154,21 +154,21 @@ class Tree:
         elif member.isreg():
             self._write(member, path)
         elif not member.isdir():
-            raise Unfit(f"{member.name} has an unsupported file type")
+            raise UnsafeLayerError(f"{member.name} has an unsupported file type")
         if self._has_users:
             os.chown(path, member.uid, member.gid, follow_symlinks=False)
         if not member.issym():
             removable = 0 if self._has_users or not member.isdir() else stat.S_IRWXU
             os.chmod(path, member.mode & 0o7777 | removable)
-            _label(member, path)
+            _copy_xattrs(member, path)
         os.utime(path, (member.mtime, member.mtime), follow_symlinks=False)
 
     def _link(self, member: tarfile.TarInfo, path: str) -> None:
-        folder, name = os.path.split(inside(member.linkname))
+        folder, name = os.path.split(to_absolute_path(member.linkname))
         try:
-            os.link(os.path.join(self._folder(folder), name), path, follow_symlinks=False)
+            os.link(os.path.join(self._resolve_directory(folder), name), path, follow_symlinks=False)
         except FileNotFoundError:
-            raise Unfit(f"{member.name} is a hard link to {member.linkname}, which does not exist") from None
+            raise UnsafeLayerError(f"{member.name} is a hard link to {member.linkname}, which does not exist") from None
 
     def _write(self, member: tarfile.TarInfo, path: str) -> None:
         content = self._layer.extractfile(member)
@@ -183,16 +183,16 @@ class Tree:
         _clear(path)
         os.mkdir(path, 0o755)
         if was_removed:
-            self._hide_below(path)
+            self._mark_opaque(path)
 
-    def _mark_removed(self, path: str) -> None:
+    def _add_whiteout(self, path: str) -> None:
         """Apply a whiteout: hide `path` in lower layers, but keep this layer's own entry regardless of entry order."""
         if not os.path.lexists(path):
             os.mknod(path, stat.S_IFCHR, 0)
         elif os.path.isdir(path) and not os.path.islink(path):
-            self._hide_below(path)
+            self._mark_opaque(path)
 
-    def _hide_below(self, folder: str) -> None:
+    def _mark_opaque(self, folder: str) -> None:
         os.setxattr(folder, f"{'trusted' if self._has_users else 'user'}.overlay.opaque", b"y")
 
 
@@ -203,7 +203,7 @@ def _clear(path: str) -> None:
         os.unlink(path)
 
 
-def _label(member: tarfile.TarInfo, path: str) -> None:
+def _copy_xattrs(member: tarfile.TarInfo, path: str) -> None:
     for key, value in member.pax_headers.items():
         name = key.removeprefix(_XATTR)
         if name == key or not name.startswith(_KEPT_XATTRS) or name.startswith(_NOT_KEPT_XATTRS):
@@ -215,11 +215,11 @@ def _label(member: tarfile.TarInfo, path: str) -> None:
                 raise
 
 
-def inside(name: str) -> str:
+def to_absolute_path(name: str) -> str:
     """Convert a tar entry name to an absolute path. Raises UnsafeLayerError if it escapes the root."""
     path = os.path.normpath(name.lstrip("/"))
     if path == ".." or path.startswith("../") or "\0" in path:
-        raise Unfit(f"{name} points outside the image")
+        raise UnsafeLayerError(f"{name} points outside the image")
     return "/" if path == "." else f"/{path}"
 
 
@@ -232,26 +232,30 @@ def unpack(folder: str, digest: str, has_users: str = "yes") -> str:
     libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # exit with the daemon, which alone uses the result
     resource.setrlimit(resource.RLIMIT_AS, (_MEMORY_BYTES, _MEMORY_BYTES))
     os.umask(0)
-    place = os.open(folder, os.O_RDONLY)
+    directory_fd = os.open(folder, os.O_RDONLY)
     try:
         if has_users == "no":
             userns.enter()
-        layer = Measured(unpacked(sys.stdin.buffer))
+        layer = HashingReader(open_decompressed(sys.stdin.buffer))
         os.chroot(folder)
         os.chdir("/")
         # only read() is used
         with tarfile.open(fileobj=layer, mode="r|", bufsize=_BLOCK) as archive:  # type: ignore[call-overload]
-            Tree(archive, has_users=has_users == "yes").fill()
+            LayerExtractor(archive, has_users=has_users == "yes").extract_all()
         if layer.finish() != digest:
-            raise Spoilt("the content does not match the digest in the image config")
-        if libc.syncfs(place):  # the layer must be complete even after a power failure
+            raise DigestMismatchError("the content does not match the digest in the image config")
+        if libc.syncfs(directory_fd):  # the layer must be complete even after a power failure
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    except Unfit as error:
+    except UnsafeLayerError as error:
         return f"refused {error}"
     except MemoryError:
         return "refused a tar header is too large"
-    except (Spoilt, tarfile.TarError, EOFError, ValueError, zlib.error, gzip.BadGzipFile) as error:
+    except (DigestMismatchError, tarfile.TarError, EOFError, ValueError, zlib.error, gzip.BadGzipFile) as error:
         return f"damaged {error}"
     except OSError as error:
-        return f"no-room {error.strerror}" if error.errno in FULL else f"refused {error.filename or 'it'}: {error.strerror}"
+        return (
+            f"no-room {error.strerror}"
+            if error.errno in DISK_FULL_ERRNOS
+            else f"refused {error.filename or 'it'}: {error.strerror}"
+        )
     return f"done {layer.bytes}"

@@ -12,30 +12,30 @@ import os
 CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWPID = 0x20000, 0x10000000, 0x20000000
 
 
-def enter(further: int = 0) -> None:
+def enter(extra_flags: int = 0) -> None:
     """Become root in a new user namespace. `extra_flags` are additional unshare(2) flags. Raises OSError."""
     user, group = os.geteuid(), os.getegid()
-    _call("unshare", ctypes.c_int(CLONE_NEWUSER | further), about="user namespaces")
+    _call("unshare", ctypes.c_int(CLONE_NEWUSER | extra_flags), about="user namespaces")
     for name, text in (("setgroups", "deny"), ("uid_map", f"0 {user} 1"), ("gid_map", f"0 {group} 1")):
         with open(f"/proc/self/{name}", "w") as file:
             file.write(text)
 
 
-def trial(folder: str) -> str:
+def probe_rootless_support(folder: str) -> str:
     """Test whether images stored in `folder` can run without root. Return the reason if they cannot, else ""."""
     try:
-        place = f"{folder}/trial-{os.getpid()}"
-        os.mkdir(place)
+        directory = f"{folder}/trial-{os.getpid()}"
+        os.mkdir(directory)
         try:
             child = os.fork()
             if child == 0:
-                os._exit(_mounts_in(place))
+                os._exit(_try_mounts(directory))
             code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
         finally:
             for name in ("work/work", "work", "upper", "lower", "merged"):
-                if os.path.isdir(f"{place}/{name}"):
-                    os.rmdir(f"{place}/{name}")
-            os.rmdir(place)
+                if os.path.isdir(f"{directory}/{name}"):
+                    os.rmdir(f"{directory}/{name}")
+            os.rmdir(directory)
     except OSError as error:
         return f"{error.filename or folder}: {error.strerror}"
     return _REASONS[code]
@@ -49,23 +49,23 @@ _REASONS = {
 }
 
 
-def _mounts_in(place: str) -> int:
+def _try_mounts(directory: str) -> int:
     """Try a task's mounts in new namespaces. Return the number of the step that failed, or 0."""
     try:
         enter(CLONE_NEWNS | CLONE_NEWPID)
     except OSError:
         return 1
     for name in ("lower", "upper", "work", "merged"):
-        os.mkdir(f"{place}/{name}")
-    options = f"lowerdir={place}/lower,upperdir={place}/upper,workdir={place}/work,userxattr"
+        os.mkdir(f"{directory}/{name}")
+    options = f"lowerdir={directory}/lower,upperdir={directory}/upper,workdir={directory}/work,userxattr"
     try:
-        _mount("overlay", f"{place}/merged", options)
+        _mount("overlay", f"{directory}/merged", options)
     except OSError:
         return 2
     child = os.fork()  # PID 1 of the new namespace
     if child == 0:
         try:
-            _mount("proc", f"{place}/merged", "")
+            _mount("proc", f"{directory}/merged", "")
         except OSError:
             os._exit(3)
         os._exit(0)

@@ -33,9 +33,9 @@ class ZstdReader:
         self._stream = self._library.ZSTD_createDStream()
         self._input = _Buffer()
         self._data = b""
-        self._awaits_more = False
+        self._is_mid_frame = False
         """True while a frame is incomplete, so that EOF would mean truncation."""
-        self._has_more = False
+        self._has_pending_output = False
         """True if the decoder may produce more output without further input."""
 
     def read(self, size: int) -> bytes:
@@ -43,15 +43,15 @@ class ZstdReader:
         plain = ctypes.create_string_buffer(size)
         output = _Buffer(ctypes.addressof(plain), size, 0)
         while not output.done:
-            if self._input.done == self._input.size and not self._has_more:
+            if self._input.done == self._input.size and not self._has_pending_output:
                 self._data = self._packed.read(_INPUT_BYTES)
                 if not self._data:
-                    if self._awaits_more:
+                    if self._is_mid_frame:
                         raise EOFError("truncated zstd stream")
                     return b""
                 self._input = _Buffer(ctypes.cast(ctypes.c_char_p(self._data), ctypes.c_void_p).value, len(self._data), 0)
             left = self._library.ZSTD_decompressStream(self._stream, output, self._input)
             if self._library.ZSTD_isError(ctypes.c_size_t(left)):
                 raise ValueError("invalid zstd data")
-            self._awaits_more, self._has_more = left != 0, output.done == size
+            self._is_mid_frame, self._has_pending_output = left != 0, output.done == size
         return plain.raw[: output.done]

@@ -28,12 +28,12 @@ from stackd.util.http import Redirects, opener, tls_context
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 """Default ACME directory, used only by clusters that configure an email address but no directory."""
 
-CALL_SECONDS = 20.0
-MAX_ANSWER_BYTES = 1024 * 1024
+TIMEOUT_SECONDS = 20.0
+MAX_RESPONSE_BYTES = 1024 * 1024
 
-LIMITED = "rateLimited"
+RATE_LIMITED = "rateLimited"
 _BAD_NONCE = "badNonce"
-_SUGGESTS = "renewalInfo"
+_RENEWAL_INFO = "renewalInfo"
 _TRIES = 3
 
 
@@ -69,8 +69,8 @@ class Challenge:
     url: str
     status: str
     token: str
-    answer: str
-    trouble: str = ""
+    key_authorization: str
+    error: str = ""
 
 
 def new_key() -> bytes:
@@ -80,14 +80,14 @@ def new_key() -> bytes:
     return key.private_bytes(serialization.Encoding.PEM, form, serialization.NoEncryption())
 
 
-def life_of(chain: bytes) -> tuple[Instant, Instant]:
+def validity_period(chain: bytes) -> tuple[Instant, Instant]:
     """Return the start and end of the validity period of a chain's leaf certificate."""
     found = x509.load_pem_x509_certificates(chain)[0]
     begin, end = found.not_valid_before_utc, found.not_valid_after_utc
     return Instant(int(begin.timestamp()) * SECOND), Instant(int(end.timestamp()) * SECOND)
 
 
-def name_of(chain: bytes) -> str:
+def ari_certificate_id(chain: bytes) -> str:
     """Return the ARI identifier of a chain's leaf certificate (RFC 9773, 4.1), or "" if it has no authority key identifier."""
     found = x509.load_pem_x509_certificates(chain)[0]
     try:
@@ -95,7 +95,7 @@ def name_of(chain: bytes) -> str:
     except x509.ExtensionNotFound:
         signer = None
     serial = found.serial_number
-    return f"{_encoded(signer)}.{_encoded(serial.to_bytes(serial.bit_length() // 8 + 1))}" if signer else ""
+    return f"{_base64url(signer)}.{_base64url(serial.to_bytes(serial.bit_length() // 8 + 1))}" if signer else ""
 
 
 class AcmeClient:
@@ -114,33 +114,37 @@ class AcmeClient:
     def register(self, email: str) -> str:
         """Create the ACME account, or find the key's existing account, and return its URL. Accepts the terms of service."""
         contact = {"contact": [f"mailto:{email}"]} if email else {}
-        _, headers = self._post(self._place("newAccount"), {"termsOfServiceAgreed": True, **contact})
+        _, headers = self._post(self._endpoint("newAccount"), {"termsOfServiceAgreed": True, **contact})
         self._account = headers["Location"]
         return self._account
 
-    def order(self, host: str, former: bytes = b"") -> Order:
+    def order(self, host: str, previous_chain: bytes = b"") -> Order:
         """Create a certificate order for a host name. An order that replaces the `previous_chain` is exempt from many rate
         limits.
         """
-        wanted: dict[str, Any] = {"identifiers": [{"type": "dns", "value": host}]}
-        replaces = {"replaces": name} if former and self._has(_SUGGESTS) and (name := name_of(former)) else {}
+        payload: dict[str, Any] = {"identifiers": [{"type": "dns", "value": host}]}
+        replaces = (
+            {"replaces": name}
+            if previous_chain and self._supports(_RENEWAL_INFO) and (name := ari_certificate_id(previous_chain))
+            else {}
+        )
         try:
-            body, headers = self._post(self._place("newOrder"), wanted | replaces)
+            body, headers = self._post(self._endpoint("newOrder"), payload | replaces)
         except AcmeError as error:
-            if not replaces or error.kind in ("", LIMITED):
+            if not replaces or error.kind in ("", RATE_LIMITED):
                 raise
-            body, headers = self._post(self._place("newOrder"), wanted)  # old certificate unknown or already replaced
+            body, headers = self._post(self._endpoint("newOrder"), payload)  # old certificate unknown or already replaced
         return _order(headers["Location"], body)
 
-    def suggested(self, chain: bytes) -> tuple[Instant, Instant] | None:
+    def fetch_renewal_window(self, chain: bytes) -> tuple[Instant, Instant] | None:
         """Return the ACME server's suggested renewal window for a certificate, or None if it offers none (RFC 9773)."""
-        if not self._has(_SUGGESTS) or not (name := name_of(chain)):
+        if not self._supports(_RENEWAL_INFO) or not (name := ari_certificate_id(chain)):
             return None
-        window = json.loads(self._send(f"{self._place(_SUGGESTS)}/{name}")[0])["suggestedWindow"]
+        window = json.loads(self._send(f"{self._endpoint(_RENEWAL_INFO)}/{name}")[0])["suggestedWindow"]
         begin, end = (Instant(int(datetime.fromisoformat(window[word]).timestamp()) * SECOND) for word in ("start", "end"))
         return begin, max(begin, end)
 
-    def look(self, url: str) -> Order:
+    def fetch_order(self, url: str) -> Order:
         """Fetch the current state of an ACME order."""
         return _order(url, self._post(url, None)[0])
 
@@ -151,35 +155,35 @@ class AcmeClient:
             if one["type"] == kind:
                 error = one.get("error", {})
                 status = "valid" if authorization["status"] == "valid" else one["status"]
-                answer = f"{one['token']}.{_encoded(self._thumbprint())}"
-                return Challenge(one["url"], status, one["token"], answer, _problem(error) if error else "")
-        taken = ", ".join(one["type"] for one in authorization["challenges"])
-        raise AcmeError(f"the ACME server does not offer {kind} for this name, only {taken}", "unsupported")
+                answer = f"{one['token']}.{_base64url(self._thumbprint())}"
+                return Challenge(one["url"], status, one["token"], answer, _format_problem(error) if error else "")
+        offered = ", ".join(one["type"] for one in authorization["challenges"])
+        raise AcmeError(f"the ACME server does not offer {kind} for this name, only {offered}", "unsupported")
 
-    def ready(self, challenge: Challenge) -> None:
+    def request_validation(self, challenge: Challenge) -> None:
         """Tell the ACME server that a challenge is ready for validation."""
         self._post(challenge.url, {})
 
-    def finish(self, order: Order, host: str, key_pem: bytes) -> None:
+    def finalize(self, order: Order, host: str, key_pem: bytes) -> None:
         """Finalize an order by submitting a CSR for the given key."""
         request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
         request = request.add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
         signed = request.sign(_load(key_pem), hashes.SHA256()).public_bytes(serialization.Encoding.DER)
-        self._post(order.finalize, {"csr": _encoded(signed)})
+        self._post(order.finalize, {"csr": _base64url(signed)})
 
-    def fetch(self, order: Order) -> bytes:
+    def download_certificate(self, order: Order) -> bytes:
         """Download the order's certificate chain in PEM form."""
-        return self._send(order.certificate, self._signed(order.certificate, None))[0]
+        return self._send(order.certificate, self._sign(order.certificate, None))[0]
 
     # Requests
 
-    def _place(self, name: str) -> str:
-        return str(self._places()[name])
+    def _endpoint(self, name: str) -> str:
+        return str(self._fetch_directory()[name])
 
-    def _has(self, name: str) -> bool:
-        return name in self._places()
+    def _supports(self, name: str) -> bool:
+        return name in self._fetch_directory()
 
-    def _places(self) -> dict[str, Any]:
+    def _fetch_directory(self) -> dict[str, Any]:
         if not self._directory:
             self._directory = json.loads(self._send(self._directory_url)[0])
         return self._directory
@@ -190,7 +194,7 @@ class AcmeClient:
         """
         for attempt in range(1, _TRIES + 1):
             try:
-                body, headers = self._send(url, self._signed(url, payload))
+                body, headers = self._send(url, self._sign(url, payload))
             except AcmeError as error:
                 if error.kind != _BAD_NONCE or attempt == _TRIES:
                     raise
@@ -198,15 +202,15 @@ class AcmeClient:
             return json.loads(body or b"{}"), headers
         raise AssertionError("unreachable: the last attempt returns or raises")
 
-    def _signed(self, url: str, payload: dict[str, Any] | None) -> bytes:
+    def _sign(self, url: str, payload: dict[str, Any] | None) -> bytes:
         if not self._nonce:
-            self._send(self._place("newNonce"), method="HEAD")
+            self._send(self._endpoint("newNonce"), method="HEAD")
         nonce, self._nonce = self._nonce, ""
-        who = {"kid": self._account} if self._account else {"jwk": self._public()}
-        head = _encoded(json.dumps({"alg": "ES256", "nonce": nonce, "url": url, **who}).encode())
-        body = "" if payload is None else _encoded(json.dumps(payload).encode())
+        identity = {"kid": self._account} if self._account else {"jwk": self._jwk()}
+        head = _base64url(json.dumps({"alg": "ES256", "nonce": nonce, "url": url, **identity}).encode())
+        body = "" if payload is None else _base64url(json.dumps(payload).encode())
         r, s = decode_dss_signature(self._key.sign(f"{head}.{body}".encode(), ec.ECDSA(hashes.SHA256())))
-        signature = _encoded(r.to_bytes(32) + s.to_bytes(32))
+        signature = _base64url(r.to_bytes(32) + s.to_bytes(32))
         return json.dumps({"protected": head, "payload": body, "signature": signature}).encode()
 
     def _send(self, url: str, data: bytes | None = None, method: str | None = None) -> tuple[bytes, Any]:
@@ -215,23 +219,23 @@ class AcmeClient:
         headers = {"User-Agent": f"stackd/{__version__}", "Content-Type": "application/jose+json"}
         request = urllib.request.Request(url, data, headers, method=method)
         try:
-            with self._opener.open(request, timeout=CALL_SECONDS) as answer:
+            with self._opener.open(request, timeout=TIMEOUT_SECONDS) as answer:
                 self._nonce = answer.headers.get("Replay-Nonce", self._nonce)
-                return answer.read(MAX_ANSWER_BYTES), answer.headers
+                return answer.read(MAX_RESPONSE_BYTES), answer.headers
         except urllib.error.HTTPError as error:
             self._nonce = error.headers.get("Replay-Nonce", "")
-            raise _refusal(error) from error
+            raise _convert_http_error(error) from error
         except (OSError, ValueError) as error:
             reason = getattr(error, "reason", error)
             raise AcmeError(f"the ACME server can't be reached: {reason}") from error
 
-    def _public(self) -> dict[str, str]:
+    def _jwk(self) -> dict[str, str]:
         numbers = self._key.public_key().public_numbers()
-        return {"crv": "P-256", "kty": "EC", "x": _encoded(numbers.x.to_bytes(32)), "y": _encoded(numbers.y.to_bytes(32))}
+        return {"crv": "P-256", "kty": "EC", "x": _base64url(numbers.x.to_bytes(32)), "y": _base64url(numbers.y.to_bytes(32))}
 
     def _thumbprint(self) -> bytes:
         """Return the JWK thumbprint of the account key (RFC 7638)."""
-        return hashlib.sha256(json.dumps(self._public(), separators=(",", ":"), sort_keys=True).encode()).digest()
+        return hashlib.sha256(json.dumps(self._jwk(), separators=(",", ":"), sort_keys=True).encode()).digest()
 
 
 def _load(pem: bytes) -> ec.EllipticCurvePrivateKey:
@@ -245,26 +249,28 @@ def _order(url: str, body: dict[str, Any]) -> Order:
     return Order(url, body["status"], body["authorizations"][0], body["finalize"], body.get("certificate", ""))
 
 
-def _refusal(error: urllib.error.HTTPError) -> AcmeError:
+def _convert_http_error(error: urllib.error.HTTPError) -> AcmeError:
     after = error.headers.get("Retry-After", "")
     try:
-        said = json.loads(error.read(MAX_ANSWER_BYTES))
+        problem = json.loads(error.read(MAX_RESPONSE_BYTES))
     except (OSError, ValueError):
-        said = None
-    if not isinstance(said, dict):
-        said = {}
-    kind = str(said.get("type", "")).rpartition(":")[2]
+        problem = None
+    if not isinstance(problem, dict):
+        problem = {}
+    kind = str(problem.get("type", "")).rpartition(":")[2]
     return AcmeError(
-        _problem(said) if said else f"the ACME server returned HTTP {error.code}", kind, int(after) if after.isdecimal() else 0
+        _format_problem(problem) if problem else f"the ACME server returned HTTP {error.code}",
+        kind,
+        int(after) if after.isdecimal() else 0,
     )
 
 
-def _problem(said: dict[str, Any]) -> str:
+def _format_problem(problem: dict[str, Any]) -> str:
     """Format a problem document (RFC 7807) as one line."""
-    kind = str(said.get("type", "")).rpartition(":")[2]
-    what = "the ACME server's rate limit was reached" if kind == LIMITED else "the ACME server rejected the request"
-    return f'{what}: "{str(said.get("detail", "")).rstrip(".")[:300]}"{f" ({kind})" if kind else ""}'
+    kind = str(problem.get("type", "")).rpartition(":")[2]
+    what = "the ACME server's rate limit was reached" if kind == RATE_LIMITED else "the ACME server rejected the request"
+    return f'{what}: "{str(problem.get("detail", "")).rstrip(".")[:300]}"{f" ({kind})" if kind else ""}'
 
 
-def _encoded(data: bytes) -> str:
+def _base64url(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from urllib.parse import quote, urlsplit
 
 from stackd.base.errors import StackdError
-from stackd.notify.http_post import Post
+from stackd.notify.http_post import PostRequest
 
-MOST_CHARACTERS = 140
+MAX_DESCRIPTION_LENGTH = 140
 """Maximum length of a status description on GitHub. Other forges allow more."""
 
 
@@ -34,7 +34,7 @@ class Outcome(enum.StrEnum):
     SUPERSEDED = "superseded"
 
 
-_WORDS = {
+_STATE_NAMES = {
     Forge.GITHUB: ("pending", "pending", "success", "failure", "error"),
     Forge.GITLAB: ("pending", "running", "success", "failed", "canceled"),
     Forge.GITEA: ("pending", "pending", "success", "failure", "warning"),
@@ -42,7 +42,7 @@ _WORDS = {
 }
 """Each forge's state names, in the order of the `Outcome` members."""
 
-_KNOWN = {
+_KNOWN_HOSTS = {
     "github.com": Forge.GITHUB,
     "gitlab.com": Forge.GITLAB,
     "codeberg.org": Forge.GITEA,
@@ -57,46 +57,46 @@ class CommitStatus:
     description: str = ""
 
 
-def forge_of(location: str, said: str) -> Forge:
+def detect_forge(location: str, configured: str) -> Forge:
     """Return the configured forge type, or else detect it from the repository's host. Raises StackdError("news.forge")."""
-    if said:
-        return Forge(said)
-    if (known := _KNOWN.get(_address(location)[1])) is not None:
+    if configured:
+        return Forge(configured)
+    if (known := _KNOWN_HOSTS.get(_split_git_url(location)[1])) is not None:
         return known
     hint = "set the forge in the source's settings: commit_status: {forge: gitlab}"
     raise StackdError("news.forge", "cannot detect the forge type of the repository's host", hint=hint)
 
 
-def status_post(forge: Forge, location: str, token: str, source: str, status: CommitStatus) -> Post:
+def build_status_request(forge: Forge, location: str, token: str, source: str, status: CommitStatus) -> PostRequest:
     """Build the request that sets a commit's status. `location` is the repository's git URL."""
-    base, host, path = _address(location)
-    state = _WORDS[forge][list(Outcome).index(status.outcome)]
-    name, description = f"stackd/{source}", status.description[:MOST_CHARACTERS]
+    base, host, path = _split_git_url(location)
+    state = _STATE_NAMES[forge][list(Outcome).index(status.outcome)]
+    name, description = f"stackd/{source}", status.description[:MAX_DESCRIPTION_LENGTH]
     if forge is Forge.GITLAB:
         url = f"{base}/api/v4/projects/{quote(path, safe='')}/statuses/{status.commit}"
-        return Post(url, {"state": state, "name": name, "description": description}, {"PRIVATE-TOKEN": token})
+        return PostRequest(url, {"state": state, "name": name, "description": description}, {"PRIVATE-TOKEN": token})
     folder, repository = posixpath.split(path)
-    above, owner = posixpath.split(folder)
+    prefix, owner = posixpath.split(folder)
     place = f"repos/{quote(owner)}/{quote(repository)}/statuses/{status.commit}"
     body = {"state": state, "context": name, "description": description}
     if forge is not Forge.GITHUB:
-        root = f"{base}/{above}" if above else base  # the forge may be served under a subpath
-        return Post(f"{root}/api/v1/{place}", body, {"Authorization": f"token {token}"})
+        root = f"{base}/{prefix}" if prefix else base  # the forge may be served under a subpath
+        return PostRequest(f"{root}/api/v1/{place}", body, {"Authorization": f"token {token}"})
     root = "https://api.github.com" if host == "github.com" else f"{base}/api/v3"
     headers = {
         "Authorization": f"Bearer {token}",
         "Accept": "application/vnd.github+json",
         "X-GitHub-Api-Version": "2022-11-28",
     }
-    return Post(f"{root}/{place}", body, headers)
+    return PostRequest(f"{root}/{place}", body, headers)
 
 
-def is_known_already(refusal: StackdError) -> bool:
+def is_duplicate_status(error: StackdError) -> bool:
     """Return True if the forge rejected a status because the commit already has it. Only GitLab does this."""
-    return refusal.code == "news.refused" and "Cannot transition status" in refusal.message
+    return error.code == "news.refused" and "Cannot transition status" in error.message
 
 
-def _address(location: str) -> tuple[str, str, str]:
+def _split_git_url(location: str) -> tuple[str, str, str]:
     """Split a git URL into the web base URL, host name and repository path. Raises StackdError("news.forge")."""
     if "://" in location:
         parts = urlsplit(location)

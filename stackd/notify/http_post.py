@@ -20,14 +20,14 @@ from stackd.util.http import Redirects, opener, tls_context
 
 TIMEOUT_SECONDS = 10.0
 
-ANSWER_BYTES = 2000
+MAX_RESPONSE_BYTES = 2000
 """Maximum number of bytes read from a response body."""
 
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
 @dataclass(frozen=True, slots=True)
-class Post:
+class PostRequest:
     """An HTTP POST request with a JSON body."""
 
     url: str = field(repr=False)
@@ -35,19 +35,21 @@ class Post:
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
 
 
-def send(post: Post, authority: str = "") -> None:
+def send(post: PostRequest, ca_pem: str = "") -> None:
     """Send a request, also trusting the PEM certificate `ca_pem`. Raises StackdError with news.refused or news.unreachable."""
     host = urlsplit(post.url).hostname or ""
-    client = opener(tls=tls_context(authority), use_proxy=host not in _LOOPBACK, redirects=Redirects.NEVER)
+    client = opener(tls=tls_context(ca_pem), use_proxy=host not in _LOOPBACK, redirects=Redirects.NEVER)
     headers = {"Content-Type": "application/json", "User-Agent": "stackd", **post.headers}
     try:
         request = urllib.request.Request(post.url, json.dumps(post.body).encode(), headers, method="POST")
-        with client.open(request, timeout=TIMEOUT_SECONDS) as answer:
-            answer.read(ANSWER_BYTES)
-    except urllib.error.HTTPError as refused:
-        with refused:
-            retry = Retry.LATER if refused.code >= http.client.INTERNAL_SERVER_ERROR or refused.code == 429 else Retry.NEVER
-            message = f"{host} returned HTTP {refused.code}{_reason(refused)}"
+        with client.open(request, timeout=TIMEOUT_SECONDS) as response:
+            response.read(MAX_RESPONSE_BYTES)
+    except urllib.error.HTTPError as http_error:
+        with http_error:
+            retry = (
+                Retry.LATER if http_error.code >= http.client.INTERNAL_SERVER_ERROR or http_error.code == 429 else Retry.NEVER
+            )
+            message = f"{host} returned HTTP {http_error.code}{_reason(http_error)}"
         raise StackdError("news.refused", message, retry=retry) from None  # the original exception contains the URL
     except (OSError, http.client.HTTPException, ValueError) as error:
         why = getattr(error, "reason", None) or error
@@ -55,11 +57,11 @@ def send(post: Post, authority: str = "") -> None:
         raise StackdError("news.unreachable", f"{host or 'the host'} can't be reached: {text}", retry=Retry.LATER) from None
 
 
-def _reason(refused: urllib.error.HTTPError) -> str:
+def _reason(http_error: urllib.error.HTTPError) -> str:
     """Return ": " and the `message` or `error` field of a JSON error response, or "" if it has neither."""
     try:
-        said = json.loads(refused.read(ANSWER_BYTES))
+        document = json.loads(http_error.read(MAX_RESPONSE_BYTES))
     except (OSError, ValueError, http.client.HTTPException):
         return ""
-    found = (said.get("message") or said.get("error")) if isinstance(said, dict) else None
+    found = (document.get("message") or document.get("error")) if isinstance(document, dict) else None
     return f": {' '.join(str(found).split())[:200]}" if found else ""

@@ -10,25 +10,25 @@ from collections.abc import Sequence
 from typing import Any
 
 from stackd.base.errors import Retry, StackdError
-from stackd.notify.http_post import Post, send
-from stackd.notify.message import News, body, document, title
+from stackd.notify.http_post import PostRequest, send
+from stackd.notify.message import Notification, body, document, title
 
-_WEB = ("https://", "http://")
+_HTTP_SCHEMES = ("https://", "http://")
 
 
-def deliver(address: str, source: str, news: Sequence[News]) -> None:
+def deliver(address: str, source: str, notifications: Sequence[Notification]) -> None:
     """Send a notification to one target. Blocks, so call it from a thread. Raises StackdError `news.*`."""
-    service = _service(address)
+    service = _find_apprise_service(address)
     if service is None:
-        send(Post(address, document(source, news)))
+        send(PostRequest(address, document(source, notifications)))
         return
-    if not service.notify(title=title(source, news), body=body(news) or title(source, news)):
+    if not service.notify(title=title(source, notifications), body=body(notifications) or title(source, notifications)):
         raise StackdError("news.refused", f"{service.service_name} did not accept the notification", retry=Retry.LATER)
 
 
-def _service(address: str) -> Any:
+def _find_apprise_service(address: str) -> Any:
     """Return the Apprise service for a URL, or None for a plain JSON webhook. Apprise also recognizes some HTTP URLs."""
-    is_web = address.startswith(_WEB)
+    is_web = address.startswith(_HTTP_SCHEMES)
     try:
         import apprise  # optional and large
     except ImportError:

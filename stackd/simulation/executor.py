@@ -22,7 +22,7 @@ from stackd.base.time import Clock, Instant
 from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
-from stackd.images.logins import Logins
+from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkSight, NodeNetworks
 from stackd.simulation.host import Container, FakeHost, FencedSlot, behaviour_of
 
@@ -243,7 +243,7 @@ class FakeImages:
     """An `ImageBackend` that already has every image."""
 
     def __init__(self) -> None:
-        self.logins = Logins()
+        self.logins = RegistryLogins()
         self.pushed = PushedImages()
 
     async def take(self, image: PushedImage) -> None:

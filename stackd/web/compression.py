@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import replace
 
-from stackd.http.messages import Head, Response
+from stackd.http.messages import RequestHead, Response
 
 LEVEL = 7
 """Gzip level. For 1,000 tasks, the output is 5% smaller than at the default level in about the same time; level 8 takes twice
@@ -22,7 +22,7 @@ SMALL_BYTES = 512
 _GZIP = 16 + zlib.MAX_WBITS
 
 
-def packed(head: Head, response: Response) -> Response:
+def packed(head: RequestHead, response: Response) -> Response:
     """Compress a response if the request accepts gzip. A streaming body is flushed after every chunk."""
     if "gzip" not in head.headers.get("accept-encoding", ""):
         return response

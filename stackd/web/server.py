@@ -15,7 +15,7 @@ from stackd.api.control.service import WHO
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty, Unary
 from stackd.base.errors import StackdError
-from stackd.http.messages import HttpError, Request, Response, Takeover
+from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.http.routes import Route, Routes
 from stackd.http.server import serve_tcp
 from stackd.web.actions import DEEDS, About
@@ -60,7 +60,7 @@ class Site:
         self._files = page_files()
         self._routes = self.routes()
 
-    async def __call__(self, request: Request) -> Response | Takeover:
+    async def __call__(self, request: Request) -> Response | Hijack:
         response = await self._routes(request)
         return packed(request.head, response) if isinstance(response, Response) else response
 

@@ -14,7 +14,7 @@ import secrets
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
-from stackd.http.messages import Head, HttpError
+from stackd.http.messages import HttpError, RequestHead
 from stackd.web.cluster_client import Cluster
 
 CODE_SECONDS = 300.0
@@ -70,13 +70,13 @@ class SignIn:
         self._keep(self._invited, code, Guest(cluster=cluster, seconds=stay_seconds, until=self._seconds() + code_seconds))
         return f"{self._place.first}/#{code}"
 
-    def check_host(self, head: Head) -> None:
+    def check_host(self, head: RequestHead) -> None:
         """Raise HttpError if the request's Host header isn't one of the dashboard's addresses."""
         names = {origin.partition("://")[2] for origin in self._place.origins()}
         if head.headers.get("host") not in names:
             raise HttpError(403, f"invalid Host header: the dashboard is only available at {self._place.first}/")
 
-    def enter(self, head: Head, code: str) -> dict[str, str]:
+    def enter(self, head: RequestHead, code: str) -> dict[str, str]:
         """Exchange a sign-in code for a session, and return the Set-Cookie header. Raises HttpError."""
         self.check_host(head)
         self._check_origin(head)
@@ -93,7 +93,7 @@ class SignIn:
         rules = f"Path={self._path}; HttpOnly; SameSite=Strict; Max-Age={invited.seconds:.0f}"
         return {"Set-Cookie": f"{self._cookie}={key}; {rules}{'; Secure' if self._is_secure else ''}"}
 
-    def admit(self, head: Head, home: str) -> Guest:
+    def admit(self, head: RequestHead, home: str) -> Guest:
         """Return the session of a request. Raises HttpError if it has no valid session."""
         self.check_host(head)
         cookies = (one.strip().partition("=") for one in head.headers.get("cookie", "").split(";"))
@@ -103,7 +103,7 @@ class SignIn:
             raise HttpError(403, f"not signed in: {self._place.ask}")
         return self._guests[key]
 
-    def admit_change(self, head: Head, home: str) -> Guest:
+    def admit_change(self, head: RequestHead, home: str) -> Guest:
         """Return the session of a state-changing request, after also checking its Origin and CSRF token. Raises HttpError."""
         guest = self.admit(head, home)
         self._check_origin(head)
@@ -124,7 +124,7 @@ class SignIn:
     def _path(self) -> str:
         return "/" if self._is_secure else f"/{self.home}/"
 
-    def _check_origin(self, head: Head) -> None:
+    def _check_origin(self, head: RequestHead) -> None:
         if head.headers.get("origin") not in self._place.origins():
             raise HttpError(403, "cross-origin request rejected")
 

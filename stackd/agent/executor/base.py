@@ -25,7 +25,7 @@ from stackd.base.ids import BlobDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
-from stackd.images.logins import Logins
+from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkSight, NodeNetworks
 from stackd.spec.stack import CONTAINER, ContainerSpec, NetworkSpec, TaskSpec
 
@@ -217,7 +217,7 @@ class ImageBackend(Protocol):
     """An executor's image sources."""
 
     @property
-    def logins(self) -> Logins:
+    def logins(self) -> RegistryLogins:
         """Return the cluster's credentials for the registries that this node pulls from."""
         ...
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from stackd.base.errors import StackdError
 from stackd.content.carrier import ContentFetcher
 from stackd.engine.state.values import PushedImage
-from stackd.images.reference import stored_name
+from stackd.images.reference import normalize_image_name
 
 
 class PushedImages:
@@ -36,7 +36,7 @@ class PushedImages:
     def find(self, name: str) -> PushedImage | None:
         """Return the pushed image with this name, or None."""
         try:
-            return self._known.get(stored_name(name)) if self._known and self._carrier is not None else None
+            return self._known.get(normalize_image_name(name)) if self._known and self._carrier is not None else None
         except StackdError:
             return None
 

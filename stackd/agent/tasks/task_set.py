@@ -190,7 +190,7 @@ class Workforce:
             raise OutOfStep(f"received assignments message {message.sequence} after {self._sequence}")
         self._sequence = message.sequence
         if message.complete or message.logins is not None:
-            self._executor.images.logins.heed(message.logins or ())
+            self._executor.images.logins.replace_all(message.logins or ())
         if message.complete or message.images is not None:
             news = self._executor.images.pushed.heed(message.images or ())
             for image in () if message.complete else news:  # prefetch new pushes only; tasks fetch older images on demand

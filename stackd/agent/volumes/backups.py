@@ -24,8 +24,8 @@ from stackd.agent.tasks.runner import Worker
 from stackd.agent.tasks.task_set import Workforce
 from stackd.agent.volumes.paused_tasks import Holding
 from stackd.api.agent.volumes import BackUp, BackupMade, Restore
-from stackd.backup.restic import Made, Restic
-from stackd.backup.snapshots import NODE, WHOLE
+from stackd.backup.restic import Restic, SnapshotResult
+from stackd.backup.snapshots import CONSISTENT_TAG, NODE_TAG_PREFIX
 from stackd.base.errors import Retry, StackdError
 from stackd.base.texts import truncate_middle
 from stackd.base.time import SECOND, Duration
@@ -62,12 +62,14 @@ class VolumeKeeper:
     async def back_up(self, restic: Restic, order: BackUp, tell: Tell) -> BackupMade:
         """Back up a volume. Raises StackdError, also if the pre-backup command fails."""
         with self._alone(order.volume):
-            folder, node = await self._folder(order.volume), f"{NODE}{self._hostname()}"
+            folder, node = await self._folder(order.volume), f"{NODE_TAG_PREFIX}{self._hostname()}"
             reading = _telling(tell, "reading the volume")
             if order.before:
                 tell("running the pre-backup command")
                 await self._run_before(order)
-                made = await restic.back_up(folder, order.label, (node, WHOLE), order.parent, gently=True, heed=reading)
+                made = await restic.back_up(
+                    folder, order.label, (node, CONSISTENT_TAG), order.parent, gently=True, heed=reading
+                )
                 return _result(made, 0, 0.0)
             first = await restic.back_up(folder, order.label, (node,), order.parent, gently=True, heed=reading)
             if not first.changed:
@@ -76,7 +78,7 @@ class VolumeKeeper:
             async with self._held(order, tell):
                 try:
                     async with asyncio.timeout(HOLD_SECONDS):
-                        second = await restic.back_up(folder, order.label, (node, WHOLE), first.snapshot)
+                        second = await restic.back_up(folder, order.label, (node, CONSISTENT_TAG), first.snapshot)
                 except TimeoutError:
                     why = (
                         f"the final backup pass took longer than {HOLD_SECONDS:.0f} s, the limit for pausing or stopping tasks"
@@ -96,14 +98,14 @@ class VolumeKeeper:
         No local task uses the volume inside the block, or after the block is interrupted (see `TaskSet.lock_for_move`).
         """
         with self._alone(order.volume):
-            folder, node = await self._folder(order.volume), f"{NODE}{self._hostname()}"
+            folder, node = await self._folder(order.volume), f"{NODE_TAG_PREFIX}{self._hostname()}"
             reading = _telling(tell, "reading the volume")
             first = await restic.back_up(folder, order.label, (node,), order.parent, gently=True, heed=reading)
             begun = time.monotonic()
             async with self._workforce.leaving(order.volume):
                 tell("waiting for the volume's tasks to stop", stops=True)
                 await self._workforce.until_unused(order.volume)
-                second = await restic.back_up(folder, order.label, (node, WHOLE), first.snapshot)
+                second = await restic.back_up(folder, order.label, (node, CONSISTENT_TAG), first.snapshot)
                 yield _result(second, first.added_bytes, time.monotonic() - begun)
 
     async def _folder(self, volume: str) -> Path:
@@ -212,7 +214,7 @@ def _telling(tell: Tell, step: str) -> Callable[[float], None]:
     return lambda share: tell(f"{step}: {share:.0%}")
 
 
-def _result(made: Made, added_before: int, held_seconds: float) -> BackupMade:
+def _result(made: SnapshotResult, added_before: int, held_seconds: float) -> BackupMade:
     return BackupMade(
         snapshot=made.snapshot,
         size_bytes=made.size_bytes,

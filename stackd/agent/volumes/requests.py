@@ -17,7 +17,7 @@ from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.agent.volumes import BackUp, ListSnapshots, OpenRepository, Restore, Tidy, VolumeReport, VolumeRequest
 from stackd.api.rpc.stream import Stream
 from stackd.backup.restic import Restic
-from stackd.backup.snapshots import to_forget
+from stackd.backup.snapshots import select_expired_snapshots
 from stackd.base.errors import StackdError
 from stackd.base.time import Instant
 
@@ -107,7 +107,7 @@ async def _tidy(restic: Restic, work: Tidy) -> None:
         zone = ZoneInfo(work.time_zone)
     except (ValueError, OSError, KeyError):
         zone = ZoneInfo("UTC")  # this host doesn't know the time zone
-    ids = to_forget(await restic.snapshots(work.label), work.keep, Instant(time.time_ns()), zone)
+    ids = select_expired_snapshots(await restic.snapshots(work.label), work.keep, Instant(time.time_ns()), zone)
     if ids:
         await restic.forget(*ids)
     if work.prune:

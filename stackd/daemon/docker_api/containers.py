@@ -16,7 +16,7 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import Calls
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.daemon.docker_api.logs import RAW
-from stackd.http.messages import Request, Response, Takeover
+from stackd.http.messages import Hijack, Request, Response
 from stackd.http.stream import Stream
 
 _GOOD = 200
@@ -64,7 +64,7 @@ async def converse(calls: Calls, caller: Caller, request: ExecRequest) -> Conver
     return Conversation(calls, caller, (await anext(pieces)).session, pieces)
 
 
-async def answered(calls: Calls, caller: Caller, task: str, question: TaskRequest, request: Request) -> Response | Takeover:
+async def answered(calls: Calls, caller: Caller, task: str, question: TaskRequest, request: Request) -> Response | Hijack:
     """Forward a client's request to a task and return the task's response. Raises StackdError."""
     talk = await converse(calls, caller, ExecRequest(name=task, command=(), request=question.text))
     if question.step == "attach":
@@ -84,7 +84,7 @@ async def answered(calls: Calls, caller: Caller, task: str, question: TaskReques
             feeding.cancel()
 
 
-async def _attached(talk: Conversation, request: Request) -> Response | Takeover:
+async def _attached(talk: Conversation, request: Request) -> Response | Hijack:
     try:
         head = await talk.head()
     except BaseException:
@@ -105,7 +105,7 @@ async def _attached(talk: Conversation, request: Request) -> Response | Takeover
         finally:
             feeding.cancel()
 
-    return Takeover(carry)
+    return Hijack(carry)
 
 
 def opening(request: Request, kind: str = RAW) -> bytes:

@@ -21,7 +21,7 @@ from stackd.base.errors import StackdError
 from stackd.daemon.docker_api.containers import Conversation, converse, opening
 from stackd.daemon.docker_api.logs import framed
 from stackd.docker_api.containers import TASK_LABEL
-from stackd.http.messages import HttpError, Request, Response, Takeover
+from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.http.stream import Stream
 
 KEPT = 256
@@ -129,7 +129,7 @@ class Execs:
             with suppress(StackdError):  # the command has just exited
                 await calls.call(EXEC_INPUT, ExecInputRequest(session=one.session, rows=rows, columns=columns), caller)
 
-    async def start(self, calls: Calls, caller: Caller, number: str, request: Request) -> Response | Takeover:
+    async def start(self, calls: Calls, caller: Caller, number: str, request: Request) -> Response | Hijack:
         """Start an exec instance. Raises StackdError if the command can't run, and HttpError for a bad request."""
         one, begun = self._known[number], _read(await request.body(_BODY_BYTES), Begun)
         if one.session:
@@ -160,7 +160,7 @@ class Execs:
                 one.is_running = False
                 feeding.cancel()
 
-        return Takeover(carry)
+        return Hijack(carry)
 
     async def _detach(self, one: _Exec, talk: Conversation) -> Response:
         """Wait until a detached command has started, then watch for its exit code in the background. The command keeps running

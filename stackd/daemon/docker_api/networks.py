@@ -26,10 +26,10 @@ from stackd.daemon.engine_proxy import EngineWay
 from stackd.docker_api.objects import SWARM
 from stackd.docker_api.request import Asked, Filters
 from stackd.docker_api.spec_from_json import told_in
-from stackd.http.messages import HttpError, Request, Response, Takeover
+from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.spec import shorthand
 
-Answered = Response | Takeover
+Answered = Response | Hijack
 
 _OWN_DATA = "stackd.data"
 """Label on the Docker networks that stackd itself has created."""
@@ -59,7 +59,7 @@ class NetworkDoor:
         own: Calls | None,
         engine: Callable[[], EngineWay | None],
         ask: Ask,
-        pass_on: Callable[[Request, bytes | None], Awaitable[Takeover]],
+        pass_on: Callable[[Request, bytes | None], Awaitable[Hijack]],
     ) -> None:
         self._own = own
         self._engine = engine
@@ -141,7 +141,7 @@ class NetworkDoor:
             await self._own.call(DETACH, call, caller)
         return Response(200)
 
-    async def new_container(self, request: Request) -> Takeover:
+    async def new_container(self, request: Request) -> Hijack:
         """Forward a container create request to the Docker Engine. Raises HttpError if it names a cluster network, which Docker
         doesn't know and would only reject when the container starts.
         """

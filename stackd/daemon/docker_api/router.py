@@ -42,10 +42,10 @@ from stackd.docker_api.errors import http_error
 from stackd.docker_api.events import FILTERS
 from stackd.docker_api.request import Asked, Filters
 from stackd.docker_api.swarm import without_effect
-from stackd.http.messages import HttpError, Request, Response, Takeover
+from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.http.server import Limits
 
-Answered = Response | Takeover
+Answered = Response | Hijack
 
 NEWEST = "1.47"
 """API version reported on a node without a Docker Engine. Other nodes report their Docker Engine's version."""
@@ -106,7 +106,7 @@ class DockerApi:
             answered = refusal(http_error(error))
         except HttpError as error:
             answered = refusal(error)
-        if isinstance(answered, Takeover):
+        if isinstance(answered, Hijack):
             return answered
         return await self._headed(answered)
 
@@ -167,7 +167,7 @@ class DockerApi:
             self._way = EngineWay(address)
         return self._way
 
-    async def _pass(self, request: Request, body: bytes | None = None) -> Takeover:
+    async def _pass(self, request: Request, body: bytes | None = None) -> Hijack:
         """Proxy a request to the Docker Engine. Raises Refused for non-admins, because Docker access equals root on this
         host.
         """

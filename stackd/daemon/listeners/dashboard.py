@@ -39,7 +39,7 @@ HOME = "page"
 CODE_SECONDS = 3600.0
 """Lifetime of an unused invitation, which allows time to deliver it."""
 
-_LIMITS = Limits(connections=512, head_bytes=16 * 1024, silent_seconds=60.0)
+_LIMITS = Limits(connections=512, head_bytes=16 * 1024, idle_seconds=60.0)
 _ASK = "ask an admin to create a link with `stackd ui invite NAME`"
 _EVERYWHERE = ("", "0.0.0.0", "::")  # wildcard addresses
 

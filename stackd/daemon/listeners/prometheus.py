@@ -142,6 +142,6 @@ async def serve_metrics(host: str, port: int, read: Callable[[], Awaitable[bytes
         async with scrapes:  # one at a time: a second scraper waits instead of doubling the work
             return Response(body=await read(), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
-    routes = Routes(Route("GET", "/metrics", answer), elsewhere="the only path is /metrics")
+    routes = Routes(Route("GET", "/metrics", answer), not_found_message="the only path is /metrics")
     async with serve_tcp(host, port, routes, limits=_LIMITS) as bound:
         yield bound

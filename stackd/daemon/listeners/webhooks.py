@@ -37,7 +37,7 @@ MOST_BYTES = 25 * 1024 * 1024
 RENEWAL_SECONDS = 60.0
 """Interval between checks for a renewed certificate file."""
 
-_LIMITS = Limits(connections=256, head_bytes=16 * 1024, silent_seconds=30.0, stalled_seconds=10.0)
+_LIMITS = Limits(connections=256, head_bytes=16 * 1024, idle_seconds=30.0, stalled_seconds=10.0)
 _REFUSAL = HttpError(403, "unknown webhook or invalid signature")
 
 
@@ -125,7 +125,7 @@ async def serve_hooks(
     if tls is None and not _is_loopback(host):
         hint = "pass one with --hooks-cert, or listen on 127.0.0.1 behind a TLS proxy"
         raise Refused("api.hooks.certificate", f"the webhook listener on {host} requires a TLS certificate", hint=hint)
-    routes = Routes(Route("POST", "/hooks/{name}", hooks.answer), elsewhere="the only path is /hooks/NAME")
+    routes = Routes(Route("POST", "/hooks/{name}", hooks.answer), not_found_message="the only path is /hooks/NAME")
     async with serve_tcp(host, port, routes, tls=tls, limits=_LIMITS) as bound:
         renewing = asyncio.create_task(_renew(tls, certificate, key), name="hooks' certificate")
         try:

@@ -39,7 +39,7 @@ from stackd.daemon.state.data_dir import Home, NodeMode
 if TYPE_CHECKING:
     from stackd.images.logins import RegistryLogin
     from stackd.images.model import Image
-    from stackd.images.store import ImageStore, Kept, Tell
+    from stackd.images.store import ImageStore, ProgressCallback, StoredImage
 
 
 class NodeImages:
@@ -52,18 +52,18 @@ class NodeImages:
 
     @answers(LIST_IMAGES)
     async def list(self, request: Empty, caller: Caller) -> Images:
-        return Images(items=tuple(map(_view, await asyncio.to_thread(self._store().kept))))
+        return Images(items=tuple(map(_view, await asyncio.to_thread(self._store().list_images))))
 
     @answers(LOAD_IMAGE)
     async def load(self, request: LoadImageRequest, caller: Caller) -> AsyncIterator[ImageProgress]:
         from stackd.images import archive
-        from stackd.images.model import platform_of
+        from stackd.images.model import parse_platform
 
         store = self._store()
 
-        def work(tell: Tell) -> tuple[Image, ...]:
+        def work(tell: ProgressCallback) -> tuple[Image, ...]:
             with _opened(request.file) as file:
-                return archive.load(store, file, platform_of("", os.uname().machine), request.name, tell)
+                return archive.load(store, file, parse_platform("", os.uname().machine), request.name, tell)
 
         async for progress in _carried_out(store, work):
             yield progress
@@ -71,12 +71,12 @@ class NodeImages:
     @answers(PULL_IMAGE)
     async def pull(self, request: PullImageRequest, caller: Caller) -> AsyncIterator[ImageProgress]:
         from stackd.images import registry
-        from stackd.images.model import platform_of
+        from stackd.images.model import parse_platform
 
-        store, platform = self._store(), platform_of("", os.uname().machine)
+        store, platform = self._store(), parse_platform("", os.uname().machine)
         login = self._login_for(request.image)
 
-        def work(tell: Tell) -> tuple[Image, ...]:
+        def work(tell: ProgressCallback) -> tuple[Image, ...]:
             try:
                 return (registry.pull(store, request.image, platform, tell, login=login),)
             except StackdError as error:
@@ -97,7 +97,7 @@ class NodeImages:
 
         store = self._store()
 
-        def work(tell: Tell) -> tuple[Image, ...]:
+        def work(tell: ProgressCallback) -> tuple[Image, ...]:
             image = store.find(request.image)
             if image is None:
                 hint = "run `stackd image ls` to list the images"
@@ -144,7 +144,7 @@ def _opened(path: str, mode: Literal["rb", "wb"] = "rb") -> BinaryIO:
         raise StackdError("image.archive.bad", f"the daemon cannot open the archive: {error.strerror}") from error
 
 
-async def _carried_out(store: ImageStore, work: Callable[[Tell], Iterable[Image]]) -> AsyncIterator[ImageProgress]:
+async def _carried_out(store: ImageStore, work: Callable[[ProgressCallback], Iterable[Image]]) -> AsyncIterator[ImageProgress]:
     """Run a slow image operation in a thread, and yield its progress followed by the resulting images. The operation continues
     if the client disconnects.
     """
@@ -164,12 +164,12 @@ async def _carried_out(store: ImageStore, work: Callable[[Tell], Iterable[Image]
     while (text := await said.get()) is not None:
         yield ImageProgress(message=text)
     names = await working
-    for kept in await asyncio.to_thread(store.kept):
+    for kept in await asyncio.to_thread(store.list_images):
         if kept.image.name in names:
             yield ImageProgress(image=_view(kept))
 
 
-def _view(kept: Kept) -> ImageView:
+def _view(kept: StoredImage) -> ImageView:
     return ImageView(
         name=kept.image.name,
         id=kept.image.id,
@@ -178,6 +178,6 @@ def _view(kept: Kept) -> ImageView:
         size_bytes=kept.size_bytes,
         loaded=kept.image.is_loaded,
         used_by=kept.used_by,
-        ended=kept.ended,
+        ended=kept.exited_tasks,
         used_at=rfc3339(Instant(round(kept.used_at * SECOND))),
     )

@@ -96,10 +96,10 @@ async def _in_thread(image: str, login: RegistryLogin | None) -> str:
     """Query the registry for the image's digest, in a thread that doesn't delay the daemon's exit. Raises StackdError."""
 
     def query() -> str:
-        from stackd.images.registry import digest_of  # imported lazily: most daemons never need it
+        from stackd.images.registry import resolve_digest  # imported lazily: most daemons never need it
 
         try:
-            return digest_of(image, login, SILENCE_SECONDS)
+            return resolve_digest(image, login, SILENCE_SECONDS)
         except StackdError:
             raise
         except Exception as error:  # an unexpected error in the HTTP libraries must not block a deploy

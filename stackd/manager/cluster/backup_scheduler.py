@@ -9,8 +9,8 @@ import logging
 import tempfile
 from pathlib import Path
 
-from stackd.backup.restic import Made, Restic
-from stackd.backup.snapshots import WHOLE, to_forget
+from stackd.backup.restic import Restic, SnapshotResult
+from stackd.backup.snapshots import CONSISTENT_TAG, select_expired_snapshots
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import Clock
@@ -57,7 +57,7 @@ class ClusterBackups:
             log.warning("failed to back up the cluster state: error=%s", text)
             await self._note(cluster.backup, None, text)
 
-    async def _back_up(self, settings: BackupSettings) -> Made:
+    async def _back_up(self, settings: BackupSettings) -> SnapshotResult:
         repository = self._targets.opened(self._targets.target(settings.to))
         with tempfile.TemporaryDirectory(prefix="stackd-backup-") as place, Restic(repository, None) as restic:
             folder = Path(place) / FOLDER
@@ -65,15 +65,15 @@ class ClusterBackups:
             with (folder / FILE).open("wb") as file:
                 async for part in self._states.read():
                     file.write(part)
-            made = await restic.back_up(folder, LABEL, (WHOLE,))
-            if ids := to_forget(await restic.snapshots(LABEL), settings.keep, self._clock.now()):
+            made = await restic.back_up(folder, LABEL, (CONSISTENT_TAG,))
+            if ids := select_expired_snapshots(await restic.snapshots(LABEL), settings.keep, self._clock.now()):
                 try:
                     await restic.forget(*ids)
                 except StackdError as error:  # retried after the next backup
                     log.info("failed to remove old cluster backups: error=%s", error.message)
             return made
 
-    async def _note(self, settings: BackupSettings, made: Made | None, error: str = "") -> None:
+    async def _note(self, settings: BackupSettings, made: SnapshotResult | None, error: str = "") -> None:
         backup = VolumeBackup(target=settings.to, error=error)
         if made is not None:
             backup = VolumeBackup(

@@ -17,7 +17,7 @@ from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.view import View
-from stackd.images.reference import stored_name
+from stackd.images.reference import normalize_image_name
 from stackd.manager.core.controller import Controller
 from stackd.manager.deploy.staging import Prepared
 from stackd.spec.digest import spec_digest
@@ -146,7 +146,7 @@ def _has_tag(view: View, spec: TaskSpec) -> bool:
     runs_images = spec.executor == CONTAINER or any(
         DOCKER in status.description.executors for status in view.node_statuses.values()
     )
-    return runs_images and all(pushed.name != stored_name(image) for pushed in cluster.images)
+    return runs_images and all(pushed.name != normalize_image_name(image) for pushed in cluster.images)
 
 
 def _is_same(present: TaskSpec, wanted: TaskSpec) -> bool:

@@ -15,7 +15,7 @@ from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import SetImages
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
-from stackd.images.reference import stored_name
+from stackd.images.reference import normalize_image_name
 from stackd.manager.core.reply import accepted
 
 if TYPE_CHECKING:
@@ -58,16 +58,16 @@ class PushDesk:
 
     @answers(api.UNPUSH_IMAGE)
     async def unpush(self, request: api.UnpushImageRequest, caller: Caller) -> Empty:
-        removed = (stored_name(request.name),)
+        removed = (normalize_image_name(request.name),)
         accepted(await self._writer.submit(SetImages(removed=removed, principal=caller.principal)))
         return Empty()
 
 
 def _names_in(path: Path, name: str) -> dict[str, tuple[str, ...]]:
     """Return the names of the images in an archive, each with its image IDs."""
-    from stackd.images.archive import opened  # lazy: most managers never need it
+    from stackd.images.archive import open_archive  # lazy: most managers never need it
 
-    with open(path, "rb") as file, opened(file, path.parent) as archive:
+    with open(path, "rb") as file, open_archive(file, path.parent) as archive:
         found = dict(archive.names(name))
     if not found or not all(found.values()):
         raise StackdError(

@@ -19,7 +19,7 @@ from stackd.base.records import decoder, encode
 from stackd.engine.admit.inputs import SetLogin
 from stackd.engine.state.values import SealedLogin
 from stackd.engine.state.view import View
-from stackd.images.logins import RegistryLogin, check_login, registry_named, registry_of
+from stackd.images.logins import RegistryLogin, check_login, normalize_registry, registry_of
 from stackd.manager.core.interfaces import SecretKeeper
 
 _read_login = decoder(RegistryLogin)
@@ -64,12 +64,12 @@ class RegistryDesk:
         Raises StackdError with registry.* for an invalid login. With `check`, raises image.registry.* if the registry rejects
         the login or is unreachable from this manager.
         """
-        login = msgspec.structs.replace(request.login, registry=registry_named(request.login.registry))
+        login = msgspec.structs.replace(request.login, registry=normalize_registry(request.login.registry))
         check_login(login)
         if request.check:
-            from stackd.images.registry import try_login  # lazy: most managers never need it
+            from stackd.images.registry import verify_login  # lazy: most managers never need it
 
-            await asyncio.to_thread(try_login, login)
+            await asyncio.to_thread(verify_login, login)
         sealed = SealedLogin(
             registry=login.registry,
             sealed=self._keeper.seal_blob(encode(login), _seal_of(login.registry)),
@@ -82,7 +82,7 @@ class RegistryDesk:
 
     @answers(api.LOG_OUT)
     async def log_out(self, request: api.LogoutRequest, caller: Caller) -> Empty:
-        await self._command(SetLogin(registry=registry_named(request.registry), login=None, principal=caller.principal))
+        await self._command(SetLogin(registry=normalize_registry(request.registry), login=None, principal=caller.principal))
         return Empty()
 
 

@@ -28,7 +28,7 @@ from stackd.engine.state.view import View
 from stackd.ingress import dns_check as zone
 from stackd.ingress import dns_hook as hook
 from stackd.ingress import reachability as reach
-from stackd.ingress.acme import LETS_ENCRYPT, LIMITED, AcmeClient, AcmeError, Order, life_of, new_key
+from stackd.ingress.acme import LETS_ENCRYPT, RATE_LIMITED, AcmeClient, AcmeError, Order, new_key, validity_period
 from stackd.ingress.acme_challenges import BY_DNS, challenge_for, record_of, text_of
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import FileKeeper, Submit
@@ -128,7 +128,7 @@ class Claims:
         client = self._client(acme)
         for row in rows:
             try:
-                window: tuple[Instant, Instant] | None = await self._off_loop(client.suggested, row.chain)
+                window: tuple[Instant, Instant] | None = await self._off_loop(client.fetch_renewal_window, row.chain)
             except AcmeError as error:
                 if error.kind:
                     continue  # issued by another CA
@@ -230,21 +230,21 @@ class Claims:
 
     async def _finish(self, client: AcmeClient, order: CertificateOrder, kind: str) -> Certificate:
         """Validate and finalize a placed order, and download its certificate. Raises AcmeError."""
-        placed: Order = await self._off_loop(client.look, order.url)
+        placed: Order = await self._off_loop(client.fetch_order, order.url)
         if placed.status == "pending":
             challenge = await self._off_loop(client.challenge, placed, kind)
             if challenge.status == "pending":
-                await self._off_loop(client.ready, challenge)
+                await self._off_loop(client.request_validation, challenge)
             placed = await self._until(client, placed, ("pending",))
         if placed.status == "ready":
             key = self._keeper.open_blob(order.sealed_key, seal_of(order.host))
-            await self._off_loop(client.finish, placed, order.host, key)
+            await self._off_loop(client.finalize, placed, order.host, key)
             placed = await self._until(client, placed, ("ready", "processing"))
         if placed.status != "valid":
             challenge = await self._off_loop(client.challenge, placed, kind)
             raise AcmeError(challenge.trouble or f"the ACME order is {placed.status}", placed.status)
-        chain: bytes = await self._off_loop(client.fetch, placed)
-        begin, end = life_of(chain)
+        chain: bytes = await self._off_loop(client.download_certificate, placed)
+        begin, end = validity_period(chain)
         return Certificate(
             host=order.host,
             chain=chain,
@@ -257,7 +257,7 @@ class Claims:
     async def _until(self, client: AcmeClient, placed: Order, passing: tuple[str, ...]) -> Order:
         """Poll an order until its status is not in `passing`. Raises TimeoutError; the order is then resumed later."""
         async with asyncio.timeout(DECIDED_SECONDS):
-            while (found := await self._off_loop(client.look, placed.url)).status in passing:
+            while (found := await self._off_loop(client.fetch_order, placed.url)).status in passing:
                 await asyncio.sleep(_PAUSE_SECONDS)
         return found  # type: ignore[no-any-return]  # `_off_loop` returns Any
 
@@ -282,7 +282,7 @@ class Claims:
         if isinstance(error, AcmeError) and error.kind:
             pause = max(PAUSES_NS[min(order.attempts, len(PAUSES_NS) - 1)], error.after_seconds * SECOND)
             order = msgspec.structs.replace(order, attempts=order.attempts + 1, url="", sealed_key=b"")
-            if acme.directory == LETS_ENCRYPT and error.kind != LIMITED:
+            if acme.directory == LETS_ENCRYPT and error.kind != RATE_LIMITED:
                 trouble += f", {FAILURES_AN_HOUR - _lately(order.attempts)} of {FAILURES_AN_HOUR} tries left this hour"
         else:
             pause = HOOK_PAUSE_NS if isinstance(error, hook.HookFailed) else LOOK_UP_NS

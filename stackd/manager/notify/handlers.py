@@ -12,7 +12,7 @@ from stackd.base.errors import NotFound, StackdError
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.state.view import View
 from stackd.manager.notify.sender import Keys, contained, secret_named
-from stackd.notify.message import News
+from stackd.notify.message import Notification
 from stackd.notify.targets import deliver
 
 
@@ -44,14 +44,14 @@ class NewsDesk:
         if not names:
             hint = "add `notify: [NAME]` to the source's .stackd.yaml, where NAME is a secret that contains the address"
             raise NotFound("news.nobody", f"source {request.name} has no notification targets", hint=hint)
-        news = News(event="test", subject=request.name, what="this is a test", why=f"requested by {caller.principal}")
+        news = Notification(event="test", subject=request.name, what="this is a test", why=f"requested by {caller.principal}")
         items = tuple(await asyncio.gather(*(self._try(name, request.name, news) for name in names)))
         status = self._view().source_statuses.get(request.name)
         if status is not None and status.untold and not any(one.error for one in items):
             await self._carry_out(ReportNotifications(name=request.name, told=status.told))
         return api.TryNewsView(items=items)
 
-    async def _try(self, name: str, source: str, news: News) -> api.ToldView:
+    async def _try(self, name: str, source: str, news: Notification) -> api.ToldView:
         try:
             await contained(self._off_loop(deliver, secret_named(self._view(), self._keys, name), source, (news,)))
         except StackdError as error:

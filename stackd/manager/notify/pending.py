@@ -22,7 +22,7 @@ from stackd.engine.state.view import View
 from stackd.manager.views.problems import ACT, service_problem, source_problems
 from stackd.manager.views.stacks import source_view
 from stackd.notify.commit_status import CommitStatus, Outcome
-from stackd.notify.message import News
+from stackd.notify.message import Notification
 
 REPEAT_NS = HOUR
 """Minimum interval between notifications about the same failure."""
@@ -48,7 +48,7 @@ class Topic(NamedTuple):
 
     key: str
     subject: str
-    news: News
+    news: Notification
 
 
 class Situation(NamedTuple):
@@ -92,7 +92,7 @@ def _evidence(view: View, source: Source) -> tuple[str, ...]:
 
 
 def _topic(kind: str, subject: str, event: str, problem: ProblemView) -> Topic:
-    news = News(
+    news = Notification(
         event=event,
         subject=problem.subject,
         what=problem.what,
@@ -109,14 +109,14 @@ def _topic(kind: str, subject: str, event: str, problem: ProblemView) -> Topic:
 class Due(NamedTuple):
     """Notifications to send, each with the record to store afterwards, and existing records to keep."""
 
-    news: tuple[tuple[News, SentNotification], ...]
+    news: tuple[tuple[Notification, SentNotification], ...]
     kept: tuple[SentNotification, ...]
 
 
 def due(present: Situation, told: Iterable[SentNotification], now: Instant) -> Due:
     """Return the notifications that are due: each failure once, a recurrence at most hourly, and each recovery."""
     before = {one.key: one for one in told}
-    news: list[tuple[News, SentNotification]] = []
+    news: list[tuple[Notification, SentNotification]] = []
     kept: list[SentNotification] = []
     for topic in present.topics:
         known = before.pop(topic.key, None)
@@ -134,7 +134,7 @@ def due(present: Situation, told: Iterable[SentNotification], now: Instant) -> D
         elif one.subject in troubled or one.key.startswith(_ENDLESS):
             kept.append(over)
         elif all(other.subject != one.subject for _, other in news):
-            news.append((News(event="recovered", subject=one.subject, what=f"{one.subject} has recovered"), over))
+            news.append((Notification(event="recovered", subject=one.subject, what=f"{one.subject} has recovered"), over))
         else:
             kept.append(over)
     return Due(tuple(news), tuple(kept))

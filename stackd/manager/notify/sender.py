@@ -22,9 +22,9 @@ from stackd.engine.state.view import View
 from stackd.manager.core.writer import Writer
 from stackd.manager.notify.pending import Due, due, situation, statuses_due, with_statuses, without_statuses
 from stackd.manager.sources.handlers import opened_credentials
-from stackd.notify.commit_status import CommitStatus, forge_of, is_known_already, status_post
-from stackd.notify.http_post import Post, send
-from stackd.notify.message import News
+from stackd.notify.commit_status import CommitStatus, build_status_request, detect_forge, is_duplicate_status
+from stackd.notify.http_post import PostRequest, send
+from stackd.notify.message import Notification
 from stackd.notify.targets import deliver
 
 log = logging.getLogger(__name__)
@@ -88,8 +88,8 @@ class Telling:
         keys: Keys,
         clock: Clock,
         *,
-        deliver: Callable[[str, str, tuple[News, ...]], None] = deliver,
-        send: Callable[[Post, str], None] = send,
+        deliver: Callable[[str, str, tuple[Notification, ...]], None] = deliver,
+        send: Callable[[PostRequest, str], None] = send,
         off_loop: Callable[..., Awaitable[None]] = asyncio.to_thread,
     ) -> None:
         self._writer = writer
@@ -140,7 +140,7 @@ class Telling:
     ) -> dict[str, StackdError]:
         """Send each target its notifications in one message. Return the delivery errors by record key."""
         recipients = {one.stack: one.secrets for one in status.outlets.recipients}
-        wanted: defaultdict[str, list[tuple[News, str]]] = defaultdict(list)
+        wanted: defaultdict[str, list[tuple[Notification, str]]] = defaultdict(list)
         for news, record in found.news:
             for target in recipients.get(self._stack_of(news), recipients.get("", ())):
                 if attempts.lacks(target, _key(record)):
@@ -157,11 +157,11 @@ class Telling:
                     troubles[key] = error
         return troubles
 
-    def _stack_of(self, news: News) -> str:
+    def _stack_of(self, news: Notification) -> str:
         service = None if news.stack else self._view.service_named(news.subject)
         return service.stack if service is not None else news.stack
 
-    async def _tell_one(self, target: str, source: str, news: tuple[News, ...]) -> StackdError | None:
+    async def _tell_one(self, target: str, source: str, news: tuple[Notification, ...]) -> StackdError | None:
         try:
             await contained(self._off_loop(self._deliver, secret_named(self._view, self._keys, target), source, news))
         except StackdError as error:
@@ -176,12 +176,12 @@ class Telling:
             raise StackdError(
                 "news.token", f"cannot post commit statuses for {source.name}: no forge token is configured", hint=hint
             )
-        forge = forge_of(source.location, outlets.forge or "")
-        post = status_post(forge, source.location, token, source.name, status)
+        forge = detect_forge(source.location, outlets.forge or "")
+        post = build_status_request(forge, source.location, token, source.name, status)
         try:
             await contained(self._off_loop(self._send, post, credentials.authority))
         except StackdError as error:
-            if not is_known_already(error):
+            if not is_duplicate_status(error):
                 raise
 
 

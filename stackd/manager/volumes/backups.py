@@ -12,7 +12,7 @@ from typing import Protocol
 
 from stackd.api.agent.volumes import MAKES_BACKUPS, BackUp, BackupMade, ListSnapshots, Restore, VolumeReport
 from stackd.backup.repository import Repository
-from stackd.backup.snapshots import Snapshot, whole_ones
+from stackd.backup.snapshots import Snapshot, restorable_snapshots
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import decoder
@@ -149,7 +149,9 @@ class VolumeBackups:
 
     async def snapshots(self, target: BackupTarget, label: str, node_id: NodeId) -> list[Snapshot]:
         """Return the restorable snapshots that a node finds in a target, newest first."""
-        return whole_ones((await self.works(node_id).result(self.opened(target), ListSnapshots(label=label))).snapshots)
+        return restorable_snapshots(
+            (await self.works(node_id).result(self.opened(target), ListSnapshots(label=label))).snapshots
+        )
 
     async def restore(
         self, name: str, snapshot: Snapshot, target: BackupTarget, node_id: NodeId, principal: Principal, beside: str = ""

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from stackd.backup.repository import Repository, check_repository
 from stackd.backup.restic import Restic
-from stackd.backup.snapshots import WHOLE
+from stackd.backup.snapshots import CONSISTENT_TAG
 from stackd.base.errors import StackdError
 from tests.support.servers.git import SSH_PORT, ssh_server
 
@@ -27,11 +27,11 @@ def test_restic_backs_up_and_restores_a_volume_over_sftp(tmp_path: Path) -> None
     home.mkdir()
     (volume / "table").write_text("rows")
 
-    async def story(repository: Repository) -> None:
+    async def scenario(repository: Repository) -> None:
         check_repository(repository)
         with Restic(repository, tmp_path / "cache") as restic:
             await restic.open()
-            made = await restic.back_up(volume, "shop_data", (WHOLE,))
+            made = await restic.back_up(volume, "shop_data", (CONSISTENT_TAG,))
             await restic.restore(made.snapshot, tmp_path / "back")
         assert (tmp_path / "back/_data/table").read_text() == "rows"
         assert (tmp_path / "back/_data").stat().st_mode & 0o777 == 0o700
@@ -47,7 +47,7 @@ def test_restic_backs_up_and_restores_a_volume_over_sftp(tmp_path: Path) -> None
             ssh_key=(home / "deploy").read_text(),
             known_hosts=f"[127.0.0.1]:{SSH_PORT} {kind} {key}\n",
         )
-        asyncio.run(story(repository))
+        asyncio.run(scenario(repository))
 
 
 @contextmanager
@@ -82,32 +82,32 @@ def test_restic_backs_up_to_s3_and_times_out_when_the_server_hangs(tmp_path: Pat
     volume.mkdir(parents=True)
     (volume / "table").write_bytes(random.Random(1).randbytes(1 << 20))
 
-    async def story(server: subprocess.Popen[str], location: str) -> None:
+    async def scenario(server: subprocess.Popen[str], location: str) -> None:
         keys = (("AWS_ACCESS_KEY_ID", "some-id"), ("AWS_SECRET_ACCESS_KEY", "some-key"))
         repository = Repository(location=location, password="x", variables=keys)
         check_repository(repository)
         with Restic(repository, tmp_path / "cache") as restic:
             await restic.open()
-            made = await restic.back_up(volume, "shop_data", (WHOLE,))
+            made = await restic.back_up(volume, "shop_data", (CONSISTENT_TAG,))
             assert [one.id for one in await restic.snapshots("shop_data")] == [made.snapshot]
             await restic.restore(made.snapshot, tmp_path / "back")
             assert (tmp_path / "back/_data/table").read_bytes() == (volume / "table").read_bytes()
-            stranger = replace(repository, variables=(("AWS_ACCESS_KEY_ID", "another"), keys[1]))
-            with Restic(stranger, tmp_path / "cache") as other, pytest.raises(StackdError, match="Access Key"):
+            wrong_key = replace(repository, variables=(("AWS_ACCESS_KEY_ID", "another"), keys[1]))
+            with Restic(wrong_key, tmp_path / "cache") as other, pytest.raises(StackdError, match="Access Key"):
                 await other.snapshots("shop_data")
 
             server.send_signal(signal.SIGSTOP)
             monkeypatch.setattr("stackd.backup.restic.OPEN_SECONDS", 1.0)
             monkeypatch.setattr("stackd.backup.restic.STALLED_SECONDS", 1.0)
             with pytest.raises(StackdError, match="made no progress for") as stalled:
-                await restic.back_up(volume, "shop_data", (WHOLE,))
+                await restic.back_up(volume, "shop_data", (CONSISTENT_TAG,))
         with Restic(repository, tmp_path / "cache") as restic, pytest.raises(StackdError, match="did not respond") as silent:
             await restic.snapshots("shop_data")
         assert {stalled.value.code, silent.value.code} == {"backup.repository.failed"}
         server.kill()
-        with Restic(repository, tmp_path / "cache") as restic, pytest.raises(StackdError) as away:
+        with Restic(repository, tmp_path / "cache") as restic, pytest.raises(StackdError) as unreachable:
             await restic.snapshots("shop_data")
-        assert away.value.code == "backup.repository.failed"
+        assert unreachable.value.code == "backup.repository.failed"
 
     with s3_server(tmp_path / "served") as (server, location):
-        asyncio.run(story(server, location))
+        asyncio.run(scenario(server, location))

@@ -22,8 +22,8 @@ from stackd.agent.volumes.backups import VolumeKeeper
 from stackd.agent.volumes.paused_tasks import Holding
 from stackd.api.agent.volumes import BackUp, Restore
 from stackd.backup.repository import Repository
-from stackd.backup.restic import Made, Restic
-from stackd.backup.snapshots import whole_ones
+from stackd.backup.restic import Restic, SnapshotResult
+from stackd.backup.snapshots import restorable_snapshots
 from stackd.base.errors import StackdError
 from stackd.base.ids import TaskId
 from stackd.engine.state.taskstate import TaskState
@@ -35,7 +35,7 @@ pytestmark = pytest.mark.needs("restic")
 DATA = BackUp(volume="data", label="data")
 
 
-class Node:
+class FakeNode:
     """Fake node with volumes on disk and one task. Counts how often the task is paused and stopped."""
 
     def __init__(self, place: Path) -> None:
@@ -94,55 +94,55 @@ class Node:
         return sorted(path.name for path in (self.place / "volumes").iterdir())
 
 
-def beside(place: Path, story: Callable[[Node, Restic, Path], Awaitable[None]]) -> None:
+def run_scenario(place: Path, scenario: Callable[[FakeNode, Restic, Path], Awaitable[None]]) -> None:
     async def main() -> None:
-        node = Node(place)
+        node = FakeNode(place)
         folder = await node.volume_folder("data", make=True)
         assert folder is not None
         (folder / "table").write_text("one")
         with Restic(Repository(location=f"{place}/repository", password="x"), place / "cache") as restic:
-            await story(node, restic, folder)
+            await scenario(node, restic, folder)
         assert not node.is_paused
 
     asyncio.run(main())
 
 
-def silent(step: str, *, stops: bool = False) -> None:
+def ignore_progress(step: str, *, stops: bool = False) -> None:
     pass
 
 
 def test_backup_does_not_pause_tasks_if_the_repository_is_missing_or_the_pre_command_fails(tmp_path: Path) -> None:
-    async def story(node: Node, restic: Restic, folder: Path) -> None:
+    async def scenario(node: FakeNode, restic: Restic, folder: Path) -> None:
         with pytest.raises(StackdError) as away:
-            await node.keeper.back_up(restic, DATA, silent)
+            await node.keeper.back_up(restic, DATA, ignore_progress)
         assert away.value.code == "backup.repository.missing"
         await restic.open()
         node.exit_code = 3
         with pytest.raises(StackdError, match="exited with code 3: no such database"):
-            await node.keeper.back_up(restic, BackUp(volume="data", label="data", before="dump"), silent)
+            await node.keeper.back_up(restic, BackUp(volume="data", label="data", before="dump"), ignore_progress)
         assert (node.paused, await restic.snapshots("data")) == (0, ())
 
-    beside(tmp_path, story)
+    run_scenario(tmp_path, scenario)
 
 
 def test_backup_resumes_paused_tasks_after_one_minute(tmp_path: Path) -> None:
     class Slow(Restic):
         """Fake restic that always finds changes, and takes an hour while the service is paused."""
 
-        async def back_up(self, *what: object, gently: bool = False, **how: object) -> Made:
+        async def back_up(self, *what: object, gently: bool = False, **how: object) -> SnapshotResult:
             await asyncio.sleep(1 if gently else 3600)
-            return Made(snapshot="a", size_bytes=1, added_bytes=1, changed=True)
+            return SnapshotResult(snapshot="a", size_bytes=1, added_bytes=1, changed=True)
 
-    async def story() -> None:
-        node, loop = Node(tmp_path), asyncio.get_running_loop()
+    async def scenario() -> None:
+        node, loop = FakeNode(tmp_path), asyncio.get_running_loop()
         await node.volume_folder("data", make=True)
         begun = loop.time()
         with pytest.raises(StackdError) as late:
-            await node.keeper.back_up(Slow(Repository(location="/nowhere"), None), DATA, silent)
+            await node.keeper.back_up(Slow(Repository(location="/nowhere"), None), DATA, ignore_progress)
         assert (late.value.code, round(loop.time() - begun)) == ("backup.held_too_long", 61)
         assert (node.paused, node.is_paused) == (1, False)
 
-    in_virtual_time(story())
+    in_virtual_time(scenario())
 
 
 def test_interrupted_restore_leaves_the_volume_unchanged(tmp_path: Path) -> None:
@@ -151,41 +151,41 @@ def test_interrupted_restore_leaves_the_volume_unchanged(tmp_path: Path) -> None
             await super().restore(snapshot, target)
             raise StackdError("backup.repository.failed", "connection reset by peer")
 
-    async def story(node: Node, restic: Restic, folder: Path) -> None:
+    async def scenario(node: FakeNode, restic: Restic, folder: Path) -> None:
         await restic.open()
-        made = await node.keeper.back_up(restic, DATA, silent)
+        made = await node.keeper.back_up(restic, DATA, ignore_progress)
         (folder / "table").write_text("two")
         with (
             BreaksOff(Repository(location=f"{tmp_path}/repository", password="x"), None) as broken,
             pytest.raises(StackdError, match="reset by peer"),
         ):
-            await node.keeper.restore(broken, Restore(snapshot=made.snapshot, into="before", over="data"), silent)
+            await node.keeper.restore(broken, Restore(snapshot=made.snapshot, into="before", over="data"), ignore_progress)
         assert (node.names(), node.stopped, (folder / "table").read_text()) == (["data"], 0, "two")
 
-    beside(tmp_path, story)
+    run_scenario(tmp_path, scenario)
 
 
 def test_backup_pauses_tasks_only_if_the_volume_changed_and_restore_is_atomic(tmp_path: Path) -> None:
-    async def story(node: Node, restic: Restic, folder: Path) -> None:
+    async def scenario(node: FakeNode, restic: Restic, folder: Path) -> None:
         await restic.open()
-        first = await node.keeper.back_up(restic, DATA, silent)
+        first = await node.keeper.back_up(restic, DATA, ignore_progress)
         again = BackUp(volume="data", label="data", parent=first.snapshot)
-        assert (await node.keeper.back_up(restic, again, silent)).held_ns == 0
+        assert (await node.keeper.back_up(restic, again, ignore_progress)).held_ns == 0
         assert node.paused == 1, "nothing had changed"
-        assert len(whole_ones(await restic.snapshots("data"))) == 2
+        assert len(restorable_snapshots(await restic.snapshots("data"))) == 2
         (folder / "table").write_text("two")
 
         with pytest.raises(StackdError):
-            await node.keeper.restore(restic, Restore(snapshot="nothing", into="before", over="data"), silent)
+            await node.keeper.restore(restic, Restore(snapshot="nothing", into="before", over="data"), ignore_progress)
         assert (node.names(), node.stopped, (folder / "table").read_text()) == (["data"], 0, "two")
-        assert await node.keeper.restore(restic, Restore(snapshot=first.snapshot, into="before", over="data"), silent)
+        assert await node.keeper.restore(restic, Restore(snapshot=first.snapshot, into="before", over="data"), ignore_progress)
         assert ((folder / "table").read_text(), node.stopped) == ("one", 1)
         assert (tmp_path / "volumes/before/_data/table").read_text() == "two"
         with pytest.raises(StackdError) as there:
-            await node.keeper.restore(restic, Restore(snapshot=first.snapshot, into="before"), silent)
+            await node.keeper.restore(restic, Restore(snapshot=first.snapshot, into="before"), ignore_progress)
         assert there.value.code == "backup.volume.exists"
 
-    beside(tmp_path, story)
+    run_scenario(tmp_path, scenario)
 
 
 def test_backup_waits_for_a_locked_repository(tmp_path: Path) -> None:
@@ -206,7 +206,7 @@ def test_backup_waits_for_a_locked_repository(tmp_path: Path) -> None:
             other.send_signal(signal.SIGCONT)
             other.wait()
 
-    async def story(node: Node, restic: Restic, folder: Path) -> None:
+    async def scenario(node: FakeNode, restic: Restic, folder: Path) -> None:
         await restic.open()
         other = lock()
         try:
@@ -215,10 +215,10 @@ def test_backup_waits_for_a_locked_repository(tmp_path: Path) -> None:
             assert locked.value.code == "backup.repository.locked"
             assert await restic.snapshots("data") == (), "listing snapshots needs no lock"
             asyncio.get_running_loop().call_later(2, other.send_signal, signal.SIGCONT)
-            made = await node.keeper.back_up(restic, DATA, silent)
+            made = await node.keeper.back_up(restic, DATA, ignore_progress)
         finally:
             other.kill()
             other.wait()
         assert [one.id for one in await restic.snapshots("data")] == [made.snapshot]
 
-    beside(tmp_path, story)
+    run_scenario(tmp_path, scenario)

@@ -20,7 +20,7 @@ from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.images.rootfs import python_archive
-from tests.support.servers.pebble import name_server, public_authority
+from tests.support.servers.pebble import name_server, pebble_server
 
 pytestmark = [pytest.mark.needs("root", "net", "haproxy", "docker", "pebble"), pytest.mark.timeout(200)]
 
@@ -200,7 +200,7 @@ def test_acme_order_completes_after_the_leader_is_killed_midway(cluster: Cluster
     leader.host_of.run("ip", "address", "add", resolver, "dev", "lo")
     leader.host_of.run("ip", "link", "set", "lo", "up")
     with (
-        public_authority(tmp_path, other.address, leader.host_of.address, other.enter) as authority,
+        pebble_server(tmp_path, other.address, leader.host_of.address, other.enter) as authority,
         name_server(resolver, authority.zone, leader.host_of.enter),
     ):
         options = ("--acme-directory", authority.directory, "--acme-roots", str(authority.roots), "--acme-hook", str(hook))

@@ -12,30 +12,30 @@ import pytest
 from cryptography import x509
 
 from stackd.base.errors import Refused
-from stackd.http.messages import Request, Response, Takeover
+from stackd.http.messages import Hijack, Request, Response
 from stackd.http.server import serve_tcp, serve_unix
 from stackd.http.stream import Stream
 from tests.support.clients.raw_http import SECONDS, Client, connected, talk
 from tests.support.pki.certificates import Authority, contexts
 
 
-async def who(request: Request) -> Response:
+async def echo_client_identity(request: Request) -> Response:
     certificate = x509.load_der_x509_certificate(request.certificate)
     return Response(body=f"{certificate.subject.rfc4514_string()} at {request.address}".encode())
 
 
-async def upgrade(request: Request) -> Takeover:
+async def upgrade(request: Request) -> Hijack:
     """Imitate Docker's `exec`: read the body, echo raw bytes until the client's EOF, then write an exit message."""
     wanted = await request.body(1000)
 
-    async def carry(stream: Stream) -> None:
+    async def relay(stream: Stream) -> None:
         await stream.write(b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n" + wanted)
         while data := await stream.read():
             await stream.write(data.upper())
         await asyncio.sleep(0.1)
         await stream.write(b"exit 0")
 
-    return Takeover(carry)
+    return Hijack(relay)
 
 
 UPGRADE = b"POST /exec HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: 2\r\n\r\n{}early"
@@ -58,14 +58,14 @@ def test_hijacked_connection_carries_data_until_both_sides_close() -> None:
 def test_hijacking_handler_receives_the_raw_request_bytes() -> None:
     text = b"POST /build?x=1 HTTP/1.1\r\nhOST: h\r\nTransfer-Encoding: chunked\r\n\r\n3\r\ntar\r\n0\r\n\r\n"
 
-    async def pass_on(request: Request) -> Takeover:
-        async def carry(stream: Stream) -> None:
+    async def pass_on(request: Request) -> Hijack:
+        async def relay(stream: Stream) -> None:
             passed = request.head.raw
             while data := await stream.read():
                 passed += data
             await stream.write(passed)
 
-        return Takeover(carry)
+        return Hijack(relay)
 
     async def scenario(client: Client) -> bytes:
         for byte in text:
@@ -104,13 +104,13 @@ def test_mtls_listener_requires_a_client_certificate_and_passes_it_to_the_handle
     dial, accept = contexts(authority.certificate, *authority.issue("ann"))
 
     async def scenario() -> None:
-        async with serve_tcp("127.0.0.1", 0, who, tls=accept) as port:
+        async with serve_tcp("127.0.0.1", 0, echo_client_identity, tls=accept) as port:
             async with connected(port, ssl=dial, server_hostname="localhost") as client:
                 for _ in range(2):
                     await client.say(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
                     assert (await client.response())[2] == b"CN=ann at 127.0.0.1"
-            stranger = ssl.create_default_context(cafile=str(authority.certificate))
-            async with connected(port, ssl=stranger, server_hostname="localhost") as client:
+            anonymous = ssl.create_default_context(cafile=str(authority.certificate))
+            async with connected(port, ssl=anonymous, server_hostname="localhost") as client:
                 await client.say(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
                 with pytest.raises((ssl.SSLError, ConnectionError)):
                     await client.rest()
@@ -129,7 +129,7 @@ def test_tls_response_continues_after_the_client_half_closes(tmp_path: Path) -> 
 
     async def scenario() -> None:
         async with serve_tcp("127.0.0.1", 0, upgrade, tls=accept) as port:
-            client = threading.Thread(target=lambda: found.append(half_closing(port, dial)))
+            client = threading.Thread(target=lambda: found.append(request_and_half_close(port, dial)))
             client.start()
             async with asyncio.timeout(SECONDS):
                 while client.is_alive():
@@ -139,9 +139,9 @@ def test_tls_response_continues_after_the_client_half_closes(tmp_path: Path) -> 
     assert found[0].endswith(b"{}EARLYexit 0")
 
 
-def half_closing(port: int, context: ssl.SSLContext) -> bytes:
+def request_and_half_close(port: int, context: ssl.SSLContext) -> bytes:
     """Send a request followed by close_notify, and return the response."""
-    arrived, sealed, heard = ssl.MemoryBIO(), ssl.MemoryBIO(), b""
+    arrived, sealed, received = ssl.MemoryBIO(), ssl.MemoryBIO(), b""
     tls = context.wrap_bio(arrived, sealed, server_hostname="localhost")
     with socket.create_connection(("127.0.0.1", port), timeout=SECONDS) as connection:
 
@@ -162,6 +162,6 @@ def half_closing(port: int, context: ssl.SSLContext) -> bytes:
         connection.sendall(sealed.read())
         try:
             while True:
-                heard += until_done(lambda: tls.read(65536))
+                received += until_done(lambda: tls.read(65536))
         except ssl.SSLZeroReturnError:  # the server's close_notify
-            return heard
+            return received

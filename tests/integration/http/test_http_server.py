@@ -20,7 +20,7 @@ from tests.support.clients.raw_http import SECONDS, Client, connected, talk
 LARGE = 20_000_000
 """A response size that exceeds the kernel's socket buffers."""
 
-SHORT = Limits(head_seconds=1.0, silent_seconds=0.2, stalled_seconds=0.2)
+SHORT = Limits(head_seconds=1.0, idle_seconds=0.2, stalled_seconds=0.2)
 
 
 async def hello(_request: Request) -> Response:
@@ -32,17 +32,17 @@ async def echo(request: Request) -> Response:
 
 
 async def echo_in_pieces(request: Request) -> Response:
-    heard = [piece async for piece in said(request)]
+    received = [piece async for piece in read_chunks(request)]
 
     async def pieces() -> AsyncGenerator[bytes, None]:
-        for piece in heard:
+        for piece in received:
             yield piece
             yield b""
 
     return Response(body=pieces())
 
 
-async def said(request: Request) -> AsyncGenerator[bytes, None]:
+async def read_chunks(request: Request) -> AsyncGenerator[bytes, None]:
     while piece := await request.read():
         yield piece
 
@@ -55,7 +55,7 @@ async def unsendable(_request: Request) -> Response:
     return Response(headers={"X-A": "a\r\nSet-Cookie: b"})
 
 
-async def breaks_off(_request: Request) -> Response:
+async def fail_mid_stream(_request: Request) -> Response:
     async def pieces() -> AsyncGenerator[bytes, None]:
         yield b"half"
         raise RuntimeError("secret")
@@ -74,7 +74,7 @@ ROUTES = Routes(
     Route("GET", "/pieces", echo_in_pieces),
     Route("GET", "/broken", broken),
     Route("GET", "/unsendable", unsendable),
-    Route("GET", "/breaks-off", breaks_off),
+    Route("GET", "/breaks-off", fail_mid_stream),
     Route("GET", "/large", large),
 )
 
@@ -88,11 +88,11 @@ def post(path: str, *headers: str) -> bytes:
 
 
 @dataclass
-class Endless:
+class EndlessHandlers:
     """Handlers that never finish, with events that signal their start and cancellation."""
 
     begun: asyncio.Event = field(default_factory=asyncio.Event)
-    left: asyncio.Event = field(default_factory=asyncio.Event)
+    cancelled: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def wait(self, _request: Request) -> Response:
         try:
@@ -100,7 +100,7 @@ class Endless:
             await asyncio.Event().wait()
             raise AssertionError
         finally:
-            self.left.set()
+            self.cancelled.set()
 
     async def follow(self, _request: Request) -> Response:
         async def news() -> AsyncGenerator[bytes, None]:
@@ -110,7 +110,7 @@ class Endless:
                     self.begun.set()
                     await asyncio.sleep(0.01)
             finally:
-                self.left.set()
+                self.cancelled.set()
 
         return Response(body=news())
 
@@ -282,7 +282,7 @@ def test_half_closed_client_still_receives_the_response() -> None:
 
 
 def test_half_closed_connection_stays_open_while_the_response_streams(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stream, "LISTENS_SECONDS", 1.0)
+    monkeypatch.setattr(stream, "HALF_CLOSE_TIMEOUT_SECONDS", 1.0)
 
     async def scenario(client: Client) -> None:
         await client.say(get())
@@ -291,16 +291,16 @@ def test_half_closed_connection_stays_open_while_the_response_streams(monkeypatc
         while asyncio.get_running_loop().time() < begin + 1.5:
             assert await client.reader.readline()
 
-    talk(Endless().follow, scenario)
+    talk(EndlessHandlers().follow, scenario)
 
 
 @pytest.mark.parametrize("what", ["wait", "follow"])
 @pytest.mark.parametrize("how", ["reset", "end"])
 def test_handler_is_cancelled_when_the_client_disconnects(what: str, how: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stream, "LISTENS_SECONDS", 0.1)
+    monkeypatch.setattr(stream, "HALF_CLOSE_TIMEOUT_SECONDS", 0.1)
 
     async def scenario() -> None:
-        endless = Endless()
+        endless = EndlessHandlers()
         async with serve_tcp("127.0.0.1", 0, Routes(Route("GET", "/", getattr(endless, what)))) as port:
             async with connected(port) as client, asyncio.timeout(SECONDS):
                 await client.say(get())
@@ -310,7 +310,7 @@ def test_handler_is_cancelled_when_the_client_disconnects(what: str, how: str, m
                         socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0)
                     )
             async with asyncio.timeout(SECONDS):
-                await endless.left.wait()
+                await endless.cancelled.wait()
 
     asyncio.run(scenario())
 
@@ -339,7 +339,7 @@ def test_client_disconnect_at_any_byte_leaks_no_asyncio_task() -> None:
 
 def test_http_server_closes_the_longest_idle_connection_at_the_connection_limit() -> None:
     async def scenario() -> None:
-        endless = Endless()
+        endless = EndlessHandlers()
         routes = Routes(Route("GET", "/", hello), Route("GET", "/wait", endless.wait))
         async with serve_tcp("127.0.0.1", 0, routes, limits=Limits(connections=3)) as port:
             busy, *others = [Client(*await asyncio.open_connection("127.0.0.1", port)) for _ in range(3)]
@@ -350,7 +350,7 @@ def test_http_server_closes_the_longest_idle_connection_at_the_connection_limit(
                 for client in (others[1], more):
                     await client.say(get())
                     assert (await client.response())[0] == 200
-                assert not endless.left.is_set()
+                assert not endless.cancelled.is_set()
             for client in (busy, *others):
                 client.writer.close()
 
@@ -376,7 +376,7 @@ def test_http_server_shutdown_finishes_in_flight_responses_and_cancels_endless_o
     monkeypatch.setattr(server, "STOP_SECONDS", 0.5)
 
     async def scenario() -> None:
-        endless, ending, begun = Endless(), asyncio.Event(), asyncio.Event()
+        endless, ending, begun = EndlessHandlers(), asyncio.Event(), asyncio.Event()
 
         async def slow(_request: Request) -> Response:
             begun.set()
@@ -393,7 +393,7 @@ def test_http_server_shutdown_finishes_in_flight_responses_and_cancels_endless_o
             asyncio.get_running_loop().call_soon(ending.set)  # runs once shutdown has begun
         status, headers, body = await busy.response()
         assert (status, headers["Connection"], body) == (200, "close", b"done")
-        assert endless.left.is_set()
+        assert endless.cancelled.is_set()
         assert await silent.rest() == await waiting.rest() == b""
         with pytest.raises(ConnectionRefusedError):
             await asyncio.open_connection("127.0.0.1", port)

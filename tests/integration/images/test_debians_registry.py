@@ -51,7 +51,7 @@ def serving(folder: Path) -> Iterator[str]:
         process = subprocess.Popen(["docker-registry", "serve", folder / "registry.yml"], stdout=log, stderr=log)
     try:
         deadline = time.monotonic() + 20
-        while not answers(folder, address):
+        while not is_ready(folder, address):
             assert time.monotonic() < deadline, (folder / "registry.log").read_text()
             time.sleep(0.05)
         yield address
@@ -60,7 +60,7 @@ def serving(folder: Path) -> Iterator[str]:
         process.wait(10)
 
 
-def ask(folder: Path, method: str, url: str, data: bytes = b"", kind: str = "application/octet-stream") -> str:
+def send_request(folder: Path, method: str, url: str, data: bytes = b"", kind: str = "application/octet-stream") -> str:
     """Send an authenticated request to the registry and return the response's Location header."""
     trust = ssl.create_default_context(cafile=str(folder / "ca.crt"))
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=trust))
@@ -69,9 +69,9 @@ def ask(folder: Path, method: str, url: str, data: bytes = b"", kind: str = "app
         return str(answer.headers.get("Location", ""))
 
 
-def answers(folder: Path, address: str) -> bool:
+def is_ready(folder: Path, address: str) -> bool:
     try:
-        ask(folder, "GET", f"https://{address}/v2/")
+        send_request(folder, "GET", f"https://{address}/v2/")
     except urllib.error.URLError:
         return False
     return True
@@ -83,10 +83,10 @@ def push(folder: Path, address: str, blobs: Blobs) -> None:
         kind = json.loads(data).get("mediaType", "") if data.startswith(b'{"schemaVersion"') else ""
         if kind:
             tag = "1" if digest == [*blobs][-1] else digest
-            ask(folder, "PUT", f"https://{address}/v2/shop/web/manifests/{tag}", data, kind)
+            send_request(folder, "PUT", f"https://{address}/v2/shop/web/manifests/{tag}", data, kind)
         else:
-            place = ask(folder, "POST", f"https://{address}/v2/shop/web/blobs/uploads/")
-            ask(folder, "PUT", f"{place}&digest={digest}", data)
+            place = send_request(folder, "POST", f"https://{address}/v2/shop/web/blobs/uploads/")
+            send_request(folder, "PUT", f"{place}&digest={digest}", data)
 
 
 def test_pull_from_a_real_docker_registry_with_tls_and_a_password(tmp_path: Path) -> None:
@@ -107,7 +107,7 @@ def test_pull_from_a_real_docker_registry_with_tls_and_a_password(tmp_path: Path
         (tmp_path / "config.json").write_text(json.dumps({"auths": {address: {"auth": BASIC.removeprefix("Basic ")}}}))
         for machine, platform in (("amd64", Platform("linux", "amd64")), ("arm64", Platform("linux", "arm64", "v8"))):
             image = registry.pull(store, f"{address}/shop/web:1", platform, lambda _: None, tmp_path)
-            assert (Path(store.trees(image)[0]) / "machine").read_text() == machine
+            assert (Path(store.layer_dirs(image)[0]) / "machine").read_text() == machine
             assert image.digest == index["digest"]
         with pytest.raises(StackdError) as refused:
             registry.pull(store, f"{address}/shop/web:2", Platform("linux", "amd64"), lambda _: None, tmp_path)

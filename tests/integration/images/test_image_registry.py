@@ -11,13 +11,13 @@ import msgspec
 import pytest
 
 from stackd.base.errors import Retry, StackdError
-from stackd.images import registry as door
+from stackd.images import registry as registry_client
 from stackd.images.logins import RegistryLogin
 from stackd.images.model import Image, Platform
 from stackd.images.store import ImageStore
 from tests.support.images.archives import tar_of
 from tests.support.pki.certificates import Authority
-from tests.support.servers.registry import Registry
+from tests.support.servers.registry import FakeRegistry
 
 pytestmark = pytest.mark.needs("root")
 
@@ -32,10 +32,10 @@ def store(tmp_path: Path) -> ImageStore:
 
 @pytest.fixture(autouse=True)
 def _no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(door.time, "sleep", lambda seconds: None)
+    monkeypatch.setattr(registry_client.time, "sleep", lambda seconds: None)
 
 
-def filled(registry: Registry) -> Registry:
+def with_test_image(registry: FakeRegistry) -> FakeRegistry:
     """Add `shop/web:1` to the registry, for two platforms that share a layer."""
     shared = tar_of({"shared": os.urandom(300_000)})
     blobs = registry.blobs
@@ -48,11 +48,11 @@ def filled(registry: Registry) -> Registry:
 
 
 def pull(store: ImageStore, name: str, folder: Path, platform: Platform = AMD) -> Image:
-    return door.pull(store, name, platform, lambda _: None, folder)
+    return registry_client.pull(store, name, platform, lambda _: None, folder)
 
 
 def machine_of(store: ImageStore, image: Image) -> str:
-    return (Path(store.trees(image)[0]) / "machine").read_text()
+    return (Path(store.layer_dirs(image)[0]) / "machine").read_text()
 
 
 def log_in(folder: Path, address: str, **entry: str) -> None:
@@ -64,15 +64,15 @@ def auth(text: str) -> str:
 
 
 def test_pull_selects_the_platform_and_downloads_shared_layers_once(store: ImageStore, tmp_path: Path) -> None:
-    registry = filled(Registry())
+    registry = with_test_image(FakeRegistry())
     with registry.serving() as address:
         name = f"{address}/shop/web:1"
         assert machine_of(store, pull(store, name, tmp_path)) == "amd64"
-        registry.asked.clear()
+        registry.requests.clear()
         image = pull(store, name, tmp_path, ARM)
         assert machine_of(store, image) == "arm64"
         assert (
-            sum(len(registry.blobs[path.rpartition("/")[2]]) > 100_000 for path, _, _ in registry.asked if "/blobs/" in path)
+            sum(len(registry.blobs[path.rpartition("/")[2]]) > 100_000 for path, _, _ in registry.requests if "/blobs/" in path)
             == 0
         )
         assert image.digest == registry.tags["1"]
@@ -84,7 +84,7 @@ def test_pull_selects_the_platform_and_downloads_shared_layers_once(store: Image
 
 
 def test_pull_rejects_a_manifest_that_does_not_match_its_digest(store: ImageStore, tmp_path: Path) -> None:
-    registry = filled(Registry())
+    registry = with_test_image(FakeRegistry())
     digest = f"sha256:{'0' * 64}"
     registry.tags[digest] = registry.tags["1"]
     with registry.serving() as address, pytest.raises(StackdError) as refused:
@@ -94,13 +94,13 @@ def test_pull_rejects_a_manifest_that_does_not_match_its_digest(store: ImageStor
 
 def test_pull_with_a_private_ca_and_a_password(store: ImageStore, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    registry = filled(Registry("ann:s3cret:with:colons"))
+    registry = with_test_image(FakeRegistry("ann:s3cret:with:colons"))
     with registry.serving(authority.issue("registry")) as address:
         name = f"{address}/shop/web:1"
         with pytest.raises(StackdError) as refused:
             pull(store, name, tmp_path)
         assert refused.value.code == "image.registry.certificate"
-        assert not [one for one in registry.asked if one[0]]
+        assert not [one for one in registry.requests if one[0]]
         trusted = tmp_path / "certs.d" / address
         trusted.mkdir(parents=True)
         (trusted / "ca.crt").write_bytes(authority.certificate.read_bytes())
@@ -117,19 +117,21 @@ def test_pull_with_a_private_ca_and_a_password(store: ImageStore, tmp_path: Path
 @pytest.mark.parametrize("tokens", [False, True])
 def test_pull_prefers_the_cluster_login_to_the_nodes_docker_config(store: ImageStore, tmp_path: Path, tokens: bool) -> None:
     authority = Authority(tmp_path)
-    registry = filled(Registry("ann:s3cret", tokens=tokens))
+    registry = with_test_image(FakeRegistry("ann:s3cret", tokens=tokens))
     with registry.serving(authority.issue("registry")) as address:
         log_in(tmp_path, address, auth=auth("ann:of the node"))
         login = RegistryLogin(registry=address, user="ann", password="s3cret", authority=authority.certificate.read_text())
-        door.try_login(login, tmp_path)
+        registry_client.verify_login(login, tmp_path)
         with pytest.raises(StackdError, match="rejected the login") as refused:
-            door.try_login(msgspec.structs.replace(login, password="wrong"), tmp_path)
+            registry_client.verify_login(msgspec.structs.replace(login, password="wrong"), tmp_path)
         assert refused.value.code == "image.registry.denied"
         with pytest.raises(StackdError) as untrusted:
-            door.try_login(msgspec.structs.replace(login, authority=""), tmp_path)
+            registry_client.verify_login(msgspec.structs.replace(login, authority=""), tmp_path)
         assert untrusted.value.code == "image.registry.certificate"
-        door.try_login(RegistryLogin(registry=address, authority=login.authority), tmp_path)  # checks reachability only
-        image = door.pull(store, f"{address}/shop/web:1", AMD, lambda _: None, tmp_path, login)
+        registry_client.verify_login(
+            RegistryLogin(registry=address, authority=login.authority), tmp_path
+        )  # checks reachability only
+        image = registry_client.pull(store, f"{address}/shop/web:1", AMD, lambda _: None, tmp_path, login)
         assert machine_of(store, image) == "amd64"
 
 
@@ -137,11 +139,11 @@ def test_pull_prefers_the_cluster_login_to_the_nodes_docker_config(store: ImageS
 def test_pull_obtains_a_bearer_token_with_a_password_or_an_identity_token(
     store: ImageStore, tmp_path: Path, entry: dict[str, str]
 ) -> None:
-    registry = filled(Registry("ann:s3cret", tokens=True))
+    registry = with_test_image(FakeRegistry("ann:s3cret", tokens=True))
     with registry.serving() as address:
         log_in(tmp_path, address, **entry)
         assert machine_of(store, pull(store, f"{address}/shop/web:1", tmp_path)) == "amd64"
-        assert sum(path == "/token" for path, _, _ in registry.asked) == 1
+        assert sum(path == "/token" for path, _, _ in registry.requests) == 1
 
 
 def test_pull_uses_a_docker_credential_helper(store: ImageStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -150,7 +152,7 @@ def test_pull_uses_a_docker_credential_helper(store: ImageStore, tmp_path: Path,
     helper.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     (tmp_path / "config.json").write_text('{"credsStore": "test"}')
-    with filled(Registry("ann:s3cret")).serving() as address:
+    with with_test_image(FakeRegistry("ann:s3cret")).serving() as address:
         assert pull(store, f"{address}/shop/web:1", tmp_path)
         (tmp_path / "config.json").write_text('{"credsStore": "missing"}')
         with pytest.raises(StackdError, match="docker-credential-missing isn't installed"):
@@ -158,28 +160,28 @@ def test_pull_uses_a_docker_credential_helper(store: ImageStore, tmp_path: Path,
 
 
 def test_pull_does_not_forward_credentials_on_a_blob_redirect(store: ImageStore, tmp_path: Path) -> None:
-    registry, elsewhere = filled(Registry("ann:s3cret")), Registry()
+    registry, elsewhere = with_test_image(FakeRegistry("ann:s3cret")), FakeRegistry()
     elsewhere.blobs = registry.blobs
     with elsewhere.serving() as other, registry.serving() as address:
         registry.moved_to = f"http://{other}"
         log_in(tmp_path, address, auth=auth("ann:s3cret"))
         assert pull(store, f"{address}/shop/web:1", tmp_path)
-    assert elsewhere.asked
-    assert {authorization for _, _, authorization in elsewhere.asked} == {""}
+    assert elsewhere.requests
+    assert {authorization for _, _, authorization in elsewhere.requests} == {""}
 
 
 @pytest.mark.parametrize("resumes", [True, False])
 def test_pull_resumes_an_interrupted_layer_download(store: ImageStore, tmp_path: Path, resumes: bool) -> None:
-    registry = filled(Registry())
-    registry.cut, registry.resumes = 3, resumes
+    registry = with_test_image(FakeRegistry())
+    registry.interruptions, registry.resumes = 3, resumes
     with registry.serving() as address:
         assert machine_of(store, pull(store, f"{address}/shop/web:1", tmp_path)) == "amd64"
-    assert [held for _, held, _ in registry.asked if held]
+    assert [held for _, held, _ in registry.requests if held]
 
 
 @pytest.mark.parametrize("fault", ["truncated", "changed", "gone", "always cut"])
 def test_pull_of_a_corrupt_layer_leaves_no_partial_image(store: ImageStore, tmp_path: Path, fault: str) -> None:
-    registry = filled(Registry())
+    registry = with_test_image(FakeRegistry())
     layer = next(digest for digest, data in registry.blobs.items() if data[:2] == b"\x1f\x8b")
     match fault:
         case "truncated":
@@ -189,18 +191,18 @@ def test_pull_of_a_corrupt_layer_leaves_no_partial_image(store: ImageStore, tmp_
         case "gone":
             del registry.blobs[layer]
         case _:
-            registry.cut, registry.resumes = 99, False
+            registry.interruptions, registry.resumes = 99, False
     with registry.serving() as address, pytest.raises(StackdError) as broken:
         pull(store, f"{address}/shop/web:1", tmp_path)
     assert broken.value.code == ("image.registry.missing" if fault == "gone" else "image.damaged")
-    assert store.kept() == ()
+    assert store.list_images() == ()
     assert not any((tmp_path / "images/new").iterdir())
-    store.collect()  # complete layers are kept for the next pull
+    store.collect_garbage()  # complete layers are kept for the next pull
     assert not any((tmp_path / "images/layers").iterdir())
 
 
 def test_pull_error_is_retryable_for_an_unreachable_registry_but_not_a_missing_image(store: ImageStore, tmp_path: Path) -> None:
-    with Registry().serving() as address:
+    with FakeRegistry().serving() as address:
         with pytest.raises(StackdError) as missing:
             pull(store, f"{address}/shop/web:1", tmp_path)
         assert (missing.value.code, missing.value.retry) == ("image.registry.missing", Retry.NEVER)

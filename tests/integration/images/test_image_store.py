@@ -19,7 +19,7 @@ from stackd.images import archive, packing, registry
 from stackd.images.model import Image, Platform
 from stackd.images.store import ImageStore
 from tests.support.images.archives import Blobs, Entry, an_archive, digest_of, docker_archive, entry, layer, oci_archive, tar_of
-from tests.support.servers.registry import Registry
+from tests.support.servers.registry import FakeRegistry
 
 pytestmark = pytest.mark.needs("root")
 
@@ -41,8 +41,8 @@ def load(store: ImageStore, data: bytes, name: str = "") -> Image:
     return image
 
 
-def top_of(store: ImageStore, image: Image) -> Path:
-    return Path(store.trees(image)[0])
+def top_layer_dir(store: ImageStore, image: Image) -> Path:
+    return Path(store.layer_dirs(image)[0])
 
 
 def test_load_gives_the_same_image_for_oci_docker_and_gzipped_archives(tmp_path: Path) -> None:
@@ -59,10 +59,10 @@ def test_load_gives_the_same_image_for_oci_docker_and_gzipped_archives(tmp_path:
         store = a_store(tmp_path / str(number))
         image = load(store, data)
         assert store.find("app:1") == store.find("docker.io/library/app:1") == image
-        mark = (top_of(store, image) / "etc/motd").lstat()
+        mark = (top_layer_dir(store, image) / "etc/motd").lstat()
         assert stat.S_ISCHR(mark.st_mode)
         assert mark.st_rdev == 0
-        assert (top_of(store, image) / "etc/new").read_bytes() == b"new"
+        assert (top_layer_dir(store, image) / "etc/new").read_bytes() == b"new"
         found.append((image.id, image.layers, image.settings, image.is_loaded))
     assert found[0] == found[1] == found[2]
     assert found[0][2].command == ("sh",)
@@ -83,11 +83,11 @@ def test_image_survives_a_save_and_load_round_trip(tmp_path: Path) -> None:
     packing.save(here, image, archived, lambda _: None)
     again = load(there, archived.getvalue())
     assert (again.name, again.settings, again.platform) == (image.name, image.settings, image.platform)
-    for before, after in zip(here.trees(image), there.trees(again), strict=True):
-        assert what_is_in(Path(after)) == what_is_in(Path(before))
+    for before, after in zip(here.layer_dirs(image), there.layer_dirs(again), strict=True):
+        assert describe_tree(Path(after)) == describe_tree(Path(before))
 
 
-def what_is_in(tree: Path) -> dict[str, tuple[object, ...]]:
+def describe_tree(tree: Path) -> dict[str, tuple[object, ...]]:
     """Return the metadata, content and extended attribute names of every file in a layer directory."""
     found = {}
     for path in sorted(tree.rglob("*")):
@@ -107,7 +107,7 @@ def test_load_supports_zstd_layers(store: ImageStore) -> None:
 
     top = blobs.put_image([tar], {}, pack=packed)
     image = load(store, oci_archive(blobs, top, "app:1"))
-    assert (top_of(store, image) / "zeros").stat().st_size == 9_000_000
+    assert (top_layer_dir(store, image) / "zeros").stat().st_size == 9_000_000
     (layer,) = [digest for digest, data in blobs.items() if data[:4] == b"\x28\xb5\x2f\xfd"]
     short = Blobs()
     with pytest.raises(StackdError) as damaged:
@@ -121,7 +121,7 @@ def test_load_reads_an_archive_from_a_pipe(store: ImageStore, tmp_path: Path) ->
     with subprocess.Popen(["cat", tmp_path / "archive"], stdout=subprocess.PIPE) as cat:
         assert cat.stdout is not None
         (image,) = archive.load(store, cat.stdout, HERE, "", lambda _: None)
-    assert (top_of(store, image) / "a").read_bytes() == b"1"
+    assert (top_layer_dir(store, image) / "a").read_bytes() == b"1"
 
 
 def test_shared_layer_is_removed_with_the_last_image_that_uses_it(store: ImageStore, tmp_path: Path) -> None:
@@ -147,10 +147,10 @@ def test_image_store_keeps_an_image_that_a_task_uses(store: ImageStore, tmp_path
         store.remove("app:1")
     assert store.prune(loaded=True) == ((), 0)
     load(store, an_archive(tar_of({"a": b"2"})))  # replace the tag with a different image
-    store.collect()
-    assert (top_of(store, image) / "a").read_bytes() == b"1"
+    store.collect_garbage()
+    assert (top_layer_dir(store, image) / "a").read_bytes() == b"1"
     (task / "image").unlink()
-    assert store.collect() > 0
+    assert store.collect_garbage() > 0
     with pytest.raises(NotFound):
         store.claim(image, task, "shop_web.2")
 
@@ -161,11 +161,11 @@ def test_image_of_an_exited_task_survives_prune_but_can_be_removed(store: ImageS
     task.mkdir()
     store.claim(image, task, "shop_web.1")
     (task / "exit").write_text("code=0")
-    (kept,) = store.kept()
-    assert (kept.used_by, kept.ended) == ((), ("shop_web.1",))
+    (kept,) = store.list_images()
+    assert (kept.used_by, kept.exited_tasks) == ((), ("shop_web.1",))
     assert store.prune(loaded=True) == ((), 0)
     assert store.remove("app:1") == image
-    assert (top_of(store, image) / "a").read_bytes() == b"1", "its files go with the task"
+    assert (top_layer_dir(store, image) / "a").read_bytes() == b"1", "its files go with the task"
 
 
 def test_prune_keeps_loaded_images_by_default(store: ImageStore) -> None:
@@ -199,10 +199,10 @@ def test_load_rejects_unsafe_layers(store: ImageStore, tmp_path: Path, case: str
     with pytest.raises(StackdError, match=words) as refused:
         load(store, an_archive(tar_of({"fine": b"1"}), layer(*entries)))
     assert refused.value.code == "image.layer.refused"
-    assert store.kept() == ()
+    assert store.list_images() == ()
     assert list((tmp_path / "images/new").iterdir()) == []
     assert not list(tmp_path.rglob("escaped"))
-    store.collect()
+    store.collect_garbage()
     assert list((tmp_path / "images/layers").iterdir()) == []
 
 
@@ -213,7 +213,7 @@ def test_load_rejects_an_archive_with_a_symlink_loop(store: ImageStore, tmp_path
         load(store, data)
     assert refused.value.code == "image.archive.bad"
     file = io.BufferedReader(io.BytesIO(data))
-    with pytest.raises(StackdError) as pushed, archive.opened(file, tmp_path) as found:
+    with pytest.raises(StackdError) as pushed, archive.open_archive(file, tmp_path) as found:
         list(found.names())
     assert pushed.value.code == "image.archive.bad"
 
@@ -223,7 +223,7 @@ def test_absolute_symlink_in_a_layer_resolves_inside_the_image(store: ImageStore
     outside.mkdir()
     image = load(store, an_archive(layer(entry("out", kind=tarfile.SYMTYPE, link=str(outside)), entry("out/file", b"x"))))
     assert list(outside.iterdir()) == []
-    assert (top_of(store, image) / str(outside)[1:] / "file").read_bytes() == b"x"
+    assert (top_layer_dir(store, image) / str(outside)[1:] / "file").read_bytes() == b"x"
 
 
 def test_load_rejects_a_huge_file_before_writing_it(store: ImageStore) -> None:
@@ -232,7 +232,7 @@ def test_load_rejects_a_huge_file_before_writing_it(store: ImageStore) -> None:
     with pytest.raises(StackdError) as refused:
         load(store, an_archive(huge.tobuf() + bytes(1024)))
     assert refused.value.code == "image.no_room"
-    assert store.kept() == ()
+    assert store.list_images() == ()
 
 
 def test_load_rejects_an_oversized_tar_header(store: ImageStore) -> None:
@@ -259,7 +259,7 @@ def test_unpack_converts_whiteouts_and_drops_overlayfs_xattrs_from_the_image(sto
             )
         ),
     )
-    top = top_of(store, image)
+    top = top_layer_dir(store, image)
     for folder in "abc":
         assert os.getxattr(top / folder, "trusted.overlay.opaque") == b"y"
     assert (top / "d").read_bytes() == b"own"
@@ -275,7 +275,7 @@ def test_unpack_preserves_owners_modes_mtimes_and_capabilities(store: ImageStore
         entry("dir/ping", b"x", pax_headers=headers),
         entry("dir/same", kind=tarfile.LNKTYPE, link="dir/su"),
     )
-    top = top_of(store, load(store, an_archive(tar)))
+    top = top_layer_dir(store, load(store, an_archive(tar)))
     folder, file = (top / "dir").stat(), (top / "dir/su").stat()
     assert (stat.S_IMODE(folder.st_mode), folder.st_uid, folder.st_gid, folder.st_mtime) == (0o2775, 5, 6, 1000)
     assert (stat.S_IMODE(file.st_mode), file.st_uid, file.st_mtime, file.st_nlink) == (0o4755, 7, 2000, 2)
@@ -361,11 +361,11 @@ def test_load_on_a_full_disk_leaves_no_partial_image(tmp_path: Path) -> None:
         assert store.find("app:1") is None
         assert not any((disk / "images/new").iterdir())
         image = load(store, an_archive(small))
-        assert (top_of(store, image) / "a").read_bytes() == b"1"
+        assert (top_layer_dir(store, image) / "a").read_bytes() == b"1"
 
 
 def test_pull_on_a_full_disk_leaves_no_partial_image(tmp_path: Path) -> None:
-    server = Registry()
+    server = FakeRegistry()
     layers = [tar_of({"a": b"1"}), tar_of({"b": os.urandom(60 << 20)})]
     with small_disk(tmp_path / "disk", "40m") as disk, server.serving() as address:
         store, name = a_store(disk), f"{address}/shop/web:1"
@@ -373,7 +373,7 @@ def test_pull_on_a_full_disk_leaves_no_partial_image(tmp_path: Path) -> None:
         with pytest.raises(StackdError) as full:
             registry.pull(store, name, HERE, lambda _: None, tmp_path)
         assert (full.value.code, full.value.retry) == ("image.no_room", Retry.LATER)
-        assert store.kept() == ()
+        assert store.list_images() == ()
         assert not any((disk / "images/new").iterdir())
         server.tag("1", server.blobs.put_image(layers[:1], {}))
         assert registry.pull(store, name, HERE, lambda _: None, tmp_path).layers

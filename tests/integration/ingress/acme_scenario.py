@@ -36,7 +36,7 @@ from stackd.spec.stack import Route
 from tests.support.builders.engine import TEST_USER, ToyCluster, settings
 from tests.support.builders.network import FRONT, a_spec_on
 from tests.support.fakes.ingress_namespace import Place
-from tests.support.servers.pebble import PublicAuthority, public_authority
+from tests.support.servers.pebble import PebbleServer, pebble_server
 
 NODE, AUTHORITY, NOWHERE = "192.0.2.1", "192.0.2.9", "192.0.2.77"
 HOST, REFUSED, BY_TLS, STAR = HOSTS = "app.example.com", "refused.example.com", "tls.example.com", "*.example.com"
@@ -53,7 +53,7 @@ if [ "$1" = present ]; then echo "$2 $3" >> zone; else grep -vF -e "$3" zone > r
 class Story:
     """A one-node cluster with an ingress proxy. The leader fails after `dies_after` more writes to the store."""
 
-    def __init__(self, folder: Path, authority: PublicAuthority) -> None:
+    def __init__(self, folder: Path, authority: PebbleServer) -> None:
         self.authority = authority
         self.time = Instant(time.time_ns())
         self.key = RootKey.generate()
@@ -133,7 +133,7 @@ def main(folder: str) -> None:
     for address in (f"{NODE}/32", f"{AUTHORITY}/32"):
         subprocess.run(["ip", "address", "add", address, "dev", "lo"], check=True)
     found: dict[str, Any] = {}
-    with public_authority(Path(folder), AUTHORITY, NODE) as authority:
+    with pebble_server(Path(folder), AUTHORITY, NODE) as authority:
         story = Story(Path(folder), authority)
         try:
             story.address = NOWHERE

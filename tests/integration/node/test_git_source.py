@@ -9,7 +9,7 @@ import pytest
 from tests.support.builders.sources import Repository
 from tests.support.builders.stack_files import web
 from tests.support.hosts.node import RunningNode, free_port, http
-from tests.support.servers.recording_http import listening
+from tests.support.servers.recording_http import recording_server
 
 pytestmark = pytest.mark.needs("git")
 
@@ -89,14 +89,14 @@ def test_commit_that_needs_approval_sends_a_notification_and_deploys_once_approv
     repository = Repository(node.home / "infra")
     repository.commit({"hello.yaml": web(port, "first")})
     node.start().converged("hello_web")
-    with listening() as listener:
+    with recording_server() as listener:
         (node.home / "chat").write_text(f"{listener.address}/hook\n")
         assert node.cli("secret", "create", "chat", str(node.home / "chat")).code == 0
         settings = "{notify: [chat], stacks: {hello: {approval: manual}}}"
         repository.commit({".stackd.yaml": settings, "hello.yaml": web(port, "second")})
         assert node.cli("sync").code == 0
-        node.eventually(lambda: bool(listener.heard), "the approval notification is sent")
-    assert "changes to hello are awaiting approval" in listener.heard[0].body["text"]
+        node.eventually(lambda: bool(listener.requests), "the approval notification is sent")
+    assert "changes to hello are awaiting approval" in listener.requests[0].body["text"]
     assert node.eventually(lambda: http(port), "the service responds") == "first"
     done = node.cli("approve")
     assert done.code == 0, done.err

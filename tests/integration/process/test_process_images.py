@@ -20,7 +20,7 @@ from stackd.spec.stack import Mount, MountType
 from tests.support.hosts.process_host import Bench, a_task, drive, no_traces, output_of, until_logged
 from tests.support.images.archives import busybox_image, entry, layer, tar_of
 from tests.support.images.rootfs import busybox_archive
-from tests.support.servers.registry import Registry
+from tests.support.servers.registry import FakeRegistry
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -80,7 +80,7 @@ def test_tasks_share_image_layers_but_have_separate_writable_layers(tmp_path: Pa
         _, output = await bench.ended(in_container("cat", "/etc/motd"))
         assert output == "plain"
         assert store.find("app:1") is not None
-        assert [(len(one.used_by), len(one.ended)) for one in store.kept()] == [(1, 1)]
+        assert [(len(one.used_by), len(one.exited_tasks)) for one in store.list_images()] == [(1, 1)]
 
     with no_traces(tmp_path):
         store = bring(tmp_path, tar_of({"etc/motd": b"plain"}))
@@ -165,7 +165,7 @@ def test_image_runs_under_the_default_docker_seccomp_profile(tmp_path: Path) -> 
 
 
 def test_concurrent_tasks_share_a_single_image_pull(tmp_path: Path) -> None:
-    registry = Registry()
+    registry = FakeRegistry()
     registry.tag("1", registry.blobs.put_image([busybox_archive()], {"Cmd": ["echo", "pulled"]}))
 
     async def script(bench: Bench) -> None:
@@ -173,12 +173,12 @@ def test_concurrent_tasks_share_a_single_image_pull(tmp_path: Path) -> None:
             tasks = [in_container(image=f"{address}/shop/web:1", pull_policy="") for _ in range(3)]
             for _, output in await asyncio.gather(*map(bench.ended, tasks)):
                 assert output == "pulled"
-            assert sum("/blobs/" in path for path, _, _ in registry.asked) == 2
-            registry.asked.clear()
+            assert sum("/blobs/" in path for path, _, _ in registry.requests) == 2
+            registry.requests.clear()
             await bench.ended(in_container(image=f"{address}/shop/web:1", pull_policy=""))
-            assert registry.asked == []
+            assert registry.requests == []
             await bench.ended(in_container(image=f"{address}/shop/web:1", pull_policy="always"))
-            assert [path for path, _, _ in registry.asked] == ["/v2/shop/web/manifests/1", f"/v2/shop/web/blobs/{settings}"]
+            assert [path for path, _, _ in registry.requests] == ["/v2/shop/web/manifests/1", f"/v2/shop/web/blobs/{settings}"]
             with pytest.raises(TaskFault) as missing:
                 await bench.controller(in_container(image=f"{address}/shop/web:2", pull_policy="")).prepare()
             assert missing.value.code == "image.registry.missing"

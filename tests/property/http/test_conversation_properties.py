@@ -7,7 +7,7 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stackd.http.conversation import Conversation
+from stackd.http.conversation import HttpConnection
 from stackd.http.messages import HttpError, Response
 
 REQUESTS = (
@@ -18,7 +18,7 @@ REQUESTS = (
     b"\r\nPUT /\x7e HTTP/1.1\nUpgrade: h2c\nConnection: Upgrade\nContent-Length: 2\n\n\r\n",
 )
 WHOLE = b"".join(REQUESTS)
-MEANT = [
+EXPECTED = [
     ("GET", "/metrics", b""),
     ("POST", "/hooks/shop", b"hello world"),
     ("POST", "/load", b"hello world"),
@@ -28,52 +28,52 @@ MEANT = [
 ENDS = [sum(map(len, REQUESTS[: number + 1])) for number in range(len(REQUESTS))]
 
 
-def understood(pieces: list[bytes]) -> list[tuple[str, str, bytes]]:
+def parse_requests(pieces: list[bytes]) -> list[tuple[str, str, bytes]]:
     """Feed chunks to the parser, respond to each request, and return the complete requests."""
-    conversation, arriving = Conversation(1000), iter(pieces)
+    connection, arriving = HttpConnection(1000), iter(pieces)
     found = []
     try:
         while True:
-            while (head := conversation.head()) is None:
-                conversation.receive(next(arriving))
+            while (head := connection.head()) is None:
+                connection.receive(next(arriving))
             body = b""
-            while (piece := conversation.body()) != b"":
+            while (piece := connection.body()) != b"":
                 if piece is None:
-                    conversation.receive(next(arriving))
+                    connection.receive(next(arriving))
                 else:
                     body += piece
             found.append((head.method, head.path, body))
-            conversation.begin(Response(body=b"ok"))
-            if not conversation.goes_on():
+            connection.begin(Response(body=b"ok"))
+            if not connection.start_next_request():
                 return found
     except StopIteration:
         return found
 
 
 def test_http_parser_accepts_input_split_at_any_byte() -> None:
-    for place in range(len(WHOLE) + 1):
-        assert understood([WHOLE[:place], WHOLE[place:]]) == MEANT
+    for offset in range(len(WHOLE) + 1):
+        assert parse_requests([WHOLE[:offset], WHOLE[offset:]]) == EXPECTED
 
 
 @given(st.lists(st.integers(0, len(WHOLE)), max_size=30))
 def test_http_parser_accepts_input_in_arbitrary_chunks(places: list[int]) -> None:
     bounds = [0, *sorted(places), len(WHOLE)]
-    assert understood([WHOLE[start:end] for start, end in pairwise(bounds) if end > start]) == MEANT
+    assert parse_requests([WHOLE[start:end] for start, end in pairwise(bounds) if end > start]) == EXPECTED
 
 
 def test_http_parser_yields_only_complete_requests_from_truncated_input() -> None:
-    for place in range(len(WHOLE)):
-        assert understood([WHOLE[:place]]) == MEANT[: sum(end <= place for end in ENDS)]
+    for offset in range(len(WHOLE)):
+        assert parse_requests([WHOLE[:offset]]) == EXPECTED[: sum(end <= offset for end in ENDS)]
 
 
 @given(st.integers(0, len(WHOLE) - 1), st.binary(min_size=1, max_size=3))
 def test_http_parser_raises_only_http_errors_for_corrupted_input(place: int, garbage: bytes) -> None:
-    assert refusal([WHOLE[:place], garbage, WHOLE[place + len(garbage) :]]) in (None, 400, 431, 501)
+    assert error_status([WHOLE[:place], garbage, WHOLE[place + len(garbage) :]]) in (None, 400, 431, 501)
 
 
-def refusal(pieces: list[bytes]) -> int | None:
+def error_status(pieces: list[bytes]) -> int | None:
     try:
-        understood(pieces)
+        parse_requests(pieces)
     except HttpError as error:
         return error.status
     return None

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
-from stackd.http.messages import Answer
+from stackd.http.messages import HttpHandler
 from stackd.http.server import DEFAULT, Limits, serve_tcp
 
 SECONDS = 10
@@ -54,7 +54,7 @@ async def connected(port: int, **options: Any) -> AsyncIterator[Client]:
         writer.close()
 
 
-def talk(answer: Answer, scenario: Callable[[Client], Awaitable[Any]], limits: Limits = DEFAULT) -> Any:
+def talk(answer: HttpHandler, scenario: Callable[[Client], Awaitable[Any]], limits: Limits = DEFAULT) -> Any:
     """Start a server with the handler `answer`, run `scenario` on one connection to it, and return the result."""
 
     async def run() -> Any:

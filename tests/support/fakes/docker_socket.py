@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from stackd.daemon.docker_api.router import DockerApi
 from stackd.daemon.roles.base import ALONE
-from stackd.http.messages import Request, Response, Takeover
+from stackd.http.messages import Hijack, Request, Response
 from stackd.http.server import serve_unix
 from stackd.http.stream import Stream
 from tests.support.builders.live_manager import ANN, NODE, LiveManager
@@ -38,7 +38,7 @@ class SmallEngine:
         self.open = 0
         """Number of open hijacked connections."""
 
-    async def answer(self, request: Request) -> Response | Takeover:
+    async def answer(self, request: Request) -> Response | Hijack:
         self.heads.append(request.head.raw)
         path = (
             "/" + request.head.path.partition("/v1.")[2].partition("/")[2] if "/v1." in request.head.path else request.head.path
@@ -63,9 +63,9 @@ class SmallEngine:
             case "/containers/there/json":
                 return _json({"Id": "c" * 64, "Name": "/there"})
             case "/events" | "/containers/there/logs":
-                return Takeover(self._silence)
+                return Hijack(self._silence)
             case "/echo":
-                return Takeover(self._echo)
+                return Hijack(self._echo)
         return Response(404, b'{"message":"the engine has no such thing"}', {"Content-Type": "application/json"})
 
     async def _silence(self, stream: Stream) -> None:

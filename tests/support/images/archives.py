@@ -63,7 +63,7 @@ class Blobs(dict[str, bytes]):
     ) -> dict[str, Any]:
         """Store a single-platform image and return its manifest descriptor."""
         tars = list(layers)
-        config = self.put_json(settings_text(tars, settings, machine), CONFIG)
+        config = self.put_json(image_config(tars, settings, machine), CONFIG)
         packed = [self.put(pack(tar), LAYER) for tar in tars]
         body = {"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": packed}
         return self.put_json(body, MANIFEST, platform={"os": "linux", "architecture": machine})
@@ -72,7 +72,7 @@ class Blobs(dict[str, bytes]):
         return self.put_json({"schemaVersion": 2, "mediaType": INDEX, "manifests": manifests}, INDEX)
 
 
-def settings_text(layers: Iterable[bytes], settings: Mapping[str, Any], machine: str = "amd64") -> dict[str, Any]:
+def image_config(layers: Iterable[bytes], settings: Mapping[str, Any], machine: str = "amd64") -> dict[str, Any]:
     return {
         "os": "linux",
         "architecture": machine,
@@ -98,13 +98,13 @@ def an_archive(*layers: bytes, name: str = "app:1", **settings: Any) -> bytes:
 
 def docker_archive(*layers: bytes, name: str = "app:1", **settings: Any) -> bytes:
     """Return an image archive in the legacy `docker save` format."""
-    config = json.dumps(settings_text(layers, settings)).encode()
+    config = json.dumps(image_config(layers, settings)).encode()
     config_name = f"{digest_of(config)[7:]}.json"
     names = [f"{digest_of(tar)[7:]}/layer.tar" for tar in layers]
     table = [{"Config": config_name, "RepoTags": [name], "Layers": names}]
     return tar_of(dict(zip(names, layers, strict=True)) | {config_name: config, "manifest.json": json.dumps(table).encode()})
 
 
-def busybox_image(*more: bytes, form: Callable[..., bytes] = an_archive, **said: Any) -> bytes:
+def busybox_image(*more: bytes, form: Callable[..., bytes] = an_archive, **options: Any) -> bytes:
     """Return a busybox image archive with optional extra layers on top."""
-    return form(busybox_archive(), *more, **said)
+    return form(busybox_archive(), *more, **options)

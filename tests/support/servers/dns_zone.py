@@ -23,30 +23,30 @@ def record(kind: int, data: bytes) -> bytes:
     return b"\xc0\x0c" + struct.pack(">HHIH", kind, 1, 0, len(data)) + data
 
 
-def texts(file: Path, name: bytes) -> list[str]:
+def txt_values(file: Path, name: bytes) -> list[str]:
     lines = [line.split() for line in file.read_text().splitlines()] if file.exists() else []
     return [text for owner, text in lines if wire_name(owner) == name]
 
 
-def main(address: str, file: str, everybody: str) -> None:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as door:
-        door.bind((address, 53))
+def main(address: str, file: str, default_address: str) -> None:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:
+        server.bind((address, 53))
         print("listening", flush=True)
         while True:
-            question, client = door.recvfrom(4096)
+            question, client = server.recvfrom(4096)
             try:
                 query = read_query(question)
             except Unanswerable as refusal:
-                door.sendto(refusal.reply, client)
+                server.sendto(refusal.reply, client)
                 continue
             found: list[bytes] = []
             if query.kind == A:
-                found = [record(A, socket.inet_aton(address if query.name == SERVER else everybody))]
+                found = [record(A, socket.inet_aton(address if query.name == SERVER else default_address))]
             elif query.kind == NS and query.name == ZONE:
                 found = [record(NS, SERVER)]
             elif query.kind == TXT:
-                found = [record(TXT, bytes((len(text),)) + text.encode()) for text in texts(Path(file), query.name)]
-            door.sendto(reply(question, query, found), client)
+                found = [record(TXT, bytes((len(text),)) + text.encode()) for text in txt_values(Path(file), query.name)]
+            server.sendto(reply(question, query, found), client)
 
 
 if __name__ == "__main__":

@@ -33,10 +33,10 @@ class GitOverHttp(BaseHTTPRequestHandler):
             self.end_headers()
             return
         path, _, query = self.path.partition("?")
-        asked = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        request_body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         done = subprocess.run(
             ["git", "http-backend"],
-            input=asked,
+            input=request_body,
             stdout=subprocess.PIPE,
             check=True,
             env={
@@ -52,7 +52,7 @@ class GitOverHttp(BaseHTTPRequestHandler):
                 "QUERY_STRING": query,
                 "CONTENT_TYPE": self.headers.get("Content-Type", ""),
                 "HTTP_CONTENT_ENCODING": self.headers.get("Content-Encoding", ""),
-                "CONTENT_LENGTH": str(len(asked)),
+                "CONTENT_LENGTH": str(len(request_body)),
             },
         )
         head, _, body = done.stdout.partition(b"\r\n\r\n")

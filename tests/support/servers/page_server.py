@@ -10,31 +10,31 @@ import asyncio
 import signal
 import sys
 
-ANSWER_SECONDS = 0.005
-FAREWELL_SECONDS = 5.0
+RESPONSE_DELAY_SECONDS = 0.005
+SHUTDOWN_TIMEOUT_SECONDS = 5.0
 """Time that a graceful shutdown waits for idle clients."""
 
 
 class Server:
     def __init__(self) -> None:
-        self._leaving = asyncio.Event()
+        self._stopping = asyncio.Event()
         self._clients: set[asyncio.Task[None]] = set()
 
     async def run(self, port: int, *, graceful: bool) -> None:
         if graceful:
-            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._leaving.set)
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, self._stopping.set)
         listener = await asyncio.start_server(self._serve, "", port, backlog=1024)
-        await self._leaving.wait()
+        await self._stopping.wait()
         listener.close()
         if self._clients:
-            await asyncio.wait(self._clients, timeout=FAREWELL_SECONDS)
+            await asyncio.wait(self._clients, timeout=SHUTDOWN_TIMEOUT_SECONDS)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         client = asyncio.current_task()
         assert client is not None
         self._clients.add(client)
         try:
-            while (request := await reader.readuntil(b"\r\n\r\n")) and await self._answer(request, writer):
+            while (request := await reader.readuntil(b"\r\n\r\n")) and await self._respond(request, writer):
                 pass
         except (asyncio.IncompleteReadError, OSError):
             pass  # the client disconnected
@@ -42,10 +42,10 @@ class Server:
             self._clients.discard(client)
             writer.close()
 
-    async def _answer(self, request: bytes, writer: asyncio.StreamWriter) -> bool:
+    async def _respond(self, request: bytes, writer: asyncio.StreamWriter) -> bool:
         """Send one response. Return True if the connection stays open."""
-        await asyncio.sleep(ANSWER_SECONDS)
-        stays = b"keep-alive" in request and not self._leaving.is_set()
+        await asyncio.sleep(RESPONSE_DELAY_SECONDS)
+        stays = b"keep-alive" in request and not self._stopping.is_set()
         connection = b"keep-alive" if stays else b"close"
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nConnection: " + connection + b"\r\n\r\nhello")
         await writer.drain()

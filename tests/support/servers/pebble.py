@@ -14,7 +14,7 @@ from pathlib import Path
 from tests.support.servers import dns_zone as zone_server
 
 
-class PublicAuthority:
+class PebbleServer:
     """A Pebble ACME server with its files in `folder`. The file `zone` holds TXT records, and `enter` is the command prefix
     that enters its host.
     """
@@ -33,22 +33,22 @@ class PublicAuthority:
         """Return the number of certificate orders that Pebble has received."""
         return self._log.read_text().count("POST /order-plz")
 
-    def until_answers(self) -> None:
-        look = [*self.enter, "curl", "--silent", "--max-time", "2", "--cacert", str(self.roots), self.directory]
+    def wait_until_ready(self) -> None:
+        probe = [*self.enter, "curl", "--silent", "--max-time", "2", "--cacert", str(self.roots), self.directory]
         deadline = time.monotonic() + 20
-        while subprocess.run(look, capture_output=True, check=False).returncode:
+        while subprocess.run(probe, capture_output=True, check=False).returncode:
             assert time.monotonic() < deadline, self._log.read_text()
             time.sleep(0.05)
 
 
 @contextlib.contextmanager
-def public_authority(folder: Path, address: str, everybody: str, enter: Sequence[str] = ()) -> Iterator[PublicAuthority]:
+def pebble_server(folder: Path, address: str, default_address: str, enter: Sequence[str] = ()) -> Iterator[PebbleServer]:
     """Run Pebble with a DNS server that resolves all names to `default_address`.
 
     Authorizations are reused, as at Let's Encrypt, so a test of a challenge needs a new name. (With reuse disabled, Pebble
     still reuses one in a hundred.)
     """
-    found = PublicAuthority(folder, address, enter)
+    found = PebbleServer(folder, address, enter)
     subprocess.run(
         f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=pebble "
         f"-addext subjectAltName=IP:{address} -keyout pebble.key -out pebble.crt",
@@ -69,8 +69,8 @@ def public_authority(folder: Path, address: str, everybody: str, enter: Sequence
             env={**os.environ, "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "100"},
         )
     try:
-        with name_server(address, found.zone, enter, everybody):
-            found.until_answers()
+        with name_server(address, found.zone, enter, default_address):
+            found.wait_until_ready()
             yield found
     finally:
         pebble.kill()
@@ -78,9 +78,9 @@ def public_authority(folder: Path, address: str, everybody: str, enter: Sequence
 
 
 @contextlib.contextmanager
-def name_server(address: str, zone: Path, enter: Sequence[str] = (), everybody: str = "192.0.2.1") -> Iterator[None]:
+def name_server(address: str, zone: Path, enter: Sequence[str] = (), default_address: str = "192.0.2.1") -> Iterator[None]:
     """Run the test DNS server at `address` within the context."""
-    command = [*enter, sys.executable, zone_server.__file__, address, str(zone), everybody]
+    command = [*enter, sys.executable, zone_server.__file__, address, str(zone), default_address]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as server:
         try:
             assert server.stdout is not None

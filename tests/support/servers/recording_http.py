@@ -12,33 +12,33 @@ from typing import Any
 
 
 @dataclass
-class Heard:
+class RecordedRequest:
     path: str
     headers: dict[str, str]
     body: Any
 
 
 @dataclass
-class Listener:
+class RecordingServer:
     """State of a recording HTTP server. `responses` queues (status, headers, body) tuples; when it is empty, the server returns
     201.
     """
 
     address: str = ""
-    heard: list[Heard] = field(default_factory=list)
-    answers: list[tuple[int, dict[str, str], bytes]] = field(default_factory=list)
+    requests: list[RecordedRequest] = field(default_factory=list)
+    responses: list[tuple[int, dict[str, str], bytes]] = field(default_factory=list)
 
 
 @contextmanager
-def listening() -> Iterator[Listener]:
-    listener = Listener()
+def recording_server() -> Iterator[RecordingServer]:
+    listener = RecordingServer()
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["Content-Length"]))
             headers = {name.lower(): value for name, value in self.headers.items()}
-            listener.heard.append(Heard(self.path, headers, json.loads(body)))
-            code, more, text = listener.answers.pop(0) if listener.answers else (201, {}, b"{}")
+            listener.requests.append(RecordedRequest(self.path, headers, json.loads(body)))
+            code, more, text = listener.responses.pop(0) if listener.responses else (201, {}, b"{}")
             self.send_response(code)
             for name, value in {"Content-Length": str(len(text)), **more}.items():
                 self.send_header(name, value)

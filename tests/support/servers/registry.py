@@ -18,7 +18,7 @@ from tests.support.images.archives import Blobs, digest_of
 TOKEN = "a-token"
 
 
-class Registry:
+class FakeRegistry:
     """Fake registry that serves the repository `shop/web`.
 
     With `login`, only that user may pull, using Basic authentication or, with `tokens`, a bearer token. `interruptions` is the
@@ -29,9 +29,9 @@ class Registry:
         self.blobs = Blobs()
         self.tags: dict[str, str] = {}
         self.login, self.tokens = login, tokens
-        self.cut, self.resumes = 0, True
+        self.interruptions, self.resumes = 0, True
         self.moved_to = ""
-        self.asked: list[tuple[str, str, str]] = []
+        self.requests: list[tuple[str, str, str]] = []
         """Path, Range header and Authorization header of each request received."""
 
     def tag(self, name: str, descriptor: dict[str, Any]) -> str:
@@ -48,13 +48,13 @@ class Registry:
             protocol_version = "HTTP/1.1"
 
             def do_GET(self) -> None:
-                registry.answer(self)
+                registry.handle(self)
 
             def do_HEAD(self) -> None:
-                registry.answer(self)
+                registry.handle(self)
 
             def do_POST(self) -> None:
-                registry.answer(self)
+                registry.handle(self)
 
             def log_message(self, format: str, *args: Any) -> None:
                 pass
@@ -75,31 +75,31 @@ class Registry:
             thread.join()
             server.server_close()
 
-    def answer(self, request: BaseHTTPRequestHandler) -> None:
+    def handle(self, request: BaseHTTPRequestHandler) -> None:
         path, _, query = request.path.partition("?")
         length = int(request.headers.get("Content-Length", 0))
         query += request.rfile.read(length).decode()
         authorization = request.headers.get("Authorization", "")
-        self.asked.append((path, request.headers.get("Range", ""), authorization))
+        self.requests.append((path, request.headers.get("Range", ""), authorization))
         basic = f"Basic {base64.b64encode(self.login.encode()).decode()}"
         if path == "/token":
             given = urllib.parse.parse_qs(query)
             allowed = authorization == basic or given.get("refresh_token") == [self.login]
-            return _say(request, 200 if allowed else 401, json.dumps({"access_token": TOKEN}).encode())
+            return _send_response(request, 200 if allowed else 401, json.dumps({"access_token": TOKEN}).encode())
         if self.login and authorization != (f"Bearer {TOKEN}" if self.tokens else basic):
             realm = f'Bearer realm="{self.scheme}://{self.address}/token",service="here",scope="repository:shop/web:pull"'
-            return _say(request, 401, b"", {"WWW-Authenticate": realm if self.tokens else 'Basic realm="here"'})
+            return _send_response(request, 401, b"", {"WWW-Authenticate": realm if self.tokens else 'Basic realm="here"'})
         if path == "/v2/":
-            return _say(request, 200, b"{}")
+            return _send_response(request, 200, b"{}")
         _, kind, wanted = path.removeprefix("/v2/shop/web").split("/", 2)
         if kind == "blobs" and self.moved_to:
-            return _say(request, 307, b"", {"Location": f"{self.moved_to}{path}"})
+            return _send_response(request, 307, b"", {"Location": f"{self.moved_to}{path}"})
         data = self.blobs.get(self.tags.get(wanted, wanted))
         if data is None:
-            return _say(request, 404, b"{}")
-        return self._give(request, data, is_layer=data[:2] == b"\x1f\x8b")
+            return _send_response(request, 404, b"{}")
+        return self._send_blob(request, data, is_layer=data[:2] == b"\x1f\x8b")
 
-    def _give(self, request: BaseHTTPRequestHandler, data: bytes, *, is_layer: bool) -> None:
+    def _send_blob(self, request: BaseHTTPRequestHandler, data: bytes, *, is_layer: bool) -> None:
         start = int(request.headers.get("Range", "bytes=0-")[6:-1]) if self.resumes else 0
         request.send_response(206 if start else 200)
         request.send_header("Docker-Content-Digest", digest_of(data))
@@ -108,15 +108,15 @@ class Registry:
         if request.command == "HEAD":
             return
         end = len(data)
-        if is_layer and self.cut:
-            self.cut -= 1
+        if is_layer and self.interruptions:
+            self.interruptions -= 1
             end = start + (len(data) - start) // 2
             request.close_connection = True
         with suppress(ConnectionError):  # the client may disconnect early
             request.wfile.write(data[start:end])
 
 
-def _say(request: BaseHTTPRequestHandler, code: int, data: bytes, headers: dict[str, str] | None = None) -> None:
+def _send_response(request: BaseHTTPRequestHandler, code: int, data: bytes, headers: dict[str, str] | None = None) -> None:
     request.send_response(code)
     for name, value in (headers or {}).items():
         request.send_header(name, value)

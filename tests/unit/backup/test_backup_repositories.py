@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.backup.repository import Repository, SftpPlace, check_repository, sftp_place
-from stackd.backup.snapshots import WHOLE, Snapshot, whole_ones
+from stackd.backup.repository import Repository, SftpDestination, check_repository, parse_sftp_location
+from stackd.backup.snapshots import CONSISTENT_TAG, Snapshot, restorable_snapshots
 from stackd.base.errors import StackdError
 from stackd.base.time import Instant
 
@@ -16,9 +16,9 @@ def test_live_snapshot_is_restorable_if_it_matches_a_consistent_snapshot() -> No
     def a_snapshot(name: str, at: int, tree: str, *tags: str) -> Snapshot:
         return Snapshot(id=name, at=Instant(at), tree=tree, tags=tags)
 
-    whole, same = a_snapshot("whole", 2, "x", WHOLE, "node:w1"), a_snapshot("unchanged", 3, "x")
+    whole, same = a_snapshot("whole", 2, "x", CONSISTENT_TAG, "node:w1"), a_snapshot("unchanged", 3, "x")
     others = (a_snapshot("broken-off", 4, "z"), a_snapshot("first-reading", 1, "y"))
-    assert whole_ones((whole, *others, same)) == [same, whole]
+    assert restorable_snapshots((whole, *others, same)) == [same, whole]
     assert whole.node == "w1"
 
 
@@ -26,15 +26,15 @@ def test_live_snapshot_is_restorable_if_it_matches_a_consistent_snapshot() -> No
     ("location", "place"),
     [
         ("/mnt/nas/backups", None),
-        ("sftp:ann@office:/backups", SftpPlace("ann@office", "")),
-        ("sftp://ann@office:2222//backups", SftpPlace("ann@office", "2222")),
+        ("sftp:ann@office:/backups", SftpDestination("ann@office", "")),
+        ("sftp://ann@office:2222//backups", SftpDestination("ann@office", "2222")),
         ("s3:https://s3.test:9000/bucket/shop", None),
     ],
 )
-def test_check_repository_accepts_directory_sftp_and_s3_locations(location: str, place: SftpPlace | None) -> None:
+def test_check_repository_accepts_directory_sftp_and_s3_locations(location: str, place: SftpDestination | None) -> None:
     variables = KEYS if location.startswith("s3:") else ()
     check_repository(Repository(location=location, password="x", variables=variables))
-    assert sftp_place(location) == place
+    assert parse_sftp_location(location) == place
 
 
 @pytest.mark.parametrize(

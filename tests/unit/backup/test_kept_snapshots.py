@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.backup.snapshots import WHOLE, Snapshot, to_forget
+from stackd.backup.snapshots import CONSISTENT_TAG, Snapshot, select_expired_snapshots
 from stackd.base.time import DAY, HOUR, Instant
 from stackd.spec.stack import Keep
 
@@ -11,11 +11,11 @@ NOW = Instant(1_000 * DAY)
 
 def a_snapshot(days_ago: float, tree: str = "", *tags: str) -> Snapshot:
     at = Instant(round(NOW - days_ago * DAY))
-    return Snapshot(id=f"{days_ago:g}", at=at, tree=tree or f"tree {days_ago}", tags=tags or (WHOLE,))
+    return Snapshot(id=f"{days_ago:g}", at=at, tree=tree or f"tree {days_ago}", tags=tags or (CONSISTENT_TAG,))
 
 
 def kept(keep: Keep, *snapshots: Snapshot) -> list[str]:
-    gone = to_forget(snapshots, keep, NOW)
+    gone = select_expired_snapshots(snapshots, keep, NOW)
     return [one.id for one in snapshots if one.id not in gone]
 
 

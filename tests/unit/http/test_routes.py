@@ -6,11 +6,11 @@ import asyncio
 
 import pytest
 
-from stackd.http.messages import Head, HttpError, Request, Response
+from stackd.http.messages import HttpError, Request, RequestHead, Response
 from stackd.http.routes import Route, Routes
 
 
-def saying(word: str) -> object:
+def handler_returning(word: str) -> object:
     async def handler(request: Request, **names: str) -> Response:
         return Response(body=" ".join([word, *names.values()]).encode())
 
@@ -18,19 +18,19 @@ def saying(word: str) -> object:
 
 
 ROUTES = Routes(
-    Route("GET", "/", saying("page")),
-    Route("GET", "/hooks", saying("list")),
-    Route("POST", "/hooks/{name}", saying("hook")),
-    Route("GET", "/hooks/{name}", saying("one")),
-    Route("GET", "/{kind}/{name}/log", saying("log")),
+    Route("GET", "/", handler_returning("page")),
+    Route("GET", "/hooks", handler_returning("list")),
+    Route("POST", "/hooks/{name}", handler_returning("hook")),
+    Route("GET", "/hooks/{name}", handler_returning("one")),
+    Route("GET", "/{kind}/{name}/log", handler_returning("log")),
 )
 
 
-def answered(method: str, path: str) -> bytes:
+def dispatch(method: str, path: str) -> bytes:
     async def read() -> bytes:
         return b""
 
-    head = Head(method=method, path=path, query="", headers={}, raw=b"")
+    head = RequestHead(method=method, path=path, query="", headers={}, raw=b"")
     return asyncio.run(ROUTES(Request(head=head, address="", certificate=b"", read=read))).body
 
 
@@ -46,17 +46,17 @@ def answered(method: str, path: str) -> bytes:
     ],
 )
 def test_routes_dispatch_to_the_matching_handler_with_path_arguments(method: str, path: str, answer: bytes) -> None:
-    assert answered(method, path) == answer
+    assert dispatch(method, path) == answer
 
 
 @pytest.mark.parametrize("path", ["/hook", "/hooks/", "/hooks/a/b", "//", "", "*"])
 def test_unknown_path_returns_404(path: str) -> None:
     with pytest.raises(HttpError) as caught:
-        answered("GET", path)
+        dispatch("GET", path)
     assert caught.value.status == 404
 
 
 def test_unsupported_method_returns_405_with_an_allow_header() -> None:
     with pytest.raises(HttpError) as caught:
-        answered("DELETE", "/hooks/shop")
+        dispatch("DELETE", "/hooks/shop")
     assert (caught.value.status, caught.value.headers) == (405, {"Allow": "POST, GET, HEAD"})

@@ -5,8 +5,17 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.images.model import Config, Descriptor, Image, Platform, chosen, parsed, platform_of, settings_of
-from stackd.images.reference import matches, place_of, stored_name
+from stackd.images.model import (
+    Descriptor,
+    Image,
+    ImageConfig,
+    Platform,
+    extract_settings,
+    parse_json,
+    parse_platform,
+    select_manifest,
+)
+from stackd.images.reference import matches, normalize_image_name, parse_reference
 
 ONE, TWO = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"
 
@@ -21,7 +30,7 @@ ONE, TWO = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"
     ],
 )
 def test_image_names_are_normalized_to_one_form(text: str, name: str) -> None:
-    assert stored_name(text) == stored_name(name) == name
+    assert normalize_image_name(text) == normalize_image_name(name) == name
 
 
 @pytest.mark.parametrize(
@@ -35,7 +44,7 @@ def test_image_names_are_normalized_to_one_form(text: str, name: str) -> None:
     ],
 )
 def test_image_name_is_split_into_registry_repository_and_version(text: str, place: tuple[str, str, str]) -> None:
-    assert place_of(text) == place
+    assert parse_reference(text) == place
 
 
 def test_image_reference_matches_by_digest_or_id() -> None:
@@ -60,7 +69,7 @@ def test_image_reference_matches_by_digest_or_id() -> None:
     ],
 )
 def test_image_platform_defaults_to_the_host_machine(wanted: str, machine: str, platform: str) -> None:
-    assert str(platform_of(wanted, machine)) == platform
+    assert str(parse_platform(wanted, machine)) == platform
 
 
 def index(*platforms: str) -> list[Descriptor]:
@@ -69,17 +78,17 @@ def index(*platforms: str) -> list[Descriptor]:
 
 def test_manifest_selection_picks_the_newest_compatible_variant() -> None:
     arms = index("linux/arm/v5", "linux/arm/v7", "linux/arm/v6", "linux/amd64", "unknown/unknown")
-    assert chosen(arms, Platform("linux", "arm", "v6"), "app").platform == Platform("linux", "arm", "v6")
-    assert chosen(arms, Platform("linux", "arm", "v7"), "app").platform == Platform("linux", "arm", "v7")
-    assert chosen(index("linux/arm64"), Platform("linux", "arm64", "v8"), "app")
+    assert select_manifest(arms, Platform("linux", "arm", "v6"), "app").platform == Platform("linux", "arm", "v6")
+    assert select_manifest(arms, Platform("linux", "arm", "v7"), "app").platform == Platform("linux", "arm", "v7")
+    assert select_manifest(index("linux/arm64"), Platform("linux", "arm64", "v8"), "app")
     with pytest.raises(StackdError, match="no manifest for linux/s390x, only for linux/amd64, linux/arm/v5") as refused:
-        chosen(arms, Platform("linux", "s390x"), "app")
+        select_manifest(arms, Platform("linux", "s390x"), "app")
     assert refused.value.code == "image.platform"
 
 
 def test_image_config_accepts_null_fields_and_rejects_malformed_json() -> None:
-    bare = parsed(b'{"rootfs": {"diff_ids": []}, "config": {"Entrypoint": null, "Volumes": null}}', Config, "it")
-    assert settings_of(bare).entrypoint == ()
+    bare = parse_json(b'{"rootfs": {"diff_ids": []}, "config": {"Entrypoint": null, "Volumes": null}}', ImageConfig, "it")
+    assert extract_settings(bare).entrypoint == ()
     for text in (
         b"",
         b"[]",
@@ -88,12 +97,12 @@ def test_image_config_accepts_null_fields_and_rejects_malformed_json() -> None:
         b"[" * 9999,
     ):
         with pytest.raises(StackdError) as refused:
-            parsed(text, Config, "it")
+            parse_json(text, ImageConfig, "it")
         assert refused.value.code == "image.malformed"
 
 
 def test_image_health_check_uses_the_shell_from_the_image_config() -> None:
     said = b'{"Healthcheck": {"Test": ["CMD-SHELL", "true"], "Retries": 2}, "Shell": ["/bin/bash", "-c"]}'
-    check = settings_of(parsed(b'{"rootfs": {}, "config": ' + said + b"}", Config, "it")).healthcheck
+    check = extract_settings(parse_json(b'{"rootfs": {}, "config": ' + said + b"}", ImageConfig, "it")).healthcheck
     assert check is not None
     assert (check.test, check.retries) == (("CMD", "/bin/bash", "-c", "true"), 2)

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from stackd.base.time import DAY, SECOND, Instant
-from stackd.ingress.acme import AcmeClient, AcmeError, name_of, new_key
+from stackd.ingress.acme import AcmeClient, AcmeError, ari_certificate_id, new_key
 from stackd.manager.ingress.acme_orders import renewal_of
 from stackd.security import names
 
@@ -66,12 +66,12 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, b
 
 def test_acme_client_requests_the_renewal_window_by_certificate_identifier(authority: tuple[str, bytes]) -> None:
     place, root = authority
-    assert name_of(CHAIN) == NAME
-    begin, end = AcmeClient(f"{place}/dir", new_key(), roots=root).suggested(CHAIN) or (0, 0)
+    assert ari_certificate_id(CHAIN) == NAME
+    begin, end = AcmeClient(f"{place}/dir", new_key(), roots=root).fetch_renewal_window(CHAIN) or (0, 0)
     assert [datetime.fromtimestamp(one / SECOND, UTC).day for one in (begin, end)] == [30, 1]
-    assert AcmeClient(f"{place}/plain", new_key(), roots=root).suggested(CHAIN) is None
+    assert AcmeClient(f"{place}/plain", new_key(), roots=root).fetch_renewal_window(CHAIN) is None
     with pytest.raises(AcmeError, match="404"):
-        AcmeClient(f"{place}/dir", new_key(), roots=root).suggested(a_chain(5, "69"))
+        AcmeClient(f"{place}/dir", new_key(), roots=root).fetch_renewal_window(a_chain(5, "69"))
 
 
 @pytest.mark.parametrize(("days", "after"), [(90, 60), (45, 30), (6, 3)])

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.notify.commit_status import CommitStatus, Forge, Outcome, forge_of, is_known_already, status_post
+from stackd.notify.commit_status import CommitStatus, Forge, Outcome, build_status_request, detect_forge, is_duplicate_status
 from stackd.notify.http_post import send
-from tests.support.servers.recording_http import listening
+from tests.support.servers.recording_http import recording_server
 
 COMMIT = "8c0d2e1f9a7b5c3d8c0d2e1f9a7b5c3d8c0d2e1f"
 FAILED = CommitStatus(COMMIT, Outcome.FAILED, "shop_web: exit 1")
@@ -44,11 +44,11 @@ FAILED = CommitStatus(COMMIT, Outcome.FAILED, "shop_web: exit 1")
 def test_commit_status_request_matches_the_forge_api(
     forge: Forge, repository: str, path: str, headers: dict[str, str], body: dict[str, Any]
 ) -> None:
-    with listening() as listener:
-        send(status_post(forge, f"{listener.address}/{repository}", "t0k3n", "main", FAILED))
-    (heard,) = listener.heard
-    assert (heard.path, heard.body) == (path, body)
-    assert headers.items() <= heard.headers.items()
+    with recording_server() as listener:
+        send(build_status_request(forge, f"{listener.address}/{repository}", "t0k3n", "main", FAILED))
+    (request,) = listener.requests
+    assert (request.path, request.body) == (path, body)
+    assert headers.items() <= request.headers.items()
 
 
 @pytest.mark.parametrize(
@@ -61,29 +61,29 @@ def test_commit_status_request_matches_the_forge_api(
     ],
 )
 def test_forge_is_detected_for_well_known_hosts(location: str, address: str) -> None:
-    assert status_post(forge_of(location, ""), location, "t0k3n", "main", FAILED).url == address + COMMIT
+    assert build_status_request(detect_forge(location, ""), location, "t0k3n", "main", FAILED).url == address + COMMIT
 
 
 @pytest.mark.parametrize("location", ["https://git.example.org/ops.git", "/srv/ops.git", "file:///srv/ops.git"])
 def test_unknown_git_host_requires_an_explicit_forge(location: str) -> None:
     with pytest.raises(StackdError) as refused:
-        forge_of(location, "")
+        detect_forge(location, "")
     assert refused.value.code == "news.forge"
-    assert forge_of(location, "forgejo") is Forge.FORGEJO
+    assert detect_forge(location, "forgejo") is Forge.FORGEJO
 
 
 def test_gitlab_duplicate_status_error_is_recognized() -> None:
     said = b'{"message": "Cannot transition status via :run from :running"}'
-    with listening() as listener:
-        listener.answers = [(400, {}, said), (400, {}, b'{"message": "ref is invalid"}')]
+    with recording_server() as listener:
+        listener.responses = [(400, {}, said), (400, {}, b'{"message": "ref is invalid"}')]
         refusals = []
         for _ in range(2):
             with pytest.raises(StackdError) as refused:
-                send(status_post(Forge.GITLAB, f"{listener.address}/ops/infra", "t0k3n", "main", FAILED))
-            refusals.append(is_known_already(refused.value))
+                send(build_status_request(Forge.GITLAB, f"{listener.address}/ops/infra", "t0k3n", "main", FAILED))
+            refusals.append(is_duplicate_status(refused.value))
     assert refusals == [True, False]
 
 
 def test_commit_status_request_repr_hides_the_token() -> None:
-    post = status_post(Forge.GITLAB, "https://gitlab.com/ops/infra.git", "t0k3n", "main", FAILED)
+    post = build_status_request(Forge.GITLAB, "https://gitlab.com/ops/infra.git", "t0k3n", "main", FAILED)
     assert "t0k3n" not in repr(post)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import Retry, StackdError
-from stackd.notify.message import News, body, document, title
+from stackd.notify.message import Notification, body, document, title
 from stackd.notify.targets import deliver
-from tests.support.servers.recording_http import listening
+from tests.support.servers.recording_http import recording_server
 
-FAILED = News(
+FAILED = Notification(
     event="problem",
     subject="shop_web",
     stack="shop",
@@ -19,7 +19,7 @@ FAILED = News(
     next="deploy a version that works",
     commit="8c0d2e1f9a7b5c3d",
 )
-WELL = News(event="recovered", subject="blog_web", what="blog_web is well again")
+RECOVERED = Notification(event="recovered", subject="blog_web", what="blog_web is well again")
 
 
 def test_notification_text_includes_the_problem_cause_and_next_step() -> None:
@@ -31,19 +31,19 @@ def test_notification_text_includes_the_problem_cause_and_next_step() -> None:
         "Next: deploy a version that works",
         "Commit: 8c0d2e1f9a7b",
     ]
-    assert title("main", [FAILED, WELL]) == "[main] shop_web.1 failed and is not restarted, and 1 more"
-    assert "blog_web is well again" in body([FAILED, WELL])
+    assert title("main", [FAILED, RECOVERED]) == "[main] shop_web.1 failed and is not restarted, and 1 more"
+    assert "blog_web is well again" in body([FAILED, RECOVERED])
 
 
 def test_webhook_receives_the_notification_as_json() -> None:
-    with listening() as listener:
-        deliver(f"{listener.address}/hooks/x7", "main", (FAILED, WELL))
-    (heard,) = listener.heard
-    assert (heard.path, heard.headers["content-type"]) == ("/hooks/x7", "application/json")
-    assert heard.body == {**document("main", [FAILED, WELL]), "news": heard.body["news"]}
-    assert [one["event"] for one in heard.body["news"]] == ["problem", "recovered"]
-    assert heard.body["news"][0]["evidence"] == ["starting", "no such table: carts"]
-    assert heard.body["text"].startswith("[main] shop_web.1 failed")
+    with recording_server() as listener:
+        deliver(f"{listener.address}/hooks/x7", "main", (FAILED, RECOVERED))
+    (request,) = listener.requests
+    assert (request.path, request.headers["content-type"]) == ("/hooks/x7", "application/json")
+    assert request.body == {**document("main", [FAILED, RECOVERED]), "news": request.body["news"]}
+    assert [one["event"] for one in request.body["news"]] == ["problem", "recovered"]
+    assert request.body["news"][0]["evidence"] == ["starting", "no such table: carts"]
+    assert request.body["text"].startswith("[main] shop_web.1 failed")
 
 
 @pytest.mark.parametrize(
@@ -57,43 +57,43 @@ def test_webhook_receives_the_notification_as_json() -> None:
 def test_webhook_error_reports_the_status_and_reason_but_not_the_url(
     answer: tuple[int, dict[str, str], bytes], message: str, retry: Retry
 ) -> None:
-    with listening() as listener:
-        listener.answers = [answer]
+    with recording_server() as listener:
+        listener.responses = [answer]
         with pytest.raises(StackdError) as refused:
-            deliver(f"{listener.address}/hooks/x7", "main", (WELL,))
+            deliver(f"{listener.address}/hooks/x7", "main", (RECOVERED,))
     assert (refused.value.code, refused.value.message, refused.value.retry) == ("news.refused", message, retry)
 
 
 def test_webhook_redirect_is_not_followed() -> None:
-    with listening() as other, listening() as listener:
+    with recording_server() as other, recording_server() as listener:
         for code in (302, 307, 308):
-            listener.answers = [(code, {"Location": f"{other.address}/hooks/x7"}, b"")]
+            listener.responses = [(code, {"Location": f"{other.address}/hooks/x7"}, b"")]
             with pytest.raises(StackdError, match=f"returned HTTP {code}"):
-                deliver(f"{listener.address}/", "main", (WELL,))
-    assert other.heard == []
+                deliver(f"{listener.address}/", "main", (RECOVERED,))
+    assert other.requests == []
 
 
 def test_unreachable_webhook_raises_a_retryable_error() -> None:
-    with listening() as listener:
+    with recording_server() as listener:
         address = listener.address
     with pytest.raises(StackdError) as refused:
-        deliver(f"{address}/hooks/x7", "main", (WELL,))
+        deliver(f"{address}/hooks/x7", "main", (RECOVERED,))
     assert (refused.value.code, refused.value.retry) == ("news.unreachable", Retry.LATER)
     assert "x7" not in str(refused.value)
 
 
 def test_non_http_notification_url_is_delivered_through_apprise() -> None:
     pytest.importorskip("apprise")
-    with listening() as listener:
+    with recording_server() as listener:
         place = listener.address.removeprefix("http://")
         deliver(f"json://{place}/hooks/x7", "main", (FAILED,))
-        listener.answers = [(500, {}, b"")]
+        listener.responses = [(500, {}, b"")]
         with pytest.raises(StackdError) as refused:
             deliver(f"json://{place}/hooks/x7", "main", (FAILED,))
-    heard = listener.heard[0]
-    assert (heard.path, heard.body["title"]) == ("/hooks/x7", title("main", [FAILED]))
-    assert "no such table: carts" in heard.body["message"]
+    request = listener.requests[0]
+    assert (request.path, request.body["title"]) == ("/hooks/x7", title("main", [FAILED]))
+    assert "no such table: carts" in request.body["message"]
     assert refused.value.retry is Retry.LATER
     with pytest.raises(StackdError) as unknown:
-        deliver("carrier-pigeon://loft", "main", (WELL,))
+        deliver("carrier-pigeon://loft", "main", (RECOVERED,))
     assert (unknown.value.code, "pigeon" in str(unknown.value)) == ("news.address", False)

@@ -7,12 +7,12 @@ import gzip
 import zlib
 from collections.abc import AsyncGenerator
 
-from stackd.http.messages import Head, Response
+from stackd.http.messages import RequestHead, Response
 from stackd.web.compression import packed
 
 
-def asked(encoding: str) -> Head:
-    return Head(method="GET", path="/", query="", headers={"accept-encoding": encoding}, raw=b"")
+def asked(encoding: str) -> RequestHead:
+    return RequestHead(method="GET", path="/", query="", headers={"accept-encoding": encoding}, raw=b"")
 
 
 def test_response_is_compressed_only_if_the_client_accepts_gzip() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from stackd.http.messages import Head, HttpError
+from stackd.http.messages import HttpError, RequestHead
 from stackd.web.cluster_client import Cluster
 from stackd.web.sessions import CODE_SECONDS, Place, SignIn
 
@@ -25,11 +25,11 @@ class Anns:
 ANNS: Cluster = Anns()
 
 
-def asked(address: str = HERE, **headers: str) -> Head:
+def asked(address: str = HERE, **headers: str) -> RequestHead:
     """Build a same-origin request head. `headers` override the defaults."""
     names = {"host": address.partition("://")[2], "origin": address}
     names |= {name.replace("_", "-"): value for name, value in headers.items()}
-    return Head(method="GET", path="/", query="", headers=names, raw=b"")
+    return RequestHead(method="GET", path="/", query="", headers=names, raw=b"")
 
 
 class Clock:

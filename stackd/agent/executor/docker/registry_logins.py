@@ -6,7 +6,7 @@ import logging
 from collections.abc import Mapping
 from pathlib import Path
 
-from stackd.images.logins import Logins, RegistryLogin
+from stackd.images.logins import RegistryLogin, RegistryLogins
 from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
@@ -15,7 +15,7 @@ CERTIFICATES = Path("/etc/docker/certs.d")
 """The directory from which Docker reads registry CA certificates at each pull."""
 
 
-class EngineLogins(Logins):
+class EngineLogins(RegistryLogins):
     """Registry logins for one Docker Engine. `owner` goes into file names, to keep them apart from other certificate files."""
 
     def __init__(self, owner: str, certificates: Path = CERTIFICATES) -> None:
@@ -23,8 +23,8 @@ class EngineLogins(Logins):
         self._certificates = certificates
         self._file = f"stackd-{owner}.crt"
 
-    def heed(self, given: tuple[RegistryLogin, ...]) -> None:
-        super().heed(given)
+    def replace_all(self, given: tuple[RegistryLogin, ...]) -> None:
+        super().replace_all(given)
         trusted = {one.registry: one.authority for one in given if one.authority}
         try:
             for file in self._certificates.glob(f"*/{self._file}"):

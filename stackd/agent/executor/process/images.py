@@ -13,8 +13,8 @@ from stackd.agent.executor.pull_policy import Pulls, by_tag
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
-from stackd.images.logins import Logins
-from stackd.images.model import Image, platform_of
+from stackd.images.logins import RegistryLogins
+from stackd.images.model import Image, parse_platform
 from stackd.images.store import ImageStore
 from stackd.spec.stack import ContainerSpec
 from stackd.util.threads import run_detached
@@ -36,7 +36,7 @@ class Images:
     def __init__(self, state_dir: Path) -> None:
         self._place = state_dir
         self.store = store_in(state_dir)
-        self.logins = Logins()
+        self.logins = RegistryLogins()
         self.pushed = PushedImages()
         self._pulls = Pulls(self._start)
 
@@ -92,9 +92,9 @@ class Images:
     def _load_from(self, archive: Path, pushed: PushedImage) -> None:
         from stackd.images.archive import load  # lazy import: most daemons never need it
 
-        here, name = platform_of("", os.uname().machine), pushed.name if pushed.renamed else ""
+        here, name = parse_platform("", os.uname().machine), pushed.name if pushed.renamed else ""
         with open(archive, "rb") as file:
-            load(self.store, file, here, name, lambda text: log.info("loading %s", text), lasting=False)
+            load(self.store, file, here, name, lambda text: log.info("loading %s", text), persistent=False)
 
     def claim(self, image: Image, directory: Path, task: str) -> None:
         """Mark an image as in use for as long as the task directory exists. Raises TaskFault if the image was just removed."""
@@ -105,7 +105,7 @@ class Images:
 
     def claimed(self, directory: Path) -> Image | None:
         """Return the image used by the task in `directory`, or None."""
-        return self.store.claimed(directory)
+        return self.store.claimed_image(directory)
 
     def _start(self, name: str, platform: str) -> Future[None]:
         """Start an image pull in a daemon thread, which doesn't delay shutdown."""
@@ -113,7 +113,7 @@ class Images:
         def run_pull() -> None:
             from stackd.images.registry import pull  # lazy import: most daemons never need it
 
-            wanted = platform_of(platform, os.uname().machine)
+            wanted = parse_platform(platform, os.uname().machine)
             pull(self.store, name, wanted, lambda text: log.info("pulling %s", text), login=self.logins.find(name))
             self.store.prune(unused_seconds=UNUSED_SECONDS)
 

@@ -59,7 +59,7 @@ async def lay_out(
     place = Place(
         directory=directory.path,
         lower="" if image else host.lower_of(spec.container.image),
-        layers=host.images.store.trees(image) if image else (),
+        layers=host.images.store.layer_dirs(image) if image else (),
         volumes=host.volumes,
         hidden=host.hidden,
         isolated=host.isolated or image is not None,

@@ -11,7 +11,7 @@ from stackd.daemon.roles.tag_lookup import SWITCH, TagAsking
 from stackd.daemon.state.data_dir import Home
 from stackd.engine.state.store import Store
 from tests.support.hosts.node import free_port
-from tests.support.servers.registry import Registry
+from tests.support.servers.registry import FakeRegistry
 
 
 @pytest.fixture
@@ -22,16 +22,16 @@ def asking(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> TagAsking:
 
 
 def test_resolved_image_digest_is_cached(asking: TagAsking, monkeypatch: pytest.MonkeyPatch) -> None:
-    registry = Registry()
+    registry = FakeRegistry()
     digest = registry.tag("1", registry.blobs.put_image([b"layer"], {}))
     with registry.serving() as address:
         image = f"{address}/shop/web:1"
         assert [asyncio.run(asking.ask(image)) for _ in range(2)] == [digest, digest]
-        assert len(registry.asked) == 1
+        assert len(registry.requests) == 1
         assert asyncio.run(asking.ask(f"{address}/shop/web:2")) == ""
         monkeypatch.setenv(SWITCH, "never")
         assert asyncio.run(asking.ask(f"{address}/shop/web:3")) == ""
-        assert len(registry.asked) == 2
+        assert len(registry.requests) == 2
 
 
 def test_unreachable_registry_is_marked_to_be_skipped(asking: TagAsking) -> None:

@@ -24,7 +24,7 @@ from stackd.manager.images.content_replicator import needed_contents
 from stackd.manager.images.push import PushDesk
 from tests.support.builders.live_manager import ANN, LiveManager
 from tests.support.builders.manager import opened
-from tests.support.images.archives import an_archive, docker_archive, settings_text, tar_of
+from tests.support.images.archives import an_archive, docker_archive, image_config, tar_of
 
 FILES = tar_of({"a": b"1"})
 
@@ -51,7 +51,7 @@ def test_pushed_image_is_recorded_only_after_its_archive_is_replicated(tmp_path:
             assert (shown.name, secured) == ("shop/web:1", [first])
             (told,) = session.changes(())
             (image,) = told.images
-            settings = json.dumps(settings_text([FILES], {"Env": ["A=1"]})).encode()
+            settings = json.dumps(image_config([FILES], {"Env": ["A=1"]})).encode()
             assert image.ids == (hashlib.sha256(settings).hexdigest(),), "by which a node knows that it has it"
 
             second = store.add(lambda file: file.write(an_archive(FILES, name="1"))).digest

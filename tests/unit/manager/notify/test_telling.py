@@ -20,16 +20,18 @@ from stackd.gitops.settings import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.notify.pending import Situation, Topic, due
 from stackd.manager.notify.sender import Telling
-from stackd.notify.http_post import Post
-from stackd.notify.message import News
+from stackd.notify.http_post import PostRequest
+from stackd.notify.message import Notification
 from stackd.simulation.loop import VirtualClock
 from tests.support.builders.commits import FaultyNode, Repository
 from tests.support.builders.live_manager import ANN, LiveManager, play
-from tests.support.servers.recording_http import listening
+from tests.support.servers.recording_http import recording_server
 
 
 def a_topic(subject: str = "shop_web", commit: str = "aaaa") -> Topic:
-    return Topic(f"failing:{subject}:{commit}", subject, News(event="problem", subject=subject, what=f"{subject} fails"))
+    return Topic(
+        f"failing:{subject}:{commit}", subject, Notification(event="problem", subject=subject, what=f"{subject} fails")
+    )
 
 
 def tell(
@@ -75,16 +77,16 @@ class Targets:
     def __init__(self) -> None:
         self.heard: list[tuple[str, str]] = []
         self.evidence: list[tuple[str, ...]] = []
-        self.posts: list[Post] = []
+        self.posts: list[PostRequest] = []
         self.broken: set[str] = set()
 
-    def deliver(self, address: str, source: str, news: tuple[News, ...]) -> None:
+    def deliver(self, address: str, source: str, news: tuple[Notification, ...]) -> None:
         if address in self.broken:
             raise StackdError("news.unreachable", "nobody answers", retry=Retry.LATER)
         self.heard += [(address, one.what) for one in news]
         self.evidence += [one.evidence for one in news]
 
-    def send(self, post: Post, authority: str) -> None:
+    def send(self, post: PostRequest, authority: str) -> None:
         self.posts.append(post)
 
     def telling(self, manager: LiveManager) -> Telling:
@@ -204,7 +206,7 @@ def test_test_notification_reports_the_result_for_each_target() -> None:
         request = TryNewsRequest(name="main")
         with pytest.raises(NotFound, match="no notification targets"):
             await manager.calls.call(TRY_NEWS, request, ANN)
-        with listening() as listener:
+        with recording_server() as listener:
             await manager.calls.call(CREATE_SECRET, FileRequest(name="web", data=listener.address.encode()), ANN)
             repository.settings = read_settings(b"notify: [web, pager]")
             await repository.push("aaaa1111", shop="v1")
@@ -215,7 +217,7 @@ def test_test_notification_reports_the_result_for_each_target() -> None:
             await manager.calls.call(CREATE_SECRET, FileRequest(name="pager", data=listener.address.encode()), ANN)
             await manager.calls.call(TRY_NEWS, request, ANN)
             assert manager.view.source_statuses.get("main").untold == ""
-        assert listener.heard[0].body["news"][0]["event"] == "test"
+        assert listener.requests[0].body["news"][0]["event"] == "test"
 
     play_with_targets(story)
 

@@ -33,7 +33,7 @@ from stackd.api.control.backups import (
 from stackd.api.control.service import VOLUMES
 from stackd.api.rpc.method import Caller, Empty
 from stackd.backup.repository import Repository
-from stackd.backup.snapshots import WHOLE, Snapshot
+from stackd.backup.snapshots import CONSISTENT_TAG, Snapshot
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
@@ -54,8 +54,8 @@ SHOP = StackSpec(
     name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1", mounts=MOUNTS))),)
 )
 SNAPSHOTS = (
-    Snapshot(id="aaaa", at=Instant(1), tree="x", tags=(WHOLE,)),
-    Snapshot(id="bbbb", at=Instant(2), tree="y", tags=(WHOLE,)),
+    Snapshot(id="aaaa", at=Instant(1), tree="x", tags=(CONSISTENT_TAG,)),
+    Snapshot(id="bbbb", at=Instant(2), tree="y", tags=(CONSISTENT_TAG,)),
     Snapshot(id="cccc", at=Instant(3), tree="z"),
 )
 

@@ -6,11 +6,11 @@ import posixpath
 
 import msgspec
 
-from stackd.images.model import Settings
+from stackd.images.model import ImageSettings
 from stackd.spec.stack import ContainerSpec, Healthcheck, Mount, MountType
 
 
-def dressed(container: ContainerSpec, image: Settings) -> ContainerSpec:
+def dressed(container: ContainerSpec, image: ImageSettings) -> ContainerSpec:
     """Return the container spec with unset fields filled in from the image."""
     entrypoint, command = container.entrypoint, container.command
     if entrypoint is None:
@@ -43,7 +43,7 @@ def _healthcheck(own: Healthcheck | None, image: Healthcheck | None) -> Healthch
     )
 
 
-def _volumes(container: ContainerSpec, image: Settings) -> tuple[Mount, ...]:
+def _volumes(container: ContainerSpec, image: ImageSettings) -> tuple[Mount, ...]:
     """Return anonymous volumes for the image's VOLUME paths at which the service mounts nothing."""
     taken = {posixpath.normpath(mount.target) for mount in container.mounts}
     targets = dict.fromkeys(posixpath.normpath(path) for path in image.volumes if path.startswith("/"))

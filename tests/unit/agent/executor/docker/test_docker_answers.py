@@ -7,7 +7,7 @@ from pathlib import Path
 
 from stackd.agent.executor.docker.engine.container_api import EngineAnswer
 from stackd.api.agent.task_request import AnswerHead, read_request
-from stackd.http.messages import Request, Response, Takeover
+from stackd.http.messages import Hijack, Request, Response
 from stackd.http.server import serve_unix
 from stackd.http.stream import Stream
 from tests.support.contracts.task_access_contract import said
@@ -15,7 +15,7 @@ from tests.support.contracts.task_access_contract import said
 STAT = {"X-Docker-Container-Path-Stat": "e30="}
 
 
-async def engine(request: Request) -> Response | Takeover:
+async def engine(request: Request) -> Response | Hijack:
     head = request.head
     match head.method, head.path:
         case "GET", "/containers/c1/archive":
@@ -30,7 +30,7 @@ async def engine(request: Request) -> Response | Takeover:
                 while data := await stream.read():
                     await stream.write(data.upper())
 
-            return Takeover(carry)
+            return Hijack(carry)
     return Response(404, b'{"message":"no such thing"}', {"Content-Type": "application/json"})
 
 

@@ -13,7 +13,7 @@ import pytest
 from stackd.agent.executor.docker.engine.exec import EngineCommand
 from stackd.agent.executor.exec import Command
 from stackd.base.errors import TaskFault
-from stackd.http.messages import Request, Response, Takeover
+from stackd.http.messages import Hijack, Request, Response
 from stackd.http.server import serve_unix
 from stackd.http.stream import Stream
 
@@ -28,7 +28,7 @@ class Engine:
         self.made: dict[str, Any] = {}
         self.looks = 0
 
-    async def answer(self, request: Request) -> Response | Takeover:
+    async def answer(self, request: Request) -> Response | Hijack:
         body = await request.body(10_000)
         self.asked.append((f"{request.head.method} {request.head.path}?{request.head.query}", json.loads(body or b"null")))
         match request.head.path:
@@ -36,7 +36,7 @@ class Engine:
                 self.made = json.loads(body)
                 return Response(201, b'{"Id":"e1"}\n')
             case "/exec/e1/start":
-                return Takeover(self._run)
+                return Hijack(self._run)
             case "/exec/e1/json":
                 self.looks += 1
                 return Response(200, json.dumps({"Running": self.looks < 2, "ExitCode": 7, "Pid": 0}).encode())

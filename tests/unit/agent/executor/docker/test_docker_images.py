@@ -89,7 +89,7 @@ def test_image_pull_prefers_the_clusters_registry_login_to_the_nodes(
         try:
             await executor.start()
             for given in ((RegistryLogin(registry="registry.example.org", user="ann", password="of the cluster"),), ()):
-                executor.images.logins.heed(given)
+                executor.images.logins.replace_all(given)
                 engine.images.clear()
                 await prepare(executor)
         finally:
@@ -104,10 +104,10 @@ def test_registry_ca_certificates_are_installed_for_docker_and_removed_when_unus
     theirs.parent.mkdir()
     theirs.write_text("of people")
     logins = EngineLogins("1234", tmp_path)
-    logins.heed((RegistryLogin(registry="a.test", authority="A"), RegistryLogin(registry="b.test:5000", authority="B")))
+    logins.replace_all((RegistryLogin(registry="a.test", authority="A"), RegistryLogin(registry="b.test:5000", authority="B")))
     assert (tmp_path / "a.test/stackd-1234.crt").read_text() == "A"
     assert (tmp_path / "b.test:5000/stackd-1234.crt").read_text() == "B"
-    EngineLogins("1234", tmp_path).heed((RegistryLogin(registry="b.test:5000", authority="C"),))  # a restarted daemon
+    EngineLogins("1234", tmp_path).replace_all((RegistryLogin(registry="b.test:5000", authority="C"),))  # a restarted daemon
     assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.glob("*/*")) == [
         "a.test/ca.crt",
         "b.test:5000/stackd-1234.crt",

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from stackd.agent.executor.process.plan.image_defaults import dressed
 from stackd.base.time import SECOND, Duration
-from stackd.images.model import Settings
+from stackd.images.model import ImageSettings
 from stackd.spec.stack import ContainerSpec, Healthcheck, Mount, MountType
 
-IMAGE = Settings(
+IMAGE = ImageSettings(
     entrypoint=("/entry",),
     command=("serve",),
     env=("PATH=/opt/bin", "COLOUR=red"),
