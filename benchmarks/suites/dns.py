@@ -21,10 +21,10 @@ from pathlib import Path
 from benchmarks.support.figures import figure
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.net.bridge.host_network import open_loopback
-from stackd.net.desired_state import Member, NetworkIntent, NetworkService
-from stackd.net.dns.server import Elsewhere, NameServer
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService
+from stackd.net.dns.server import DnsServer, UpstreamConfig
 from stackd.net.dns.sockets import ADDRESS, PORT
-from stackd.net.dns.table import NetworkTable, TaskView
+from stackd.net.dns.table import DnsTable, TaskDnsView
 
 SERVICES, TASKS = 1000, 3
 QUESTIONS, ONE_BY_ONE = 100_000, 5_000
@@ -52,13 +52,15 @@ def main(arguments: Sequence[str]) -> int:
 
 
 async def serve(namespace: Path) -> None:
-    names = NameServer()
+    names = DnsServer()
     try:
         while namespace.stat().st_ino == Path("/proc/self/ns/net").stat().st_ino:
             await asyncio.sleep(0.01)
         open_loopback(str(namespace))
         table = a_network()
-        await names.serve(TaskId("client"), str(namespace), TaskView("shop", (table,)), Elsewhere(reaches_out=False))
+        await names.serve(
+            TaskId("client"), str(namespace), TaskDnsView("shop", (table,)), UpstreamConfig(use_host_resolvers=False)
+        )
         await client(namespace, 1000, 1)
         median = await client(namespace, ONE_BY_ONE, 1)
         before, start = time.process_time(), time.monotonic()
@@ -114,13 +116,13 @@ def a_question(name: bytes) -> bytes:
     return b"\0\1\1\0\0\1\0\0\0\0\0\0" + name + b"\0\0\1\0\1"
 
 
-def a_network() -> NetworkTable:
-    table = NetworkTable()
-    table.apply(NetworkIntent(id=NetworkId("front"), name="front", services=tuple(map(a_service, range(SERVICES)))))
+def a_network() -> DnsTable:
+    table = DnsTable()
+    table.apply(DesiredNetwork(id=NetworkId("front"), name="front", services=tuple(map(a_service, range(SERVICES)))))
     return table
 
 
-def change(table: NetworkTable, number: int) -> float:
+def change(table: DnsTable, number: int) -> float:
     """Change the task addresses of one service, and return the elapsed seconds."""
     changed = a_service(number, first=TASKS + 1)
     start = time.perf_counter()
@@ -132,7 +134,9 @@ def a_service(number: int, *, first: int = 1) -> NetworkService:
     place = f"{number >> 8}.{number & 255}"
     name = f"web{number:02d}"
     members = tuple(
-        Member(task_id=TaskId(f"{name}{slot}".ljust(25, "0")), node_id=NodeId("node"), slot=slot, v4=f"10.{slot}.{place}")
+        NetworkMember(
+            task_id=TaskId(f"{name}{slot}".ljust(25, "0")), node_id=NodeId("node"), slot=slot, v4=f"10.{slot}.{place}"
+        )
         for slot in range(first, first + TASKS)
     )
     return NetworkService(

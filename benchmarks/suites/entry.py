@@ -29,7 +29,7 @@ from typing import Any
 
 from benchmarks.support.figures import figure, ratio
 from stackd.agent.executor.network.proxy_namespace import PLACE
-from stackd.ingress.haproxy_runtime import Runtime
+from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from tests.support.clients import host_name_clients as name_clients
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 
@@ -145,7 +145,7 @@ def throughput(cluster: Cluster) -> None:
 
 def proxy_mb(node: ClusterNode) -> float:
     folder = next(path.parent for path in PLACE.glob("*/owner") if path.read_text().startswith(str(node.data.resolve())))
-    said = Path("/proc", Runtime(folder).info()["Pid"], "smaps_rollup").read_text()
+    said = Path("/proc", HaproxyRuntime(folder).info()["Pid"], "smaps_rollup").read_text()
     return int(re.search(r"^Pss: +(\d+)", said, re.MULTILINE)[1]) / 1024  # type: ignore[index]
 
 

@@ -28,11 +28,11 @@ from benchmarks.suites.network import address, namespace
 from benchmarks.support.figures import figure
 from stackd.agent.executor.monitor.kernel import CLONE_NEWNET, unshare
 from stackd.net.kernel.codec import ACK, DUMP, decode, encode, nested, raw_message
-from stackd.net.kernel.conntrack import forget_flows
+from stackd.net.kernel.conntrack import delete_flows
 from stackd.net.kernel.netlink import NETLINK_NETFILTER, Netlink, NetlinkSocket, dump_request
 from stackd.net.kernel.nftables import open_nft
-from stackd.net.kernel.vxlan import Forwarding, Reach
-from stackd.net.overlay.load_balancer_netlink import moves
+from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink
+from stackd.net.overlay.load_balancer_netlink import encode_backend_update
 
 TASKS, ENTRIES = 20, 1_000
 
@@ -102,15 +102,15 @@ def measure_idle(host: Netlink, stack: ExitStack) -> None:
     figure("idle_20_tasks_ms", ours, "ms", pyroute2=cpu_ms(with_pyroute2))
 
 
-def measure_neighbours(host: Forwarding) -> None:
+def measure_neighbours(host: VxlanNetlink) -> None:
     with open("/proc/thread-self/ns/net") as file:
         host.add_tunnel("vxlan0", 1, 4789, file.fileno(), mtu=1450)
     index, macs = host.index("vxlan0"), {address(number): b"\2\x42" + number.to_bytes(4) for number in range(ENTRIES)}
-    entries = Reach(dict.fromkeys(macs.values(), "192.0.2.1"), macs)
-    writing = cpu_ms(lambda: host.change_reach(index, Reach(), entries))
+    entries = VxlanEntries(dict.fromkeys(macs.values(), "192.0.2.1"), macs)
+    writing = cpu_ms(lambda: host.update_entries(index, VxlanEntries(), entries))
     requests = [dump_request("RTM_GETNEIGH", family) for family in (socket.AF_BRIDGE, socket.AF_INET, socket.AF_INET6)]
     theirs = cpu_ms(lambda: [decode_dump(host, "RTM_NEWNEIGH", request, "NDA_DST", "NDA_LLADDR") for request in requests])
-    figure("neighbours_ms", cpu_ms(lambda: host.reach(index)), "ms", pyroute2=theirs, writing_with_pyroute2=writing)
+    figure("neighbours_ms", cpu_ms(lambda: host.entries(index)), "ms", pyroute2=theirs, writing_with_pyroute2=writing)
 
 
 def measure_conntrack() -> None:
@@ -125,7 +125,7 @@ def measure_conntrack() -> None:
     names = ("CTA_TUPLE_ORIG.CTA_TUPLE_IP.CTA_IP_V4_DST", "CTA_TUPLE_ORIG.CTA_TUPLE_PROTO.CTA_PROTO_DST_PORT")
     with NetlinkSocket(NETLINK_NETFILTER) as netlink:
         theirs = cpu_ms(lambda: decode_dump(netlink, "IPCTNL_MSG_CT_GET", request, *names))
-    figure("conntrack_ms", cpu_ms(lambda: forget_flows(lambda _flow: False)), "ms", pyroute2=theirs)
+    figure("conntrack_ms", cpu_ms(lambda: delete_flows(lambda _flow: False)), "ms", pyroute2=theirs)
     nft.close()
 
 
@@ -134,7 +134,7 @@ def measure_backends() -> None:
 
     def by_hand() -> None:
         virtual = socket.inet_ntoa(os.urandom(4))  # a new address each time, because batches are cached
-        moves({virtual: ()}, {virtual: backends})
+        encode_backend_update({virtual: ()}, {virtual: backends})
 
     def with_pyroute2() -> None:
         pairs = ((struct.pack("=I", key), socket.inet_aton(backend)) for key, backend in enumerate(backends))
@@ -152,7 +152,7 @@ def measure_backends() -> None:
 def main(arguments: Sequence[str]) -> int:
     argparse.ArgumentParser(prog="make bench NAME=netlink", description=__doc__).parse_args(arguments)
     unshare(CLONE_NEWNET)
-    with Forwarding() as host, ExitStack() as stack:
+    with VxlanNetlink() as host, ExitStack() as stack:
         measure_request(host)
         measure_idle(host, stack)
         measure_neighbours(host)

@@ -26,13 +26,13 @@ from pathlib import Path
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
-from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
 from stackd.net.overlay import reconciler as wiring
-from stackd.net.overlay.endpoint import Endpoint
-from stackd.net.overlay.isolation import Gate
-from stackd.net.overlay.load_balancer import Balance
-from stackd.net.overlay.plan import plugs_of
-from stackd.net.overlay.reconciler import Wiring
+from stackd.net.overlay.endpoint import OverlayEndpoint
+from stackd.net.overlay.isolation import IsolationFilter
+from stackd.net.overlay.load_balancer import VipBackends
+from stackd.net.overlay.plan import veths_of
+from stackd.net.overlay.reconciler import OverlayReconciler
 
 FRONT = NetworkId("front")
 TASKS = 100
@@ -55,25 +55,25 @@ def address(number: int) -> str:
 
 
 def a_service(number: int, tasks: Sequence[int]) -> NetworkService:
-    members = tuple(Member(task_id=TaskId(f"t{one}"), node_id=NodeId("n"), slot=one, v4=address(one)) for one in tasks)
+    members = tuple(NetworkMember(task_id=TaskId(f"t{one}"), node_id=NodeId("n"), slot=one, v4=address(one)) for one in tasks)
     name = f"shop_{number}"
     return NetworkService(id=ServiceId(name), name=name, stack="shop", v4=address(5_000 + number), members=members)
 
 
 def news(services: Sequence[NetworkService]) -> NodeNetworks:
     return NodeNetworks(
-        generation=1, complete=True, networks=(NetworkIntent(id=FRONT, name="front", services=tuple(services)),)
+        generation=1, complete=True, networks=(DesiredNetwork(id=FRONT, name="front", services=tuple(services)),)
     )
 
 
-def attach(networks: Wiring, namespaces: Sequence[str]) -> list[float]:
+def attach(networks: OverlayReconciler, namespaces: Sequence[str]) -> list[float]:
     """Attach each namespace to the network, and return the seconds that each attachment took."""
     took: list[float] = []
     for number, file in enumerate(namespaces):
         name = f"sdbench{number}"
-        plugs = plugs_of(name, [Attachment(network=FRONT, v4=f"{address(number)}/16")])
-        gate = Gate(str(OWN[number + 2]), OWN)
-        member = wiring.Member(TaskId(f"t{number}"), name, plugs, gate.address, lambda: True, gate=gate)
+        plugs = veths_of(name, [Attachment(network=FRONT, v4=f"{address(number)}/16")])
+        gate = IsolationFilter(str(OWN[number + 2]), OWN)
+        member = wiring.OverlayMember(TaskId(f"t{number}"), name, plugs, gate.address, lambda: True, isolation=gate)
         began = time.perf_counter()
         networks.attach(member, file)
         took.append(time.perf_counter() - began)
@@ -100,25 +100,25 @@ def measure() -> dict[str, float]:
     with ExitStack() as stack:
         directory = stack.enter_context(tempfile.TemporaryDirectory())
         namespaces = [stack.enter_context(namespace()) for _ in range(TASKS)]
-        networks = Wiring(Path(directory))
+        networks = OverlayReconciler(Path(directory))
         networks.open([])
         stack.callback(networks.close)
         stack.callback(lambda: [networks.detach(TaskId(f"t{number}")) for number in range(TASKS)])
-        networks.heed(news([a_service(0, range(5))]))
+        networks.submit(news([a_service(0, range(5))]))
         attached = attach(networks, namespaces)
         changes: list[float] = []
         for number in range(5):
             began = time.perf_counter()
-            networks.serve(TaskId(f"t{number}"), serves=True)
+            networks.set_serving(TaskId(f"t{number}"), serves=True)
             changes.append(time.perf_counter() - began)
-        cold = Endpoint(stack.enter_context(namespace()))
+        cold = OverlayEndpoint(stack.enter_context(namespace()))
         stack.callback(cold.close)
-        many: Balance = {address(5_000 + one): tuple(address(10 * one + two) for two in range(10)) for one in range(1_000)}
+        many: VipBackends = {address(5_000 + one): tuple(address(10 * one + two) for two in range(10)) for one in range(1_000)}
         began = time.perf_counter()
-        cold.balance(many)
+        cold.load_rules(many)
         cold_seconds = time.perf_counter() - began
         for number in range(1, 5):
-            networks.serve(TaskId(f"t{number}"), serves=False)
+            networks.set_serving(TaskId(f"t{number}"), serves=False)
         took, sent = through_virtual_address(namespaces[0], namespaces[TASKS - 1])
         return {
             "attach_p50_ms": round(statistics.median(attached) * 1e3, 2),

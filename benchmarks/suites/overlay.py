@@ -29,10 +29,10 @@ from stackd.agent.executor.monitor.kernel import CLONE_NEWNET, unshare
 from stackd.api.control.service import SCALE, ScaleRequest
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
-from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
 from stackd.net.overlay import reconciler as wiring
-from stackd.net.overlay.plan import plugs_of
-from stackd.net.overlay.reconciler import Wiring
+from stackd.net.overlay.plan import veths_of
+from stackd.net.overlay.reconciler import OverlayReconciler
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.cross_node_load import Askers, deploy, inside, process_in
 from tests.support.hosts.namespaces import Host
@@ -170,20 +170,20 @@ def measure_throughput(cluster: Cluster) -> None:
 def measure_remote() -> None:
     """Measure how long a node with one local task takes to program routes to 1,000 remote tasks."""
     members = tuple(
-        Member(task_id=TaskId(f"t{one}"), node_id=NodeId("n"), slot=one, v4=address(one), host=f"192.0.2.{one % 9 + 1}")
+        NetworkMember(task_id=TaskId(f"t{one}"), node_id=NodeId("n"), slot=one, v4=address(one), host=f"192.0.2.{one % 9 + 1}")
         for one in range(1, 1_001)
     )
     web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", v4=address(5_000), members=members)
     with tempfile.TemporaryDirectory() as directory, namespace() as file:
-        networks = Wiring(Path(directory))
+        networks = OverlayReconciler(Path(directory))
         networks.open([])
-        plugs = plugs_of("sdbench", [Attachment(network=FRONT, v4=f"{address(0)}/16")])
-        networks.attach(wiring.Member(TaskId("t0"), "sdbench", plugs, "", lambda: True), file)
+        plugs = veths_of("sdbench", [Attachment(network=FRONT, v4=f"{address(0)}/16")])
+        networks.attach(wiring.OverlayMember(TaskId("t0"), "sdbench", plugs, "", lambda: True), file)
         try:
             began = time.perf_counter()
-            network = NetworkIntent(id=FRONT, name="front", services=(web,), vni=(1 << 24) - 2)
-            networks.heed(NodeNetworks(generation=1, complete=True, networks=(network,)))
-            networks.settled().result()
+            network = DesiredNetwork(id=FRONT, name="front", services=(web,), vni=(1 << 24) - 2)
+            networks.submit(NodeNetworks(generation=1, complete=True, networks=(network,)))
+            networks.barrier().result()
             figure("remote_1000_ms", (time.perf_counter() - began) * 1e3, "ms")
             assert not networks.differences()
         finally:

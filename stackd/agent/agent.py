@@ -55,9 +55,9 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import SECOND, Duration, SteadyClock
 from stackd.engine.state.values import NodeCertificate
-from stackd.ingress.desired_state import NodeEntry
+from stackd.ingress.desired_state import NodeIngress
 from stackd.net.desired_state import NodeNetworks
-from stackd.net.routing_mesh.desired_state import NodeEntrances
+from stackd.net.routing_mesh.desired_state import NodeMeshPorts
 from stackd.util.retry import Backoff, wait_event
 
 log = logging.getLogger(__name__)
@@ -285,8 +285,8 @@ class Agent:
                 | Standing()
                 | RemoveVolumes()
                 | NodeNetworks()
-                | NodeEntrances()
-                | NodeEntry()
+                | NodeMeshPorts()
+                | NodeIngress()
                 | Settle()
                 | NetworkQuestion()
                 | CommandRequest()
@@ -352,9 +352,9 @@ class Agent:
                     group.create_task(report_networks(self._executor.networks, request, stream))
                 case SwarmQuestion():
                     group.create_task(take_step(self._executor.migration, self._mesh, message, stream))
-                case NodeEntrances():
+                case NodeMeshPorts():
                     self._mesh.heed(message)
-                case NodeEntry():
+                case NodeIngress():
                     self._entry.heed(message)
                 case Renewal(number=number):
                     lease.renew(number)

@@ -18,8 +18,8 @@ from stackd.agent.executor.network import proxy_namespace as proxynetwork
 from stackd.agent.executor.network.listeners import listener
 from stackd.api.agent.messages import KNOWS_NETWORKS, TAKES_NAMES, TAKES_NO_NAMES
 from stackd.engine.state.values import Attachment, NodeDescription
-from stackd.ingress.desired_state import NodeEntry
-from stackd.ingress.reconciler import Proxy
+from stackd.ingress.desired_state import NodeIngress
+from stackd.ingress.reconciler import IngressReconciler
 from stackd.net.kernel import namespaces
 
 
@@ -28,17 +28,17 @@ class EntryNode:
 
     def __init__(self, networks: NetworkBackend) -> None:
         self._networks = networks
-        self._proxy: Proxy | None = None
+        self._proxy: IngressReconciler | None = None
 
     @property
     def remark(self) -> str:
         """Return a warning if the proxy can't serve requests, else ""."""
-        remark = self._proxy.remark if self._proxy is not None else ""
+        remark = self._proxy.warning if self._proxy is not None else ""
         return f"{TAKES_NO_NAMES}: {remark}" if remark else ""
 
     def seconds(self, share: float) -> float:
         """Return the given quantile of the time that recent route changes took to go live, in seconds."""
-        return self._proxy.seconds(share) if self._proxy is not None else 0.0
+        return self._proxy.apply_seconds(share) if self._proxy is not None else 0.0
 
     def described(self, description: NodeDescription) -> NodeDescription:
         """Add the ingress feature to the node description if the node supports overlay networks, which the proxy needs."""
@@ -46,21 +46,21 @@ class EntryNode:
             return description
         return msgspec.structs.replace(description, features=(*description.features, TAKES_NAMES))
 
-    def heed(self, message: NodeEntry) -> None:
+    def heed(self, message: NodeIngress) -> None:
         """Apply the manager's routes and certificates, starting the proxy's reconciler if needed."""
         if self._proxy is None:
-            self._proxy = Proxy(_Host(self._networks))
+            self._proxy = IngressReconciler(_Host(self._networks))
             self._proxy.open()
-        self._proxy.heed(message)
+        self._proxy.submit(message)
 
     async def settle(self) -> None:
         """Wait until the proxy serves every update received so far."""
         if self._proxy is not None:
-            await asyncio.wrap_future(self._proxy.settled())
+            await asyncio.wrap_future(self._proxy.barrier())
 
     async def remove(self) -> None:
         """Stop the proxy and remove its state. Used when the node leaves its cluster."""
-        proxy = self._proxy or Proxy(_Host(self._networks))
+        proxy = self._proxy or IngressReconciler(_Host(self._networks))
         await asyncio.to_thread(proxy.remove)
 
     async def close(self) -> None:
@@ -78,16 +78,16 @@ class _Host:
     def connect(self, attachments: Sequence[Attachment]) -> Path | None:
         return self._networks.connect_proxy(attachments)
 
-    def forget(self, folder: Path) -> None:
+    def remove(self, folder: Path) -> None:
         proxynetwork.forget(folder)
 
     def inside(self, namespace: Path, function: Callable[[], Any]) -> Any:
         return namespaces.inside(str(namespace), function)
 
-    def sweep(self, end: Callable[[Path], None]) -> None:
+    def remove_orphans(self, end: Callable[[Path], None]) -> None:
         for folder in proxynetwork.orphans():
             end(folder)
             proxynetwork.forget(folder)
 
-    def holder(self, port: int) -> str:
+    def port_owner(self, port: int) -> str:
         return listener("tcp", port)

@@ -19,8 +19,8 @@ from stackd.api.agent.messages import LEADS_PORTS_ON, FromAgent, FromManager, Ne
 from stackd.api.rpc.stream import Stream
 from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription
-from stackd.net.routing_mesh.desired_state import NodeEntrances
-from stackd.net.routing_mesh.reconciler import Mesh
+from stackd.net.routing_mesh.desired_state import NodeMeshPorts
+from stackd.net.routing_mesh.reconciler import RoutingMeshReconciler
 
 log = logging.getLogger(__name__)
 
@@ -36,16 +36,16 @@ class PortMesh:
 
     def __init__(self, owner: Path | None = None) -> None:
         self._owner = owner
-        self._mesh: Mesh | None = None
+        self._mesh: RoutingMeshReconciler | None = None
 
     @property
     def mended(self) -> int:
-        return self._mesh.mended if self._mesh is not None else 0
+        return self._mesh.repairs if self._mesh is not None else 0
 
     @property
     def remark(self) -> str:
         """Return a warning about mesh ports that other programs on this host hold, or ""."""
-        clashes = [text for _, text in sorted(self._mesh.clashes.items())] if self._mesh is not None else []
+        clashes = [text for _, text in sorted(self._mesh.conflicts.items())] if self._mesh is not None else []
         more = f" and {len(clashes) - CLASHES_TOLD} more" if len(clashes) > CLASHES_TOLD else ""
         return f"{', '.join(clashes[:CLASHES_TOLD])}{more}"
 
@@ -53,7 +53,7 @@ class PortMesh:
         """Start the mesh. `is_redirected` returns True for services whose traffic is redirected away from Swarm's ports."""
         if self._owner is None:
             return
-        mesh = Mesh(self._owner, holders, stands_in_for)
+        mesh = RoutingMeshReconciler(self._owner, holders, stands_in_for)
         if why := await asyncio.to_thread(mesh.open):
             log.info("routing mesh is unavailable, published ports reach only this node's tasks: reason=%s", why)
             mesh.close()
@@ -66,21 +66,21 @@ class PortMesh:
             return description
         return msgspec.structs.replace(description, features=(*description.features, LEADS_PORTS_ON))
 
-    def heed(self, message: NodeEntrances) -> None:
+    def heed(self, message: NodeMeshPorts) -> None:
         """Apply the manager's list of mesh ports."""
         if self._mesh is not None:
-            self._mesh.heed(message)
+            self._mesh.submit(message)
 
     async def expect(self) -> None:
         """Prepare to receive traffic from other nodes before any mesh port exists, and wait until that is in the kernel."""
         if self._mesh is not None:
-            self._mesh.expect()
+            self._mesh.prepare()
             await self.settle()
 
     async def settle(self) -> None:
         """Wait until every mesh update received so far is in the kernel."""
         if self._mesh is not None:
-            await asyncio.wrap_future(self._mesh.settled())
+            await asyncio.wrap_future(self._mesh.barrier())
 
     async def remove(self) -> None:
         """Remove the mesh's rules and interfaces. Used when the node leaves its cluster."""

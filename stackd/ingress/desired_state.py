@@ -13,14 +13,14 @@ from stackd.base.records import Record
 from stackd.engine.state.values import Attachment
 
 
-class Server(Record):
+class RouteBackend(Record):
     """A backend task of a route, with its address on a network that the ingress proxy is also attached to."""
 
     task: TaskId
     address: str
 
 
-class Site(Record):
+class IngressRoute(Record):
     """An HTTP route: requests for `host`, at or below `path`, go to `port` of the tasks in `servers`.
 
     With `secure`, the host is served over HTTPS, and HTTP redirects there once a certificate exists. An empty `service` deletes
@@ -33,14 +33,14 @@ class Site(Record):
     port: int = 0
     http2: bool = False
     secure: bool = False
-    servers: tuple[Server, ...] = ()
+    servers: tuple[RouteBackend, ...] = ()
 
     @property
     def key(self) -> str:
         return f"{self.host}{self.path}"
 
 
-class Chain(Record):
+class HostCertificate(Record):
     """The TLS certificate chain and private key of a host name, as PEM. An empty `pem` deletes the certificate."""
 
     host: str
@@ -50,7 +50,7 @@ class Chain(Record):
         return f"Chain(host={self.host!r}, pem=<{len(self.pem)} bytes>)"
 
 
-class Answer(Record):
+class ChallengeResponse(Record):
     """The response to an ACME challenge: served by `token` for http-01, or as a certificate for `host` for tls-alpn-01."""
 
     token: str
@@ -58,7 +58,7 @@ class Answer(Record):
     host: str = ""
 
 
-class NodeEntry(Record, tag="node-entry"):
+class NodeIngress(Record, tag="node-entry"):
     """The desired state of an ingress node, or an update to it.
 
     - `ports`: the HTTP and HTTPS ports, or None if the node serves nothing.
@@ -71,16 +71,16 @@ class NodeEntry(Record, tag="node-entry"):
     ports: tuple[int, int] | None
     attachments: tuple[Attachment, ...] = ()
     complete: bool = True
-    sites: tuple[Site, ...] = ()
-    chains: tuple[Chain, ...] = ()
-    answers: tuple[Answer, ...] = ()
+    sites: tuple[IngressRoute, ...] = ()
+    chains: tuple[HostCertificate, ...] = ()
+    answers: tuple[ChallengeResponse, ...] = ()
     by_tls: bool = False
 
 
-NOTHING = NodeEntry(ports=None)
+NO_INGRESS = NodeIngress(ports=None)
 
 
-def known_after(known: NodeEntry, message: NodeEntry) -> NodeEntry:
+def merge_ingress_update(known: NodeIngress, message: NodeIngress) -> NodeIngress:
     """Merge `message` into the node's desired state. The result is complete and sorted."""
     sites = {} if message.complete else {site.key: site for site in known.sites}
     chains = {} if message.complete else {chain.host: chain for chain in known.chains}

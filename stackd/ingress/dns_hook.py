@@ -13,10 +13,10 @@ from pathlib import Path
 
 from stackd.base.errors import StackdError
 
-HOOK_SECONDS = 300.0
+HOOK_TIMEOUT_SECONDS = 300.0
 """Timeout for the DNS hook. Some hooks wait until the record has reached all name servers."""
 
-_SAID = 200
+_MAX_OUTPUT_CHARS = 200
 
 
 class HookFailed(StackdError):
@@ -26,7 +26,7 @@ class HookFailed(StackdError):
         super().__init__("entry.hook.failed", message)
 
 
-def lacking(program: str) -> str:
+def hook_problem(program: str) -> str:
     """Return the reason why the DNS hook can't be run on this host, or "" if it can.
 
     Only root and the daemon's user may have write access to the program.
@@ -35,23 +35,23 @@ def lacking(program: str) -> str:
     if not path.is_absolute():
         return "the path is not absolute"
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError as error:
         return error.strerror.lower() if error.strerror else "the file cannot be read"
-    if not stat.S_ISREG(found.st_mode) or not os.access(path, os.X_OK):
+    if not stat.S_ISREG(status.st_mode) or not os.access(path, os.X_OK):
         return "not an executable file"
-    is_safe = found.st_uid in (0, os.geteuid()) and not found.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
+    is_safe = status.st_uid in (0, os.geteuid()) and not status.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
     return "" if is_safe else "the file is writable by other users"
 
 
-async def run(program: str, *words: str) -> None:
+async def run(program: str, *args: str) -> None:
     """Run the DNS hook. Raises HookFailed, with the hook's last line of output if it exits with an error."""
-    if why := lacking(program):
-        raise HookFailed(f"cannot run DNS hook {program} on the leader: {why}")
+    if problem := hook_problem(program):
+        raise HookFailed(f"cannot run DNS hook {program} on the leader: {problem}")
     try:
         process = await asyncio.create_subprocess_exec(
             program,
-            *words,
+            *args,
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
@@ -60,15 +60,15 @@ async def run(program: str, *words: str) -> None:
     except OSError as error:
         raise HookFailed(f"cannot run DNS hook {program} on the leader: {error.strerror}") from error
     try:
-        async with asyncio.timeout(HOOK_SECONDS):
+        async with asyncio.timeout(HOOK_TIMEOUT_SECONDS):
             output, _ = await process.communicate()
     except TimeoutError:
-        raise HookFailed(f"DNS hook {program} timed out after {HOOK_SECONDS:.0f} s") from None
+        raise HookFailed(f"DNS hook {program} timed out after {HOOK_TIMEOUT_SECONDS:.0f} s") from None
     finally:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)  # also kills the hook's child processes
             await process.wait()
     if process.returncode:
-        said = output.decode(errors="replace").strip().rpartition("\n")[2][:_SAID]
-        raise HookFailed(f"DNS hook {program} failed: {said or f'exit code {process.returncode}'}")
+        last_line = output.decode(errors="replace").strip().rpartition("\n")[2][:_MAX_OUTPUT_CHARS]
+        raise HookFailed(f"DNS hook {program} failed: {last_line or f'exit code {process.returncode}'}")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Sequence
 
-from stackd.ingress.acme_challenges import TLS_WORD
+from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL
 
 BACKENDS = 400
 """Number of preallocated HAProxy backends. Each routed service port uses one, and each costs 15 KB."""
@@ -17,12 +17,18 @@ BACKENDS = 400
 MAX_CONNECTIONS = 8_000
 """Maximum number of concurrent client connections. HAProxy reserves file descriptors for them at startup."""
 
-ROUTES, SECURE, ANSWERS, CERTIFICATES, PROOFS = "routes.map", "secure.map", "answers.map", "certificates.list", "proofs.list"
-FILES = (ROUTES, SECURE, ANSWERS, CERTIFICATES, PROOFS)
+ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP, CERTIFICATES, CHALLENGE_CERTIFICATES = (
+    "routes.map",
+    "secure.map",
+    "answers.map",
+    "certificates.list",
+    "proofs.list",
+)
+FILES = (ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP, CERTIFICATES, CHALLENGE_CERTIFICATES)
 """Empty files that declare HAProxy's maps and certificate lists, which are filled at run time."""
 
 SOCKET = "proxy.sock"
-ROOM = "empty"
+CHROOT = "empty"
 """Name of the empty directory that HAProxy chroots into."""
 
 READY = "."
@@ -30,7 +36,7 @@ READY = "."
 
 _NOBODY = 65534
 
-_TEXT = """\
+_TEMPLATE = """\
 global
   stats socket {folder}/{socket} mode 600 level admin
   description {mark}
@@ -80,7 +86,7 @@ if !{{ var(txn.to) -m found }}
 
 {backends}{first}"""
 
-_FIRST = """
+_TLS_ALPN_TEMPLATE = """
 frontend first
   mode tcp
 {binds}
@@ -110,11 +116,11 @@ client takes an extra hop and counts twice against MAX_CONNECTIONS, so this fron
 """
 
 
-def backend(number: int) -> str:
+def backend_name(number: int) -> str:
     return f"b{number}"
 
 
-def configuration(
+def render_config(
     folder: str, plain: Sequence[int], secure: Sequence[int], ports: tuple[int, int], *, by_tls: bool = False
 ) -> str:
     """Return the contents of haproxy.cfg.
@@ -125,26 +131,32 @@ def configuration(
     inside = ["  bind abns@names accept-proxy"] if by_tls else outside
     binds = [f"  bind fd@{number}" for number in plain]
     binds += [f"{bind} ssl crt-list {folder}/{CERTIFICATES} strict-sni alpn h2,http/1.1" for bind in inside]
-    first = _FIRST.format(binds="\n".join(outside), folder=folder, proofs=PROOFS, word=TLS_WORD) if by_tls else ""
-    return _TEXT.format(
+    first = (
+        _TLS_ALPN_TEMPLATE.format(
+            binds="\n".join(outside), folder=folder, proofs=CHALLENGE_CERTIFICATES, word=ACME_TLS_PROTOCOL
+        )
+        if by_tls
+        else ""
+    )
+    return _TEMPLATE.format(
         folder=folder,
         socket=SOCKET,
-        mark=mark_of(ports, by_tls=by_tls) if folder else "",
+        mark=config_description(ports, by_tls=by_tls) if folder else "",
         port="" if ports[1] == 443 else f":{ports[1]}",
         connections=MAX_CONNECTIONS,
         nobody=_NOBODY,
-        room=ROOM,
+        room=CHROOT,
         binds="\n".join(binds),
         ready=READY,
-        secure=SECURE,
-        routes=ROUTES,
-        answers=ANSWERS,
-        backends="".join(f"backend {backend(number)}\n" for number in range(BACKENDS)),
+        secure=HTTPS_MAP,
+        routes=ROUTE_MAP,
+        answers=CHALLENGE_MAP,
+        backends="".join(f"backend {backend_name(number)}\n" for number in range(BACKENDS)),
         first=first,
     )
 
 
-def mark_of(ports: tuple[int, int], *, by_tls: bool = False) -> str:
+def config_description(ports: tuple[int, int], *, by_tls: bool = False) -> str:
     """Return the description string by which a restarted daemon recognizes a running HAProxy with the same configuration."""
-    text = configuration("", (0,), (1,), ports, by_tls=by_tls)
+    text = render_config("", (0,), (1,), ports, by_tls=by_tls)
     return f"stackd {ports[0]} {ports[1]} {hashlib.sha256(text.encode()).hexdigest()[:16]}"

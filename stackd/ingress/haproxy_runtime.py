@@ -18,15 +18,25 @@ from pathlib import Path
 from typing import NamedTuple
 
 from stackd.base.errors import StackdError
-from stackd.ingress.acme_challenges import chain_for
-from stackd.ingress.desired_state import Answer, NodeEntry, Site
-from stackd.ingress.haproxy_config import ANSWERS, BACKENDS, CERTIFICATES, PROOFS, READY, ROUTES, SECURE, SOCKET, backend
+from stackd.ingress.acme_challenges import make_challenge_certificate
+from stackd.ingress.desired_state import ChallengeResponse, IngressRoute, NodeIngress
+from stackd.ingress.haproxy_config import (
+    BACKENDS,
+    CERTIFICATES,
+    CHALLENGE_CERTIFICATES,
+    CHALLENGE_MAP,
+    HTTPS_MAP,
+    READY,
+    ROUTE_MAP,
+    SOCKET,
+    backend_name,
+)
 
 log = logging.getLogger(__name__)
 
-TALK_SECONDS = 10.0
+SOCKET_TIMEOUT_SECONDS = 10.0
 
-_STAR = "_"
+_WILDCARD = "_"
 """Replaces the `*` of a wildcard host in certificate names, where HAProxy doesn't allow it."""
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----", re.DOTALL)
@@ -48,21 +58,21 @@ _LINE_BYTES = 12_000
 a command, ten times as long on a busy host.
 """
 
-CHAINS_PER_TALK = 100
+CERTIFICATES_PER_BATCH = 100
 """Number of certificates loaded per connection. The responses aren't read meanwhile, so they must fit the socket's buffer."""
 
-_DONE = ("", "New server registered.")
+_SUCCESS_RESPONSES = ("", "New server registered.")
 """HAProxy's responses to a successful command."""
 
 
-class Refused(StackdError):
+class CommandRejected(StackdError):
     """HAProxy rejected a runtime API command."""
 
-    def __init__(self, command: str, answer: str) -> None:
-        super().__init__("entry.proxy.refused", f"HAProxy rejected the command `{command[:80]}`: {answer[:200]}")
+    def __init__(self, command: str, response: str) -> None:
+        super().__init__("entry.proxy.refused", f"HAProxy rejected the command `{command[:80]}`: {response[:200]}")
 
 
-class Target(NamedTuple):
+class ServicePort(NamedTuple):
     """A service port and protocol. Each one is assigned an HAProxy backend."""
 
     service: str
@@ -71,7 +81,7 @@ class Target(NamedTuple):
 
 
 @dataclass(slots=True)
-class Served:
+class HaproxyState:
     """The current state of HAProxy.
 
     - `routes`: the backend for each route key.
@@ -82,138 +92,142 @@ class Served:
 
     routes: dict[str, str] = field(default_factory=dict)
     servers: dict[str, set[str]] = field(default_factory=dict)
-    leaving: set[tuple[str, str]] = field(default_factory=set)
+    draining: set[tuple[str, str]] = field(default_factory=set)
     secure: dict[str, str] = field(default_factory=dict)
-    chains: dict[str, str] = field(default_factory=dict)
-    answers: dict[str, str] = field(default_factory=dict)
-    proofs: set[str] = field(default_factory=set)
+    fingerprints: dict[str, str] = field(default_factory=dict)
+    http_challenges: dict[str, str] = field(default_factory=dict)
+    tls_challenges: set[str] = field(default_factory=set)
 
 
-class Runtime:
+class HaproxyRuntime:
     """Runtime API client for the HAProxy whose files are in `folder`. Not thread-safe."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self._served = Served()
+        self._state = HaproxyState()
         self._pems: dict[str, bytes] = {}
         """The certificates of the previous `apply`, by host."""
-        self._refused: dict[str, bytes] = {}
+        self._rejected: dict[str, bytes] = {}
 
     @property
     def is_draining(self) -> bool:
         """Return True if any server is draining: it gets no new requests, but may still have active ones."""
-        return bool(self._served.leaving)
+        return bool(self._state.draining)
 
     def info(self) -> dict[str, str]:
         """Return the fields of HAProxy's `show info`. Raises OSError if HAProxy isn't running."""
-        lines = (line.partition(": ") for line in self._say("show info").splitlines())
+        lines = (line.partition(": ") for line in self._send("show info").splitlines())
         return {name: value for name, colon, value in lines if colon}
 
     def read(self, *, chains: bool = True) -> None:
         """Read the current state from HAProxy. Certificates are optional, because each needs its own command."""
-        known = self._served.chains
+        known = self._state.fingerprints
         self._pems = {}
-        self._served = Served(routes=_map(self._say(f"show map {self._folder}/{ROUTES}")))
-        self._served.answers = _map(self._say(f"show map {self._folder}/{ANSWERS}"))
-        self._served.secure = _map(self._say(f"show map {self._folder}/{SECURE}"))
-        for place, name, is_leaving in _servers(self._say("show servers state")):
-            if is_leaving:
-                self._served.leaving.add((place, name))
+        self._state = HaproxyState(routes=_parse_map(self._send(f"show map {self._folder}/{ROUTE_MAP}")))
+        self._state.http_challenges = _parse_map(self._send(f"show map {self._folder}/{CHALLENGE_MAP}"))
+        self._state.secure = _parse_map(self._send(f"show map {self._folder}/{HTTPS_MAP}"))
+        for backend_id, name, is_draining in _parse_servers(self._send("show servers state")):
+            if is_draining:
+                self._state.draining.add((backend_id, name))
             else:
-                self._served.servers.setdefault(place, set()).add(name)
-        self._served.proofs = set(self._listed(PROOFS))
-        hosts = (name.replace(_STAR, "*") for name in self._listed(CERTIFICATES)) if chains else ()
-        self._served.chains = {host: self._fingerprint(host) for host in hosts} if chains else known
+                self._state.servers.setdefault(backend_id, set()).add(name)
+        self._state.tls_challenges = set(self._list_certificates(CHALLENGE_CERTIFICATES))
+        hosts = (name.replace(_WILDCARD, "*") for name in self._list_certificates(CERTIFICATES)) if chains else ()
+        self._state.fingerprints = {host: self._fingerprint(host) for host in hosts} if chains else known
 
-    def apply(self, wanted: NodeEntry) -> None:
+    def apply(self, wanted: NodeIngress) -> None:
         """Apply the desired state to HAProxy. Once this returns, removed tasks get no new requests."""
         chains = {chain.host: chain.pem for chain in wanted.chains}
-        self._put_new_chains({host: pem for host, pem in chains.items() if host not in self._served.chains})
+        self._load_new_certificates({host: pem for host, pem in chains.items() if host not in self._state.fingerprints})
         for host, pem in chains.items():
-            if self._pems.get(host) is not pem and self._refused.get(host) != pem:
-                self._try_to_put_chain(host, pem)
+            if self._pems.get(host) is not pem and self._rejected.get(host) != pem:
+                self._try_put_certificate(host, pem)
         self._pems = chains
-        backends = self._backends(wanted.sites)
+        backends = self._assign_backends(wanted.sites)
         first = {_target(site): site for site in reversed(wanted.sites)}
-        servers = {place: _servers_of(first[target]) for target, place in backends.items()}
-        changes = [change for place, named in servers.items() for change in self._added(place, named)]
-        routes = {_key(site): backends[_target(site)] for site in wanted.sites if _target(site) in backends}
-        changes += self._mapped(ROUTES, self._served.routes, routes)
-        with_chain = self._served.chains.keys() & chains.keys()
-        secure = {site.host for site in wanted.sites if site.secure and site.host in with_chain} | {READY}
-        changes += self._mapped(SECURE, self._served.secure, dict.fromkeys(secure, "1"))
+        servers = {backend_id: _servers_of(first[target]) for target, backend_id in backends.items()}
+        changes = [change for backend_id, named in servers.items() for change in self._add_servers(backend_id, named)]
+        routes = {_route_key(site): backends[_target(site)] for site in wanted.sites if _target(site) in backends}
+        changes += self._update_map(ROUTE_MAP, self._state.routes, routes)
+        with_certificate = self._state.fingerprints.keys() & chains.keys()
+        secure = {site.host for site in wanted.sites if site.secure and site.host in with_certificate} | {READY}
+        changes += self._update_map(HTTPS_MAP, self._state.secure, dict.fromkeys(secure, "1"))
         answers = {one.token: one.answer for one in wanted.answers if not one.host}
-        changes += self._mapped(ANSWERS, self._served.answers, answers)
-        changes += self._withdrawn(servers)
-        self._change(changes)
-        self._settle_proofs({one.token: one for one in wanted.answers if one.host})
-        for host in self._served.chains.keys() - chains.keys():
-            self._drop_chain(host)
+        changes += self._update_map(CHALLENGE_MAP, self._state.http_challenges, answers)
+        changes += self._drain_servers(servers)
+        self._run_commands(changes)
+        self._sync_challenge_certificates({one.token: one for one in wanted.answers if one.host})
+        for host in self._state.fingerprints.keys() - chains.keys():
+            self._remove_certificate(host)
 
-    def sweep(self) -> None:
+    def remove_drained(self) -> None:
         """Delete the draining servers that have no active requests. Their idle connections are closed at once."""
-        if not self._served.leaving:
+        if not self._state.draining:
             return
         busy = {
             (row[0], row[1])
-            for row in (line.split(",") for line in self._say("show stat -1 4 -1").splitlines()[1:])
+            for row in (line.split(",") for line in self._send("show stat -1 4 -1").splitlines()[1:])
             if len(row) > 4 and row[4] not in ("", "0")
         }
-        for place, name in list(self._served.leaving - busy):
-            answer = self._say(f"set server {place}/{name} state maint; del server {place}/{name}")
-            if "deleted" in answer.lower() or "No such" in answer:
-                self._served.leaving.discard((place, name))
+        for backend_id, name in list(self._state.draining - busy):
+            response = self._send(f"set server {backend_id}/{name} state maint; del server {backend_id}/{name}")
+            if "deleted" in response.lower() or "No such" in response:
+                self._state.draining.discard((backend_id, name))
 
-    def lacking_room(self, wanted: NodeEntry) -> bool:
+    def exceeds_backends(self, wanted: NodeIngress) -> bool:
         """Return True if the routes need more backends than HAProxy has preallocated."""
         return len({_target(site) for site in wanted.sites}) > BACKENDS
 
-    def _backends(self, sites: Iterable[Site]) -> dict[Target, str]:
+    def _assign_backends(self, sites: Iterable[IngressRoute]) -> dict[ServicePort, str]:
         """Assign a backend to each service port: its current one if it has one, otherwise a free one."""
-        found: dict[Target, str] = {}
+        found: dict[ServicePort, str] = {}
         taken: set[str] = set()
         targets = dict.fromkeys(map(_target, sites))
         for site in sites:
-            target, known = _target(site), self._served.routes.get(_key(site), "")
+            target, known = _target(site), self._state.routes.get(_route_key(site), "")
             if known and target not in found and known not in taken:
-                names = self._served.servers.get(known, set())
+                names = self._state.servers.get(known, set())
                 if not names or any(name.endswith(_suffix(target)) for name in names):
                     found[target] = known
                     taken.add(known)
-        taken |= {*self._served.routes.values(), *(place for place, _ in self._served.leaving)}
-        free = (place for place in map(backend, range(BACKENDS)) if place not in taken and not self._served.servers.get(place))
+        taken |= {*self._state.routes.values(), *(backend_id for backend_id, _ in self._state.draining)}
+        free = (
+            backend_id
+            for backend_id in map(backend_name, range(BACKENDS))
+            if backend_id not in taken and not self._state.servers.get(backend_id)
+        )
         for target in targets:
-            if target not in found and (place := next(free, "")):
-                found[target] = place
+            if target not in found and (backend_id := next(free, "")):
+                found[target] = backend_id
         return found
 
     # These methods yield commands and record them as applied. If HAProxy rejects one, its state is read again.
 
-    def _added(self, place: str, named: Mapping[str, str]) -> Iterator[str]:
+    def _add_servers(self, backend_id: str, named: Mapping[str, str]) -> Iterator[str]:
         """Yield the commands that add the missing servers of a backend."""
-        present = self._served.servers.setdefault(place, set())
+        present = self._state.servers.setdefault(backend_id, set())
         for name, address in named.items():
             if name in present:
                 continue
-            if (place, name) in self._served.leaving:  # the server is draining, but is wanted again
-                yield f"set server {place}/{name} state ready"
-                self._served.leaving.discard((place, name))
+            if (backend_id, name) in self._state.draining:  # the server is draining, but is wanted again
+                yield f"set server {backend_id}/{name} state ready"
+                self._state.draining.discard((backend_id, name))
             else:
                 protocol = " proto h2" if name.endswith("h") else ""
-                yield f"add server {place}/{name} {address} {_CHECKS} {_POOL}{protocol}"
-                yield f"enable health {place}/{name}"
-                yield f"enable server {place}/{name}"
+                yield f"add server {backend_id}/{name} {address} {_CHECKS} {_POOL}{protocol}"
+                yield f"enable health {backend_id}/{name}"
+                yield f"enable server {backend_id}/{name}"
             present.add(name)
 
-    def _withdrawn(self, servers: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
+    def _drain_servers(self, servers: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
         """Yield the commands that drain the servers that are no longer wanted."""
-        for place, present in self._served.servers.items():
-            for name in present - servers.get(place, {}).keys():
-                yield f"set server {place}/{name} state drain"
+        for backend_id, present in self._state.servers.items():
+            for name in present - servers.get(backend_id, {}).keys():
+                yield f"set server {backend_id}/{name} state drain"
                 present.discard(name)
-                self._served.leaving.add((place, name))
+                self._state.draining.add((backend_id, name))
 
-    def _mapped(self, name: str, present: dict[str, str], wanted: Mapping[str, str]) -> Iterator[str]:
+    def _update_map(self, name: str, present: dict[str, str], wanted: Mapping[str, str]) -> Iterator[str]:
         """Yield the commands that bring an HAProxy map to the desired entries."""
         path = f"{self._folder}/{name}"
         changed = {key: value for key, value in wanted.items() if present.get(key) != value}
@@ -226,112 +240,121 @@ class Runtime:
 
     # Certificates
 
-    def _put_new_chains(self, chains: Mapping[str, bytes]) -> None:
+    def _load_new_certificates(self, chains: Mapping[str, bytes]) -> None:
         """Load new certificates in batches. The caller retries rejected ones individually."""
-        hosts = [host for host, pem in chains.items() if self._refused.get(host) != pem]
-        for first in range(0, len(hosts) if len(hosts) > 1 else 0, CHAINS_PER_TALK):
-            some = hosts[first : first + CHAINS_PER_TALK]
-            talk = [line for host in some for line in self._loading(CERTIFICATES, self._path(host), chains[host], is_new=True)]
-            self._say("\n".join(["prompt", *talk, "quit"]))
-            listed = set(self._listed(CERTIFICATES))
-            taken = [host for host in some if host.replace("*", _STAR) in listed]
-            self._served.chains |= {host: fingerprint_of(chains[host]) for host in taken}
+        hosts = [host for host, pem in chains.items() if self._rejected.get(host) != pem]
+        for first in range(0, len(hosts) if len(hosts) > 1 else 0, CERTIFICATES_PER_BATCH):
+            batch = hosts[first : first + CERTIFICATES_PER_BATCH]
+            commands = [
+                line
+                for host in batch
+                for line in self._load_commands(CERTIFICATES, self._path(host), chains[host], is_new=True)
+            ]
+            self._send("\n".join(["prompt", *commands, "quit"]))
+            listed = set(self._list_certificates(CERTIFICATES))
+            taken = [host for host in batch if host.replace("*", _WILDCARD) in listed]
+            self._state.fingerprints |= {host: fingerprint_of(chains[host]) for host in taken}
 
-    def _try_to_put_chain(self, host: str, pem: bytes) -> None:
+    def _try_put_certificate(self, host: str, pem: bytes) -> None:
         """Load one certificate. A rejection is only logged, so that it doesn't block other hosts."""
         try:
-            self._put_chain(host, pem)
-        except Refused as refused:
-            self._refused[host] = pem
-            log.warning("failed to load a certificate into HAProxy: host=%s error=%s", host, refused.message)
-            self._give_up(self._path(host), is_new=host not in self._served.chains)
+            self._put_certificate(host, pem)
+        except CommandRejected as rejected:
+            self._rejected[host] = pem
+            log.warning("failed to load a certificate into HAProxy: host=%s error=%s", host, rejected.message)
+            self._abort_load(self._path(host), is_new=host not in self._state.fingerprints)
 
-    def _put_chain(self, host: str, pem: bytes) -> None:
+    def _put_certificate(self, host: str, pem: bytes) -> None:
         fingerprint = fingerprint_of(pem)
-        if self._served.chains.get(host) != fingerprint:
-            self._load(CERTIFICATES, self._path(host), pem, is_new=host not in self._served.chains)
-            self._served.chains[host] = fingerprint
+        if self._state.fingerprints.get(host) != fingerprint:
+            self._load(CERTIFICATES, self._path(host), pem, is_new=host not in self._state.fingerprints)
+            self._state.fingerprints[host] = fingerprint
 
-    def _drop_chain(self, host: str) -> None:
+    def _remove_certificate(self, host: str) -> None:
         self._unload(CERTIFICATES, self._path(host))
-        self._served.chains.pop(host, None)
+        self._state.fingerprints.pop(host, None)
 
-    def _settle_proofs(self, wanted: Mapping[str, Answer]) -> None:
+    def _sync_challenge_certificates(self, wanted: Mapping[str, ChallengeResponse]) -> None:
         """Load and unload tls-alpn-01 challenge certificates to match `wanted`, which is keyed by token."""
-        for token in self._served.proofs - wanted.keys():
-            self._unload(PROOFS, self._path(token))
-            self._served.proofs.discard(token)
-        for token in wanted.keys() - self._served.proofs:
+        for token in self._state.tls_challenges - wanted.keys():
+            self._unload(CHALLENGE_CERTIFICATES, self._path(token))
+            self._state.tls_challenges.discard(token)
+        for token in wanted.keys() - self._state.tls_challenges:
             try:
-                self._load(PROOFS, self._path(token), chain_for(wanted[token].host, wanted[token].answer), is_new=True)
-                self._served.proofs.add(token)
-            except Refused as refused:
+                self._load(
+                    CHALLENGE_CERTIFICATES,
+                    self._path(token),
+                    make_challenge_certificate(wanted[token].host, wanted[token].answer),
+                    is_new=True,
+                )
+                self._state.tls_challenges.add(token)
+            except CommandRejected as rejected:
                 log.warning(
                     "failed to load an ACME challenge certificate into HAProxy: host=%s error=%s",
                     wanted[token].host,
-                    refused.message,
+                    rejected.message,
                 )
-                self._give_up(self._path(token), is_new=True)
+                self._abort_load(self._path(token), is_new=True)
 
-    def _load(self, where: str, path: str, pem: bytes, *, is_new: bool) -> None:
+    def _load(self, crt_list: str, path: str, pem: bytes, *, is_new: bool) -> None:
         """Load a certificate and, if it is new, add it to a crt-list. Raises CommandRejected."""
-        begin, end = self._loading(where, path, pem, is_new=is_new)
+        begin, end = self._load_commands(crt_list, path, pem, is_new=is_new)
         self._expect(begin, "ransaction")
         self._expect(end, "Success")
 
-    def _loading(self, where: str, path: str, pem: bytes, *, is_new: bool) -> tuple[str, str]:
+    def _load_commands(self, crt_list: str, path: str, pem: bytes, *, is_new: bool) -> tuple[str, str]:
         """Return the two commands that upload and commit a certificate."""
         text = "\n".join(line for line in pem.decode().splitlines() if line)  # an empty line would end the payload
         begin = f"{f'new ssl cert {path}; ' if is_new else ''}set ssl cert {path} <<\n{text}\n"
-        return begin, f"commit ssl cert {path}{f'; add ssl crt-list {self._folder}/{where} {path}' if is_new else ''}"
+        return begin, f"commit ssl cert {path}{f'; add ssl crt-list {self._folder}/{crt_list} {path}' if is_new else ''}"
 
-    def _unload(self, where: str, path: str) -> None:
-        self._say(f"del ssl crt-list {self._folder}/{where} {path}")
-        self._say(f"del ssl cert {path}")
+    def _unload(self, crt_list: str, path: str) -> None:
+        self._send(f"del ssl crt-list {self._folder}/{crt_list} {path}")
+        self._send(f"del ssl cert {path}")
 
-    def _give_up(self, path: str, *, is_new: bool) -> None:
+    def _abort_load(self, path: str, *, is_new: bool) -> None:
         """Abort the transaction of a rejected certificate, and delete the certificate if it is new."""
-        self._say(f"abort ssl cert {path}")
+        self._send(f"abort ssl cert {path}")
         if is_new:
-            self._say(f"del ssl cert {path}")
+            self._send(f"del ssl cert {path}")
 
     def _path(self, host: str) -> str:
         """Return HAProxy's name for the certificate of a host. No such file exists."""
-        return f"{self._folder}/{host.replace('*', _STAR)}.pem"
+        return f"{self._folder}/{host.replace('*', _WILDCARD)}.pem"
 
-    def _listed(self, where: str) -> list[str]:
+    def _list_certificates(self, crt_list: str) -> list[str]:
         """Return the names of the certificates in a crt-list, or an empty list if HAProxy has no such crt-list."""
-        lines = self._say(f"show ssl crt-list {self._folder}/{where}").splitlines()
+        lines = self._send(f"show ssl crt-list {self._folder}/{crt_list}").splitlines()
         names = (line.split()[0].rpartition("/")[2] for line in lines if line.strip())
         return [name.removesuffix(".pem") for name in names if name.endswith(".pem")]
 
     def _fingerprint(self, host: str) -> str:
-        found = _FINGERPRINT.search(self._say(f"show ssl cert {self._path(host)}"))
+        found = _FINGERPRINT.search(self._send(f"show ssl cert {self._path(host)}"))
         return found[1] if found else ""
 
     # Runtime socket
 
-    def _change(self, commands: Iterable[str]) -> None:
+    def _run_commands(self, commands: Iterable[str]) -> None:
         """Run commands in order, batched into as few lines as possible. Raises CommandRejected."""
         line = ""
         for command in (*commands, ""):
             if line and (not command or len(line) + len(command) > _LINE_BYTES):
-                wrong = next((said for said in self._say(line).splitlines() if said not in _DONE), "")
-                if wrong:
-                    raise Refused(line, wrong)
+                error_line = next((output for output in self._send(line).splitlines() if output not in _SUCCESS_RESPONSES), "")
+                if error_line:
+                    raise CommandRejected(line, error_line)
                 line = ""
             line += f"; {command}" if line else command
 
     def _expect(self, command: str, word: str) -> None:
         """Run a command, and raise CommandRejected unless its response contains `word`. "" expects an empty response."""
-        answer = self._say(command).strip()
-        if word not in answer or (not word and answer):
-            raise Refused(command.partition("\n")[0], answer)
+        response = self._send(command).strip()
+        if word not in response or (not word and response):
+            raise CommandRejected(command.partition("\n")[0], response)
 
-    def _say(self, command: str) -> str:
+    def _send(self, command: str) -> str:
         """Send a command and return the response. Raises OSError if HAProxy isn't listening."""
         with socket.socket(socket.AF_UNIX) as connection:
-            connection.settimeout(TALK_SECONDS)
+            connection.settimeout(SOCKET_TIMEOUT_SECONDS)
             connection.connect(str(self._folder / SOCKET))
             connection.sendall(f"{command}\n".encode())
             connection.shutdown(socket.SHUT_WR)
@@ -341,25 +364,25 @@ class Runtime:
         return b"".join(parts).decode(errors="replace")
 
 
-def _key(site: Site) -> str:
+def _route_key(site: IngressRoute) -> str:
     """Return the map key of a route: its host and path. The trailing slash keeps /api from matching /apix."""
     return f"{site.host}{site.path.rstrip('/')}/"
 
 
-def _target(site: Site) -> Target:
-    return Target(site.service, site.port, site.http2)
+def _target(site: IngressRoute) -> ServicePort:
+    return ServicePort(site.service, site.port, site.http2)
 
 
-def _suffix(target: Target) -> str:
+def _suffix(target: ServicePort) -> str:
     return f".{target.port}{'h' if target.http2 else ''}"
 
 
-def _servers_of(site: Site) -> dict[str, str]:
+def _servers_of(site: IngressRoute) -> dict[str, str]:
     """Return the addresses of a route's servers by name. A name consists of the task ID, the port and the protocol."""
-    return {f"{one.task}{_suffix(_target(site))}": _place(one.address, site.port) for one in site.servers}
+    return {f"{one.task}{_suffix(_target(site))}": _host_port(one.address, site.port) for one in site.servers}
 
 
-def _place(address: str, port: int) -> str:
+def _host_port(address: str, port: int) -> str:
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
@@ -374,18 +397,18 @@ def fingerprint_of(pem: bytes) -> str:
     return hashlib.sha1(content, usedforsecurity=False).hexdigest().upper() if content else ""
 
 
-def _map(text: str) -> dict[str, str]:
+def _parse_map(text: str) -> dict[str, str]:
     """Parse the output of `show map`. Each line has an ID, a key and a value."""
     rows = (line.split() for line in text.splitlines())
     return {row[1]: row[2] for row in rows if len(row) == 3 and row[0].startswith("0x")}
 
 
-def _servers(text: str) -> Iterable[tuple[str, str, bool]]:
+def _parse_servers(text: str) -> Iterable[tuple[str, str, bool]]:
     """Parse `show servers state` into (backend, server, is_draining) tuples. The second line names the columns."""
     lines = [line.split() for line in text.splitlines()]
     head = next((line[1:] for line in lines if line[:1] == ["#"]), [])
     for row in lines:
         if len(row) == len(head) and row[0].isdecimal():
-            said = dict(zip(head, row, strict=True))
-            if said["be_name"][1:].isdecimal():  # skips the internal backends for tls-alpn-01
-                yield said["be_name"], said["srv_name"], int(said["srv_admin_state"]) != 0
+            output = dict(zip(head, row, strict=True))
+            if output["be_name"][1:].isdecimal():  # skips the internal backends for tls-alpn-01
+                yield output["be_name"], output["srv_name"], int(output["srv_admin_state"]) != 0

@@ -11,16 +11,16 @@ from collections.abc import Callable, Collection, Sequence
 from ipaddress import ip_address
 
 from stackd.base.errors import StackdError
-from stackd.ingress.acme_challenges import BY_TLS, TLS_WORD, is_shown_by
+from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL, TLS_ALPN_01, is_challenge_certificate
 
-ASK_SECONDS = 5.0
+PROBE_TIMEOUT_SECONDS = 5.0
 PATH = "/.well-known/acme-challenge/"
-_LONGEST = 4096
+_MAX_RESPONSE_BYTES = 4096
 
 Resolve = Callable[[str], list[str]]
 
 
-class Elsewhere(StackdError):
+class DnsNotReady(StackdError):
     """The DNS records of a host name aren't ready for an ACME challenge yet."""
 
     def __init__(self, message: str) -> None:
@@ -35,8 +35,13 @@ def addresses_of(host: str) -> list[str]:
         return []
 
 
-def check(
-    host: str, token: str, answer: str, entries: Collection[str], challenge: str, resolve: Resolve = addresses_of
+def check_reachable(
+    host: str,
+    token: str,
+    key_authorization: str,
+    ingress_addresses: Collection[str],
+    challenge: str,
+    resolve: Resolve = addresses_of,
 ) -> None:
     """Raise DnsNotReady unless the host serves our challenge response or resolves to an ingress node.
 
@@ -47,15 +52,15 @@ def check(
     if (
         found
         and not any(map(_is_local, found))
-        and (set(found) & set(entries) or _is_ours(host, found[0], token, answer, challenge))
+        and (set(found) & set(ingress_addresses) or _serves_challenge(host, found[0], token, key_authorization, challenge))
     ):
         return
-    points = f"the name resolves to {in_words(found)}" if found else "the name has no address"
-    ours = f", but this cluster is at {in_words(sorted(entries))}" if entries else ""
-    raise Elsewhere(f"waiting for DNS: {points}{ours}. Set an A record; the ACME server has not been contacted yet")
+    resolution = f"the name resolves to {format_addresses(found)}" if found else "the name has no address"
+    ours = f", but this cluster is at {format_addresses(sorted(ingress_addresses))}" if ingress_addresses else ""
+    raise DnsNotReady(f"waiting for DNS: {resolution}{ours}. Set an A record; the ACME server has not been contacted yet")
 
 
-def in_words(addresses: Sequence[str]) -> str:
+def format_addresses(addresses: Sequence[str]) -> str:
     """Format addresses as `192.0.2.1, 192.0.2.2 and 192.0.2.3`."""
     *others, last = addresses
     return f"{', '.join(others)} and {last}" if others else last
@@ -66,30 +71,34 @@ def _is_local(text: str) -> bool:
     return address.is_loopback or address.is_link_local or address.is_unspecified or address.is_multicast
 
 
-def _is_ours(host: str, address: str, token: str, answer: str, challenge: str) -> bool:
+def _serves_challenge(host: str, address: str, token: str, key_authorization: str, challenge: str) -> bool:
     """Return True if `address` serves our challenge response, requested in the way that the ACME server would."""
-    return _proves(host, address, answer) if challenge == BY_TLS else _shows(host, address, token, answer)
+    return (
+        _serves_tls_challenge(host, address, key_authorization)
+        if challenge == TLS_ALPN_01
+        else _serves_http_challenge(host, address, token, key_authorization)
+    )
 
 
-def _proves(host: str, address: str, answer: str) -> bool:
+def _serves_tls_challenge(host: str, address: str, key_authorization: str) -> bool:
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the challenge certificate is self-signed
-    context.set_alpn_protocols([TLS_WORD])
+    context.set_alpn_protocols([ACME_TLS_PROTOCOL])
     try:
         with (
-            socket.create_connection((address, 443), ASK_SECONDS) as plain,
+            socket.create_connection((address, 443), PROBE_TIMEOUT_SECONDS) as plain,
             context.wrap_socket(plain, server_hostname=host) as secure,
         ):
-            return is_shown_by(secure.getpeercert(binary_form=True) or b"", answer)
+            return is_challenge_certificate(secure.getpeercert(binary_form=True) or b"", key_authorization)
     except OSError:
         return False
 
 
-def _shows(host: str, address: str, token: str, answer: str) -> bool:
-    connection = http.client.HTTPConnection(address, 80, timeout=ASK_SECONDS)
+def _serves_http_challenge(host: str, address: str, token: str, key_authorization: str) -> bool:
+    connection = http.client.HTTPConnection(address, 80, timeout=PROBE_TIMEOUT_SECONDS)
     try:
         connection.request("GET", f"{PATH}{token}", headers={"Host": host})
-        return connection.getresponse().read(_LONGEST).strip() == answer.encode()
+        return connection.getresponse().read(_MAX_RESPONSE_BYTES).strip() == key_authorization.encode()
     except (OSError, http.client.HTTPException):
         return False
     finally:

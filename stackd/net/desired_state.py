@@ -16,7 +16,7 @@ from stackd.base.records import Record
 from stackd.engine.state.model import AttachedContainer
 
 
-class Member(Record):
+class NetworkMember(Record):
     """A task on a network that this node's tasks can reach. Without VXLAN, only local tasks are listed.
 
     - `v4`, `v6`: addresses without a prefix length, or "".
@@ -52,11 +52,11 @@ class NetworkService(Record):
     aliases: tuple[str, ...] = ()
     v4: str = ""
     v6: str = ""
-    members: tuple[Member, ...] = ()
+    members: tuple[NetworkMember, ...] = ()
     complete: bool = True
     left: tuple[TaskId, ...] = ()
 
-    def task_name(self, member: Member) -> str:
+    def task_name(self, member: NetworkMember) -> str:
         """Return the DNS name of a task: `shop_web.3.<id>`, or `shop_web.<node>.<id>` for a global task (semantics 1.1)."""
         return f"{self.name}.{member.slot or member.node_id}.{member.task_id}"
 
@@ -68,7 +68,7 @@ class Subnet(Record):
     gateway: str
 
 
-class NetworkIntent(Record):
+class DesiredNetwork(Record):
     """The desired state of one network on a node.
 
     An `internal` network connects its tasks only to each other. `vni` is the VXLAN ID, or 0 if the network doesn't span nodes.
@@ -90,7 +90,7 @@ class NetworkIntent(Record):
     encrypted: bool = False
 
 
-class Peer(Record):
+class WireGuardPeer(Record):
     """A node that supports WireGuard: its address, its public key and, during a key rotation, its `next` public key."""
 
     host: str
@@ -110,14 +110,14 @@ class NodeNetworks(Record, tag="node-networks"):
 
     generation: int
     complete: bool
-    networks: tuple[NetworkIntent, ...] = ()
+    networks: tuple[DesiredNetwork, ...] = ()
     dropped: tuple[NetworkId, ...] = ()
-    peers: tuple[Peer, ...] | None = None
+    peers: tuple[WireGuardPeer, ...] | None = None
     guests: tuple[AttachedContainer, ...] | None = None
     key_round: int = 0
 
 
-class NetworkSight(Record):
+class NetworkObservation(Record):
     """The observed state of a network on a node: the backends of each virtual IP (`leads`), and descriptions of drift
     (`faults`).
     """
@@ -127,33 +127,33 @@ class NetworkSight(Record):
     faults: tuple[str, ...] = ()
 
 
-Known = Mapping[NetworkId, NetworkIntent]
+DesiredNetworks = Mapping[NetworkId, DesiredNetwork]
 """The complete desired state of a node's networks, by ID."""
 
 
-def known_after(known: Known, message: NodeNetworks) -> dict[NetworkId, NetworkIntent]:
+def merge_update(known: DesiredNetworks, message: NodeNetworks) -> dict[NetworkId, DesiredNetwork]:
     """Merge `message` into the node's desired networks. Services are sorted by name."""
     after = {} if message.complete else {id: intent for id, intent in known.items() if id not in message.dropped}
-    for news in message.networks:
-        after[news.id] = news if news.complete else _changed(after.get(news.id), news)
+    for update in message.networks:
+        after[update.id] = update if update.complete else _merge_network(after.get(update.id), update)
     return after
 
 
-def _with_others(before: NetworkService | None, news: NetworkService) -> NetworkService:
+def _merge_service(before: NetworkService | None, update: NetworkService) -> NetworkService:
     """Merge a full or partial update into a service."""
-    if news.complete:
-        return news
+    if update.complete:
+        return update
     members = {member.task_id: member for member in before.members} if before is not None else {}
-    members |= {member.task_id: member for member in news.members}
-    for gone in news.left:
+    members |= {member.task_id: member for member in update.members}
+    for gone in update.left:
         members.pop(gone, None)
-    return msgspec.structs.replace(news, members=tuple(members[id] for id in sorted(members)), complete=True, left=())
+    return msgspec.structs.replace(update, members=tuple(members[id] for id in sorted(members)), complete=True, left=())
 
 
-def _changed(before: NetworkIntent | None, news: NetworkIntent) -> NetworkIntent:
+def _merge_network(before: DesiredNetwork | None, update: DesiredNetwork) -> DesiredNetwork:
     services = {service.id: service for service in before.services} if before is not None else {}
-    services |= {service.id: _with_others(services.get(service.id), service) for service in news.services}
-    for gone in news.gone:
+    services |= {service.id: _merge_service(services.get(service.id), service) for service in update.services}
+    for gone in update.gone:
         services.pop(gone, None)
     ordered = tuple(sorted(services.values(), key=lambda service: (service.name, service.id)))
-    return msgspec.structs.replace(news, services=ordered, complete=True, gone=())
+    return msgspec.structs.replace(update, services=ordered, complete=True, gone=())

@@ -23,7 +23,7 @@ from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
-from stackd.net.desired_state import NetworkSight, NodeNetworks
+from stackd.net.desired_state import NetworkObservation, NodeNetworks
 from stackd.simulation.host import Container, FakeHost, FencedSlot, behaviour_of
 
 _GONE = Exit(code=137, error="the container no longer exists")
@@ -215,7 +215,7 @@ class FakeNetworks:
     async def settle(self) -> None:
         pass
 
-    async def sights(self) -> tuple[NetworkSight, ...]:
+    async def sights(self) -> tuple[NetworkObservation, ...]:
         return ()
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:

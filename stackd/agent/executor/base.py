@@ -26,7 +26,7 @@ from stackd.base.time import Instant
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
-from stackd.net.desired_state import NetworkSight, NodeNetworks
+from stackd.net.desired_state import NetworkObservation, NodeNetworks
 from stackd.spec.stack import CONTAINER, ContainerSpec, NetworkSpec, TaskSpec
 
 
@@ -182,7 +182,7 @@ class NetworkBackend(Protocol):
         """Wait until every network update received so far is in the kernel."""
         ...
 
-    async def sights(self) -> tuple[NetworkSight, ...]:
+    async def sights(self) -> tuple[NetworkObservation, ...]:
         """Return the observed state of each cluster network that has tasks on this node."""
         ...
 

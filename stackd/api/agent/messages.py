@@ -18,9 +18,9 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogin
-from stackd.ingress.desired_state import NodeEntry
-from stackd.net.desired_state import NetworkSight, NodeNetworks
-from stackd.net.routing_mesh.desired_state import NodeEntrances
+from stackd.ingress.desired_state import NodeIngress
+from stackd.net.desired_state import NetworkObservation, NodeNetworks
+from stackd.net.routing_mesh.desired_state import NodeMeshPorts
 from stackd.spec.stack import GenericResource, NetworkSpec, Port, TaskSpec
 
 
@@ -240,11 +240,11 @@ ENCRYPTS = "network:encrypted"
 """
 
 LEADS_PORTS_ON = "ports-span-nodes"
-"""Node feature flag: the node takes part in the routing mesh, and its agent supports `NodeEntrances`."""
+"""Node feature flag: the node takes part in the routing mesh, and its agent supports `NodeMeshPorts`."""
 
 
 TAKES_NAMES = "takes-names"
-"""Node feature flag: the node can be an ingress node, and its agent supports `NodeEntry`."""
+"""Node feature flag: the node can be an ingress node, and its agent supports `NodeIngress`."""
 
 TAKES_NO_NAMES = "it takes no requests for host names"
 """Prefix of the warning that an ingress node reports when its proxy can't serve requests."""
@@ -274,7 +274,7 @@ class NetworkReport(Record, tag="network-report"):
     """The observed state of the node's networks, in reply to a `NetworkStatusRequest`."""
 
     request: int
-    networks: tuple[NetworkSight, ...]
+    networks: tuple[NetworkObservation, ...]
 
 
 RUNS_COMMANDS = "runs-commands"
@@ -380,8 +380,8 @@ FromManager = (
     | Standing
     | RemoveVolumes
     | NodeNetworks
-    | NodeEntrances
-    | NodeEntry
+    | NodeMeshPorts
+    | NodeIngress
     | Settle
     | NetworkQuestion
     | CommandRequest

@@ -30,7 +30,7 @@ from stackd.daemon.doctor.facts import Engine, HostFacts, PortWay, Room, TakenPo
 from stackd.daemon.executors import docker_host
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity, load_identity
-from stackd.ingress.reconciler import haproxy
+from stackd.ingress.reconciler import find_haproxy
 from stackd.net.kernel.netlink import Netlink
 from stackd.net.kernel.nftables import open_nft
 from stackd.spec.stack import Resources
@@ -98,7 +98,7 @@ def look(
         open_files=resource.getrlimit(resource.RLIMIT_NOFILE)[1],
         processes=resource.getrlimit(resource.RLIMIT_NPROC)[1],
         git=_git(),
-        haproxy=haproxy() or "",
+        haproxy=find_haproxy() or "",
         ports_seen=len(ports),
         taken_ports=tuple(TakenPort(port, listener(port.protocol, port.number)) for port in ports if _is_taken(port)),
         interfaces=interfaces,

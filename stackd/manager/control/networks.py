@@ -19,8 +19,8 @@ from stackd.engine.state.values import NodeState
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.networks.endpoints import host_of, is_running
-from stackd.net.desired_state import NetworkIntent, NetworkSight
-from stackd.net.overlay.load_balancer import Presence, as_found, balance_of
+from stackd.net.desired_state import DesiredNetwork, NetworkObservation
+from stackd.net.overlay.load_balancer import LocalTaskStatus, vip_backends, with_local_status
 
 ADDRESSES_TOLD = 3
 
@@ -89,20 +89,22 @@ class NetworkDesk:
         status = self._present().node_statuses.get(node)
         return status is not None and "docker" in status.description.executors and not host_of(status)
 
-    def _compared(self, node: NodeId, network: NetworkIntent, sight: NetworkSight | None, silence: str) -> NetworkNodeView:
+    def _compared(
+        self, node: NodeId, network: DesiredNetwork, sight: NetworkObservation | None, silence: str
+    ) -> NetworkNodeView:
         view = self._present()
         own = [member.task_id for service in network.services for member in service.members if not member.host]
         on_it = frozenset({network.id})
-        found = as_found(network, {task: Presence(is_running(view, task), on_it) for task in own})
+        found = with_local_status(network, {task: LocalTaskStatus(is_running(view, task), on_it) for task in own})
         faults = (silence or "the network is missing",) if sight is None else (*sight.faults, *_astray(found, sight))
         return NetworkNodeView(network=network.name, node=node_name(view, node), tasks=len(own), faults=faults)
 
 
-def _astray(network: NetworkIntent, sight: NetworkSight) -> Iterator[str]:
+def _astray(network: DesiredNetwork, sight: NetworkObservation) -> Iterator[str]:
     """Yield a fault for each virtual IP that has missing or stale backends on the node."""
     names = {address: service.name for service in network.services for address in (service.v4, service.v6) if address}
     leads = dict(sight.leads)
-    for address, tasks in balance_of(network).items():
+    for address, tasks in vip_backends(network).items():
         present = set(leads.get(address, ()))
         if missing := set(tasks) - present:
             yield f"{names[address]} does not route to {_first(missing)}"

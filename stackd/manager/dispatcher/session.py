@@ -61,7 +61,7 @@ from stackd.manager.ingress.routes import Sites
 from stackd.manager.networks.acks import Confirmations
 from stackd.manager.networks.node_updates import NodeNews
 from stackd.manager.networks.routing_mesh import Entrances
-from stackd.net.desired_state import Known, NetworkSight
+from stackd.net.desired_state import DesiredNetworks, NetworkObservation
 
 C = TypeVar("C")
 
@@ -154,7 +154,7 @@ class AgentSession:
         self._describe_again = False
         self._reports = Newest[TaskId, TaskStatus]()
         self.tails = Tails(self._request)
-        self._network_queries = RequestTable[tuple[NetworkSight, ...]]("manager.node.silent")
+        self._network_queries = RequestTable[tuple[NetworkObservation, ...]]("manager.node.silent")
         self._swarm_queries = RequestTable[SwarmView]("manager.node.silent")
         self.commands = Commands(self._request)
         self.volume_works = VolumeWorks(self._request)
@@ -241,11 +241,11 @@ class AgentSession:
         if self.confirmations is not None:
             yield Settle(number=self.confirmations.send())
 
-    def desired_networks(self) -> Known:
+    def desired_networks(self) -> DesiredNetworks:
         """Return the desired state of the node's networks, which is empty if the agent does not support networks."""
         return self.networks.updates.desired() if self.networks.is_enabled else {}
 
-    async def ask_networks(self) -> tuple[NetworkSight, ...]:
+    async def ask_networks(self) -> tuple[NetworkObservation, ...]:
         """Query the actual state of the node's networks. Raises Unavailable if the agent does not respond."""
         return await self._network_queries.query(lambda number: self._request(NetworkQuestion(request=number)))
 

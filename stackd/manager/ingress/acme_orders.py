@@ -29,7 +29,7 @@ from stackd.ingress import dns_check as zone
 from stackd.ingress import dns_hook as hook
 from stackd.ingress import reachability as reach
 from stackd.ingress.acme import LETS_ENCRYPT, RATE_LIMITED, AcmeClient, AcmeError, Order, new_key, validity_period
-from stackd.ingress.acme_challenges import BY_DNS, challenge_for, record_of, text_of
+from stackd.ingress.acme_challenges import DNS_01, challenge_for, dns_record_name, dns_record_value
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import FileKeeper, Submit
 from stackd.manager.ingress.key_labels import ACCOUNT, seal_of
@@ -81,7 +81,7 @@ class Claims:
         settled: Callable[[], float],
         index: Callable[[], int],
         resolve: reach.Resolve = reach.addresses_of,
-        shows: Callable[[str, str], bool | None] = zone.shows,
+        shows: Callable[[str, str], bool | None] = zone.has_txt_record,
         off_loop: OffLoop = asyncio.to_thread,
     ) -> None:
         self._view = view
@@ -149,7 +149,7 @@ class Claims:
         challenge = challenge_for(host, acme) if acme is not None else ""
         if acme is None or not challenge or (order is not None and order.next_try > self._clock.now()):
             return
-        async with self._records[record_of(host)], self._turns:
+        async with self._records[dns_record_name(host)], self._turns:
             try:
                 certificate = await self._certificate(acme, order or CertificateOrder(host=host), challenge)
                 await self._submit(PutCertificates(certificates=(certificate,), finished=(host,)))
@@ -167,10 +167,10 @@ class Claims:
         if order.url:
             await self._off_loop(client.register, acme.email)
         else:
-            if challenge != BY_DNS:
+            if challenge != DNS_01:
                 await self._check_way(order, challenge)
             order = await self._begin(client, acme, order, challenge)
-        if challenge != BY_DNS:
+        if challenge != DNS_01:
             return await self._finish(client, order, challenge)
         async with self._record(acme.hook, order):
             return await self._finish(client, order, challenge)
@@ -182,7 +182,7 @@ class Claims:
         view = self._view()
         statuses = [view.node_statuses.get(node.id) for node in view.ingress_nodes() if ingress_ports(node) is not None]
         entries = {address for status in statuses if status is not None and (address := address_of(status))}
-        await self._off_loop(reach.check, order.host, token, answer, entries, challenge, self._resolve)
+        await self._off_loop(reach.check_reachable, order.host, token, answer, entries, challenge, self._resolve)
 
     async def _begin(self, client: AcmeClient, acme: Acme, order: CertificateOrder, kind: str) -> CertificateOrder:
         """Place an order and publish its challenge response on the ingress nodes, unless it uses dns-01."""
@@ -191,7 +191,7 @@ class Claims:
         placed: Order = await self._off_loop(client.order, order.host, former.chain if former is not None else b"")
         challenge = await self._off_loop(client.challenge, placed, kind)
         key = self._keeper.seal_blob(await self._off_loop(new_key), seal_of(order.host))
-        token = challenge.token if kind != BY_DNS else ""
+        token = challenge.token if kind != DNS_01 else ""
         begun = msgspec.structs.replace(order, url=placed.url, sealed_key=key, token=token, answer=challenge.answer, trouble="")
         await self._show(begun)
         return begun
@@ -201,7 +201,7 @@ class Claims:
         """Keep the dns-01 TXT record published inside the block. Raises HookFailed, or Elsewhere if the record does not
         appear.
         """
-        name, text = record_of(order.host), text_of(order.answer)
+        name, text = dns_record_name(order.host), dns_record_value(order.answer)
         await hook.run(program, "present", name, text)
         is_over = True
         try:
@@ -226,7 +226,7 @@ class Claims:
                 while await self._off_loop(self._shows, name, text) is False:
                     await asyncio.sleep(_ASK_AGAIN_SECONDS)
         except TimeoutError:
-            raise reach.Elsewhere(f"waiting for DNS: the new TXT record of {name} has not reached all name servers") from None
+            raise reach.DnsNotReady(f"waiting for DNS: the new TXT record of {name} has not reached all name servers") from None
 
     async def _finish(self, client: AcmeClient, order: CertificateOrder, kind: str) -> Certificate:
         """Validate and finalize a placed order, and download its certificate. Raises AcmeError."""

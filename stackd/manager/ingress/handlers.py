@@ -14,8 +14,8 @@ from stackd.base.errors import NotFound, Refused
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
 from stackd.ingress.acme import LETS_ENCRYPT, new_key
-from stackd.ingress.acme_challenges import BY_DNS, CHALLENGES
-from stackd.ingress.dns_hook import lacking
+from stackd.ingress.acme_challenges import CHALLENGES, DNS_01
+from stackd.ingress.dns_hook import hook_problem
 from stackd.manager.core.interfaces import SecretKeeper
 from stackd.manager.ingress.certificates import ROOT
 from stackd.manager.ingress.key_labels import ACCOUNT
@@ -37,11 +37,11 @@ def acme_of(request: ClusterRequest, known: Acme | None, keeper: SecretKeeper) -
         raise Refused(
             "names.authority.bad", f'unknown ACME challenge type "{challenge}"', hint=f"use one of: {', '.join(CHALLENGES)}"
         )
-    if request.acme_hook and (why := lacking(program)):
+    if request.acme_hook and (why := hook_problem(program)):
         raise Refused(
             "names.hook.bad", f"cannot run {program} on the leader: {why}", hint="install the program on every manager"
         )
-    if challenge == BY_DNS and not program:
+    if challenge == DNS_01 and not program:
         raise Refused(
             "names.hook.bad",
             "the dns-01 challenge needs a hook program that updates DNS",

@@ -19,8 +19,8 @@ from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
-from stackd.ingress.acme_challenges import BY_TLS
-from stackd.ingress.desired_state import Answer, Chain, NodeEntry, Server, Site
+from stackd.ingress.acme_challenges import TLS_ALPN_01
+from stackd.ingress.desired_state import ChallengeResponse, HostCertificate, IngressRoute, NodeIngress, RouteBackend
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.ingress.custom_certificates import given_chain
 from stackd.manager.ingress.key_labels import seal_of
@@ -109,25 +109,25 @@ class Sites:
             changed |= self._look_at_task(task_id)
         return changed
 
-    def told(self, node_id: NodeId, names: Iterable[str] = (ALL,)) -> Iterator[NodeEntry]:
+    def told(self, node_id: NodeId, names: Iterable[str] = (ALL,)) -> Iterator[NodeIngress]:
         """Yield the messages that send these routes to a node, split to fit the message size limit."""
         ports = ingress_ports(self._view.nodes.get(node_id))
         if ports is None:
-            yield NodeEntry(ports=None)
+            yield NodeIngress(ports=None)
             return
         wanted = set(names)
         complete = ALL in wanted
         keys = sorted(self._owners if complete else wanted)
         attachments = self._doorways.of(node_id)
         answers = tuple(
-            Answer(token=row.token, answer=row.answer, host=row.host if self._is_by_tls else "")
+            ChallengeResponse(token=row.token, answer=row.answer, host=row.host if self._is_by_tls else "")
             for row in self._view.name_orders.values()
             if row.token
         )
         for first in range(0, max(len(keys), 1), SITES_PER_MESSAGE):
             piece = keys[first : first + SITES_PER_MESSAGE]
             hosts = dict.fromkeys(key.partition("/")[0] for key in piece)
-            yield NodeEntry(
+            yield NodeIngress(
                 ports=ports,
                 attachments=attachments,
                 complete=complete and first == 0,
@@ -142,13 +142,13 @@ class Sites:
         services = (self._view.services.get(id) for id in self._owners.get(key, ()))
         return min(filter(None, services), key=lambda service: (service.created_at, service.id), default=None)
 
-    def _chain(self, host: str) -> Chain:
+    def _chain(self, host: str) -> HostCertificate:
         """Return the certificate of a host name. It is empty for a name without routes, so that the node drops it."""
         try:
-            return Chain(host=host, pem=self._pem(host) if self._keys[host] else b"")
+            return HostCertificate(host=host, pem=self._pem(host) if self._keys[host] else b"")
         except StackdError as error:
             log.error("cannot use certificate: host=%s error=%s", host, error.message)
-            return Chain(host=host, pem=b"")
+            return HostCertificate(host=host, pem=b"")
 
     def _pem(self, host: str) -> bytes:
         """Return a host name's private key and chain (PEM), preferring a custom certificate. Raises StackdError."""
@@ -159,14 +159,14 @@ class Sites:
         row = self._view.certificates.get(host)
         return self._open_blob(row.sealed_key, seal_of(host)) + row.chain if row is not None else b""
 
-    def _site(self, key: str, node_id: NodeId) -> Site:
+    def _site(self, key: str, node_id: NodeId) -> IngressRoute:
         owner = self.owner(key)
         if owner is None:
             host, slash, path = key.partition("/")
-            return Site(host=host, path=slash + path)
+            return IngressRoute(host=host, path=slash + path)
         route = self._routes[owner.id][key]
         here = bool(self._hosts.get(node_id, ("", False))[0])
-        return Site(
+        return IngressRoute(
             host=route.host,
             path=route.path,
             service=owner.name,
@@ -174,7 +174,7 @@ class Sites:
             http2=route.http2,
             secure=route.tls != TLS_OFF,
             servers=tuple(
-                Server(task=task, address=place.address)
+                RouteBackend(task=task, address=place.address)
                 for task, place in sorted(self._places.get(owner.id, {}).items())
                 if place.node_id == node_id or (here and self._hosts.get(place.node_id, ("", False))[0])
             ),
@@ -229,7 +229,7 @@ class Sites:
 
 
 def _is_by_tls(cluster: Cluster | None) -> bool:
-    return cluster is not None and cluster.acme is not None and cluster.acme.challenge == BY_TLS
+    return cluster is not None and cluster.acme is not None and cluster.acme.challenge == TLS_ALPN_01
 
 
 def _standing(status: NodeStatus) -> tuple[str, bool]:

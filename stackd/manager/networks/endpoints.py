@@ -23,8 +23,8 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Attachment, NodeState
 from stackd.engine.state.view import View
 from stackd.manager.networks.proxy_endpoints import ENTRY, Doorways, guest_of, members_of
-from stackd.net.desired_state import Member, Peer
-from stackd.net.overlay.wireguard import inner_address
+from stackd.net.desired_state import NetworkMember, WireGuardPeer
+from stackd.net.overlay.wireguard import tunnel_address
 
 Place = tuple[NetworkId, ServiceId]
 """Key of a service on a network."""
@@ -48,22 +48,22 @@ class Members:
     """Index of member tasks by network and service."""
 
     def __init__(self) -> None:
-        self._places: dict[TaskId, Mapping[Place, Member]] = {}
-        self._members: dict[NetworkId, dict[ServiceId, dict[TaskId, Member]]] = {}
+        self._places: dict[TaskId, Mapping[Place, NetworkMember]] = {}
+        self._members: dict[NetworkId, dict[ServiceId, dict[TaskId, NetworkMember]]] = {}
 
     @property
     def networks(self) -> Set[NetworkId]:
         """Return the networks that have at least one member."""
         return self._members.keys()
 
-    def of(self, network: NetworkId, service: ServiceId) -> Iterable[Member]:
+    def of(self, network: NetworkId, service: ServiceId) -> Iterable[NetworkMember]:
         return self._members.get(network, {}).get(service, {}).values()
 
-    def one(self, network: NetworkId, part: Part) -> Member | None:
+    def one(self, network: NetworkId, part: Part) -> NetworkMember | None:
         service, task_id = part
         return self._members.get(network, {}).get(service, {}).get(task_id)
 
-    def put(self, task_id: TaskId, present: Mapping[Place, Member]) -> set[Change]:
+    def put(self, task_id: TaskId, present: Mapping[Place, NetworkMember]) -> set[Change]:
         """Replace a task's memberships, and return those that changed."""
         before = self._places.pop(task_id, {})
         if present:
@@ -98,10 +98,10 @@ class Everywhere:
             self._look_at_node(status.id)
 
     @property
-    def peers(self) -> tuple[Peer, ...]:
+    def peers(self) -> tuple[WireGuardPeer, ...]:
         """Return the nodes that have a WireGuard key."""
         return tuple(
-            Peer(host=self._hosts[node], key=key, next=coming)
+            WireGuardPeer(host=self._hosts[node], key=key, next=coming)
             for node, (key, coming) in sorted(self._keys.items())
             if node in self._hosts
         )
@@ -111,7 +111,7 @@ class Everywhere:
         host = self._hosts.get(node_id, "")
         if not host or not self._is_encrypted(network):
             return host
-        return inner_address(host) if node_id in self._keys else ""
+        return tunnel_address(host) if node_id in self._keys else ""
 
     def _is_encrypted(self, network: NetworkId) -> bool:
         """Return True if a network is encrypted or unknown. The answer is remembered while a removed network's tasks stop."""
@@ -121,13 +121,13 @@ class Everywhere:
             self._encrypted[network] = known.spec.is_encrypted
         return self._encrypted.get(network, True)
 
-    def elsewhere(self, network: NetworkId, service: ServiceId, node_id: NodeId) -> list[Member]:
+    def elsewhere(self, network: NetworkId, service: ServiceId, node_id: NodeId) -> list[NetworkMember]:
         """Return a service's tasks on other nodes that this node can reach."""
         if not self._host(node_id, network):
             return []
         return [member for member in self._members.of(network, service) if member.node_id != node_id]
 
-    def one_elsewhere(self, network: NetworkId, part: Part, node_id: NodeId) -> Member | None:
+    def one_elsewhere(self, network: NetworkId, part: Part, node_id: NodeId) -> NetworkMember | None:
         """Return one task if it is on another node that this node can reach, else None."""
         member = self._members.one(network, part) if self._host(node_id, network) else None
         return member if member is not None and member.node_id != node_id else None
@@ -239,7 +239,7 @@ def is_running(view: View, id: TaskId) -> bool:
     return guest.runs if guest is not None else view.status_of(id).state is TaskState.RUNNING
 
 
-def memberships(view: View, task: Task | AttachedContainer) -> dict[Place, Member]:
+def memberships(view: View, task: Task | AttachedContainer) -> dict[Place, NetworkMember]:
     """Return a task's network memberships, as they are sent to its own node."""
     if isinstance(task, AttachedContainer):
         return {(one.network, ServiceId(task.id)): _guest_member(task, one) for one in task.attachments}
@@ -260,14 +260,14 @@ def _hostname(view: View, task: Task) -> str:
     return "" if "{{" in name else name
 
 
-def _guest_member(guest: AttachedContainer, attachment: Attachment) -> Member:
+def _guest_member(guest: AttachedContainer, attachment: Attachment) -> NetworkMember:
     v4, v6 = bare(attachment)
-    return Member(task_id=guest.id, node_id=guest.node_id, slot=0, v4=v4, v6=v6, balanced=guest.runs)
+    return NetworkMember(task_id=guest.id, node_id=guest.node_id, slot=0, v4=v4, v6=v6, balanced=guest.runs)
 
 
-def _member(task: Task, attachment: Attachment, hostname: str) -> Member:
+def _member(task: Task, attachment: Attachment, hostname: str) -> NetworkMember:
     v4, v6 = bare(attachment)
-    return Member(
+    return NetworkMember(
         task_id=task.id,
         node_id=task.node_id,
         slot=task.slot,

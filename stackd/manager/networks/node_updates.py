@@ -31,7 +31,16 @@ from stackd.manager.networks.endpoints import (
     memberships,
 )
 from stackd.manager.networks.proxy_endpoints import ENTRY, ENTRY_SERVICE, guest_of, members_of
-from stackd.net.desired_state import Known, Member, NetworkIntent, NetworkService, NodeNetworks, Peer, Subnet, known_after
+from stackd.net.desired_state import (
+    DesiredNetwork,
+    DesiredNetworks,
+    NetworkMember,
+    NetworkService,
+    NodeNetworks,
+    Subnet,
+    WireGuardPeer,
+    merge_update,
+)
 
 Changed = Mapping[NetworkId, Set[Part]]
 """The changed services and tasks, by network. `WHOLE` marks a change to the network itself."""
@@ -43,7 +52,7 @@ class Directory:
     def __init__(self, view: View) -> None:
         self._view = view
         self.everywhere = Everywhere(view)
-        self._networks: dict[NetworkId, NetworkIntent] = {}
+        self._networks: dict[NetworkId, DesiredNetwork] = {}
         self._services: dict[NetworkId, dict[ServiceId, NetworkService]] = {}
         self._places: dict[ServiceId, frozenset[NetworkId]] = {}
         for status in view.network_statuses.values():
@@ -55,7 +64,7 @@ class Directory:
         for status in view.network_statuses.values():
             self._look_for_entries(status.id)
 
-    def network(self, id: NetworkId) -> NetworkIntent | None:
+    def network(self, id: NetworkId) -> DesiredNetwork | None:
         return self._networks.get(id)
 
     def services(self, network: NetworkId) -> Mapping[ServiceId, NetworkService]:
@@ -98,7 +107,7 @@ class Directory:
         status, network = self._view.network_statuses.get(id), self._view.networks.get(name)
         if status is None or network is None or network.id != id:
             return False  # keep the last state for tasks that are still attached
-        present = NetworkIntent(
+        present = DesiredNetwork(
             id=id,
             name=network.name,
             stack=network.stack,
@@ -167,7 +176,7 @@ class NodeNews:
         self._directory = directory
         self._generation = 0
         self._own = Members()
-        self._told_peers: tuple[tuple[Peer, ...], int] = ((), 0)
+        self._told_peers: tuple[tuple[WireGuardPeer, ...], int] = ((), 0)
         self._told_guests: tuple[AttachedContainer, ...] = ()
         self._told: set[NetworkId] = set()
         self._changed: set[Change] = set()
@@ -181,9 +190,9 @@ class NodeNews:
         self._told = set(self._own.networks)
         return self._message(complete=True, networks=[self._whole(id) for id in sorted(self._told)])
 
-    def desired(self) -> Known:
+    def desired(self) -> DesiredNetworks:
         """Return the desired state of the node's networks, without affecting what this session sends next."""
-        return known_after({}, NodeNews(self._view, self._node_id, self._directory).complete())
+        return merge_update({}, NodeNews(self._view, self._node_id, self._directory).complete())
 
     def mark(self, changed: Changed) -> bool:
         """Record changed services, and return True if they affect this node. The cost depends only on the node's networks."""
@@ -213,7 +222,7 @@ class NodeNews:
             return None
         return self._message(complete=False, networks=networks, dropped=dropped)
 
-    def _peers(self) -> tuple[tuple[Peer, ...], int]:
+    def _peers(self) -> tuple[tuple[WireGuardPeer, ...], int]:
         """Return the WireGuard peers and the key rotation counter, or nothing if the node has no encrypted network."""
         heads = (self._directory.network(network) for network in self._own.networks)
         if not any(head is not None and head.encrypted for head in heads):
@@ -228,7 +237,7 @@ class NodeNews:
         return any(guest.id == task_id for guest in self._told_guests)
 
     def _message(
-        self, *, complete: bool, networks: Iterable[NetworkIntent | None], dropped: tuple[NetworkId, ...] = ()
+        self, *, complete: bool, networks: Iterable[DesiredNetwork | None], dropped: tuple[NetworkId, ...] = ()
     ) -> NodeNetworks:
         self._generation += 1
         known = tuple(network for network in networks if network is not None)
@@ -246,14 +255,14 @@ class NodeNews:
             key_round=key_round,
         )
 
-    def _whole(self, network: NetworkId) -> NetworkIntent | None:
+    def _whole(self, network: NetworkId) -> DesiredNetwork | None:
         head, services = self._directory.network(network), self._directory.services(network)
         if head is None:
             return None
         ordered = sorted(services.values(), key=lambda service: (service.name, service.id))
         return msgspec.structs.replace(head, services=tuple(self._with_members(head, service) for service in ordered))
 
-    def _part(self, network: NetworkId, parts: set[Part]) -> NetworkIntent | None:
+    def _part(self, network: NetworkId, parts: set[Part]) -> DesiredNetwork | None:
         """Return a partial network that contains only its changed services and tasks."""
         head, services = self._directory.network(network), self._directory.services(network)
         if head is None:
@@ -268,7 +277,7 @@ class NodeNews:
             gone=tuple(id for id in tasks if id not in services),
         )
 
-    def _with_changed(self, network: NetworkIntent, service: NetworkService, tasks: set[TaskId]) -> NetworkService:
+    def _with_changed(self, network: DesiredNetwork, service: NetworkService, tasks: set[TaskId]) -> NetworkService:
         """Return a service with only its changed tasks, or with all tasks if the service itself changed."""
         if ITSELF in tasks:
             return self._with_members(network, service)
@@ -280,12 +289,12 @@ class NodeNews:
             left=tuple(task for task, member in found.items() if member is None),
         )
 
-    def _member(self, network: NetworkIntent, part: Part) -> Member | None:
+    def _member(self, network: DesiredNetwork, part: Part) -> NetworkMember | None:
         if member := self._own.one(network.id, part):
             return member
         return self._directory.everywhere.one_elsewhere(network.id, part, self._node_id) if network.vni else None
 
-    def _with_members(self, network: NetworkIntent, service: NetworkService) -> NetworkService:
+    def _with_members(self, network: DesiredNetwork, service: NetworkService) -> NetworkService:
         members = list(self._own.of(network.id, service.id))
         if network.vni:
             members += self._directory.everywhere.elsewhere(network.id, service.id, self._node_id)

@@ -7,7 +7,7 @@ from stackd.engine.state.status import NetworkStatus, ProxyEndpoint
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import Attachment
 from stackd.engine.state.view import View
-from stackd.net.desired_state import Member, NetworkService
+from stackd.net.desired_state import NetworkMember, NetworkService
 
 ENTRY = ServiceId("entry")
 """ID of the pseudo-service to which all ingress proxies belong."""
@@ -49,10 +49,10 @@ class Doorways:
         return changed
 
 
-def members_of(attachments: tuple[Attachment, ...], node_id: NodeId) -> dict[tuple[NetworkId, ServiceId], Member]:
+def members_of(attachments: tuple[Attachment, ...], node_id: NodeId) -> dict[tuple[NetworkId, ServiceId], NetworkMember]:
     """Return the network memberships of a node's ingress proxy."""
     return {
-        (one.network, ENTRY): Member(
+        (one.network, ENTRY): NetworkMember(
             task_id=guest_of(node_id),
             node_id=node_id,
             slot=0,

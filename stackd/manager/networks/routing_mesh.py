@@ -16,7 +16,7 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.networks.endpoints import address_of, is_down
-from stackd.net.routing_mesh.desired_state import Entrance, NodeEntrances, Share
+from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts
 from stackd.spec.stack import PublishMode
 
 Door = tuple[str, int]
@@ -67,21 +67,21 @@ class Entrances:
             changed |= self._look_at_task(task_id)
         return changed
 
-    def told(self, node_id: NodeId, doors: Iterable[Door] = (ALL,)) -> NodeEntrances:
+    def told(self, node_id: NodeId, doors: Iterable[Door] = (ALL,)) -> NodeMeshPorts:
         """Return the message that sends these ports to a node."""
         wanted = set(doors)
         complete = ALL in wanted
-        return NodeEntrances(
+        return NodeMeshPorts(
             here=self._hosts.get(node_id, ""),
             hosts=tuple(sorted(self._hosts.values())),
             complete=complete,
             entrances=tuple(map(self._entrance, sorted(self._tasks if complete else wanted))),
         )
 
-    def _entrance(self, door: Door) -> Entrance:
+    def _entrance(self, door: Door) -> MeshPort:
         tasks = Counter(self._tasks.get(door, {}).values())
-        shares = tuple(Share(host=host, tasks=number) for host, number in sorted(tasks.items()))
-        return Entrance(protocol=door[0], number=door[1], service=self._services.get(door, ""), shares=shares)
+        shares = tuple(HostWeight(host=host, tasks=number) for host, number in sorted(tasks.items()))
+        return MeshPort(protocol=door[0], number=door[1], service=self._services.get(door, ""), shares=shares)
 
     def _look_at_node(self, node_id: NodeId) -> set[Door]:
         status = self._view.node_statuses.get(node_id)

@@ -19,17 +19,16 @@ from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 from pathlib import Path
 
 from stackd.base.errors import Retry, TaskFault
-from stackd.net.bridge import ipam as pool
-from stackd.net.bridge.ipam import Endpoint
-from stackd.net.kernel import forward_chain as passage
-from stackd.net.kernel import masquerade
-from stackd.net.kernel.conntrack import Flow, forget_flows, is_local
+from stackd.net.bridge import ipam
+from stackd.net.bridge.ipam import BridgeEndpoint
+from stackd.net.kernel import forward_chain, masquerade
+from stackd.net.kernel.conntrack import UdpFlow, delete_flows, is_local
 from stackd.net.kernel.netlink import Link, Netlink
-from stackd.net.kernel.nftables import NftFailed, Vigil
+from stackd.net.kernel.nftables import NftFailed, RulesetWatcher
 from stackd.net.ports import rules as ports
-from stackd.net.ports.backend import find_publishing
-from stackd.net.ports.rules import Place, PublishedPort
-from stackd.net.ports.sharing import Sharing
+from stackd.net.ports.backend import detect_port_backend
+from stackd.net.ports.rules import HostPort, PublishedPort
+from stackd.net.ports.sharing import PortRegistry
 
 log = logging.getLogger(__name__)
 
@@ -37,25 +36,25 @@ _ALIAS = "stackd "
 _ALIAS_BYTES = 240
 """Maximum length of the bridge's alias. The kernel stores at most 255 bytes."""
 
-_INSIDE = "eth0"
+_TASK_INTERFACE = "eth0"
 
 
-class HostNetwork:
+class BridgeNetwork:
     """The bridge and the endpoints of one data directory on this host."""
 
-    def __init__(self, owner: Path, pools: Sequence[IPv4Network] = pool.DEFAULT_POOLS) -> None:
+    def __init__(self, owner: Path, pools: Sequence[IPv4Network] = ipam.DEFAULT_POOLS) -> None:
         """Prepare the bridge network of the data directory `owner`. The bridge is created with the first endpoint."""
-        self.publishing = find_publishing()
+        self.publishing = detect_port_backend()
         self._nft = self.publishing.nft
         self._alias = (_ALIAS + str(owner.resolve()))[-_ALIAS_BYTES:]
         self._pools = pools
         self._lock = threading.Lock()
-        self._vigil = Vigil() if self._nft is not None else None
+        self._watcher = RulesetWatcher() if self._nft is not None else None
         self._netlink = Netlink()
         self._bridge: Link | None = None
         self._subnet: IPv4Network | None = None
-        self._endpoints: dict[str, Endpoint] = {}
-        self._sharing = Sharing()
+        self._endpoints: dict[str, BridgeEndpoint] = {}
+        self._ports = PortRegistry()
 
     def reopen(
         self,
@@ -70,32 +69,32 @@ class HostNetwork:
         with self._lock:
             links = self._netlink.links()
             self._bridge = next((link for link in links if link.alias == self._alias), None)
-            self._endpoints = {name: Endpoint(name, address) for name, address in endpoints.items()}
-            self._sharing.clear()
+            self._endpoints = {name: BridgeEndpoint(name, address) for name, address in endpoints.items()}
+            self._ports.clear()
             if self._bridge is None:
                 self._endpoints.clear()  # all connectivity was lost with the bridge; the next task creates a new one
                 return
             for name, held in published.items():
-                self._sharing.hold(name, str(endpoints[name]), held)
+                self._ports.register(name, str(endpoints[name]), held)
                 if name not in closed:
-                    self._sharing.open(name)
+                    self._ports.open(name)
             for link in links:
                 if link.master == self._bridge.index and link.name not in endpoints:
                     self._netlink.delete(link.name)
             if not endpoints:
                 self._take_down()
                 return
-            self._subnet = _subnet_around(next(iter(endpoints.values())), self._pools)
-            self._open_passages()
+            self._subnet = _subnet_containing(next(iter(endpoints.values())), self._pools)
+            self._enable_forwarding()
 
-    def allocate(self, name: str) -> Endpoint:
+    def allocate(self, name: str) -> BridgeEndpoint:
         """Allocate an address for an endpoint, creating the bridge if needed. Raises TaskFault if no address is free."""
         with self._lock:
             if name in self._endpoints:
                 return self._endpoints[name]
             subnet = self._bring_up()
             taken = {endpoint.address for endpoint in self._endpoints.values()}
-            endpoint = Endpoint(name, pool.choose_address(subnet, taken))
+            endpoint = BridgeEndpoint(name, ipam.choose_address(subnet, taken))
             self._endpoints[name] = endpoint
             return endpoint
 
@@ -104,9 +103,9 @@ class HostNetwork:
         """Return the host's address on the bridge. Requires at least one endpoint."""
         with self._lock:
             assert self._subnet is not None
-            return pool.gateway(self._subnet)
+            return ipam.gateway(self._subnet)
 
-    def attach(self, endpoint: Endpoint, namespace: str, *, routed: bool = True) -> None:
+    def attach(self, endpoint: BridgeEndpoint, namespace: str, *, routed: bool = True) -> None:
         """Give a network namespace (a path such as /proc/PID/ns/net) its interface and address.
 
         With `routed` it also gets a default route; without one it reaches only other endpoints.
@@ -117,17 +116,17 @@ class HostNetwork:
             self._netlink.delete(endpoint.name)
             descriptor = os.open(namespace, os.O_RDONLY)
             try:
-                mac = pool.hardware_address(endpoint.address)
-                self._netlink.add_veth(endpoint.name, self._bridge.index, _INSIDE, descriptor, mac)
+                mac = ipam.hardware_address(endpoint.address)
+                self._netlink.add_veth(endpoint.name, self._bridge.index, _TASK_INTERFACE, descriptor, mac)
             finally:
                 os.close(descriptor)
             with Netlink.inside(namespace) as inner:
                 inner.set_up(inner.index("lo"))
-                index = inner.index(_INSIDE)
+                index = inner.index(_TASK_INTERFACE)
                 inner.add_address(index, IPv4Interface((endpoint.address, self._subnet.prefixlen)))
                 inner.set_up(index)
                 if routed:
-                    inner.add_default_route(index, pool.gateway(self._subnet))
+                    inner.add_default_route(index, ipam.gateway(self._subnet))
 
     def reserve(self, name: str, published: Sequence[PublishedPort]) -> tuple[PublishedPort, ...]:
         """Reserve ports that nftables will forward to an endpoint; relayed ports are handled elsewhere.
@@ -135,66 +134,66 @@ class HostNetwork:
         Return the ports that it doesn't share with another endpoint. Nothing is forwarded to it until `publish`.
         """
         with self._lock:
-            return self._sharing.hold(name, str(self._endpoints[name].address), published)
+            return self._ports.register(name, str(self._endpoints[name].address), published)
 
     def publish(self, name: str) -> None:
         """Start forwarding new connections to an endpoint, along with the others that share its ports. Raises TaskFault."""
         with self._lock:
             assert self._bridge is not None
-            changed = self._sharing.open(name)
+            changed = self._ports.open(name)
             if not changed:
                 return
             try:
                 if self._nft is None:
                     raise NftFailed("no longer available since the task was prepared")
-                passage.grant(self._nft, self._bridge.name)
-                self._lead(changed)
+                forward_chain.allow_forwarding(self._nft, self._bridge.name)
+                self._update_ports(changed)
             except NftFailed as error:
-                self._sharing.close(name)
+                self._ports.close(name)
                 raise TaskFault("net.port.publish", f"cannot publish ports: {error.message}") from error
-            self._forget(changed, lambda flow: flow.answered_by == flow.address and is_local(flow.address))
+            self._delete_stale_flows(changed, lambda flow: flow.reply_source == flow.address and is_local(flow.address))
 
-    def has_company(self, name: str) -> bool:
+    def shares_port(self, name: str) -> bool:
         """Return True if another endpoint holds one of this endpoint's ports."""
         with self._lock:
-            return self._sharing.has_company(name)
+            return self._ports.shares_port(name)
 
     def withdraw(self, name: str) -> None:
         """Stop forwarding new connections to an endpoint. Existing connections continue."""
         with self._lock:
-            self._lead(self._sharing.close(name))
+            self._update_ports(self._ports.close(name))
 
-    def vacate(self, name: str) -> None:
+    def release_ports(self, name: str) -> None:
         """Release the published ports of an endpoint whose task has stopped."""
         with self._lock:
-            self._vacate(name)
+            self._release_ports(name)
 
     def release(self, name: str) -> None:
         """Remove an endpoint and its ports. Removing the last one also removes the bridge and its rules."""
         with self._lock:
             if name not in self._endpoints:
                 return
-            self._vacate(name)
+            self._release_ports(name)
             del self._endpoints[name]
             self._netlink.delete(name)
             if not self._endpoints:
                 self._take_down()
 
-    def mend(self) -> list[str]:
+    def repair(self) -> list[str]:
         """Repair external changes to the bridge and its rules, and return a description of each repair.
 
         An endpoint's deleted interface isn't recreated. Raises OSError, NftFailed or TaskFault.
         """
         with self._lock:
-            return [*self._mend_bridge(), *self._mend_rules()] if self._bridge is not None else []
+            return [*self._repair_bridge(), *self._repair_rules()] if self._bridge is not None else []
 
     def close(self) -> None:
         """Close the netlink sockets and leave the kernel state unchanged."""
         self._netlink.close()
-        if self._vigil is not None:
-            self._vigil.close()
+        if self._watcher is not None:
+            self._watcher.close()
 
-    def _mend_bridge(self) -> Iterator[str]:
+    def _repair_bridge(self) -> Iterator[str]:
         assert self._bridge is not None
         assert self._subnet is not None
         links = {link.name: link for link in self._netlink.links()}
@@ -206,7 +205,7 @@ class HostNetwork:
         elif not found.is_up:
             yield f"bridge {found.name} (was down)"
             self._netlink.set_up(found.index)
-        address = IPv4Interface((pool.gateway(self._subnet), self._subnet.prefixlen))
+        address = IPv4Interface((ipam.gateway(self._subnet), self._subnet.prefixlen))
         if (self._bridge.index, address) not in self._netlink.addresses():
             yield f"address {address} of bridge {self._bridge.name}"
             self._netlink.add_address(self._bridge.index, address)
@@ -216,15 +215,15 @@ class HostNetwork:
                 yield f"bridge port {name}"
                 self._netlink.join(link.index, self._bridge.index)
 
-    def _mend_rules(self) -> Iterator[str]:
+    def _repair_rules(self) -> Iterator[str]:
         assert self._bridge is not None
-        yield from (f"sysctl {name}" for name in self._settings() if _write_setting(name))
-        if self._vigil is None or not self._vigil.is_disturbed():
+        yield from (f"sysctl {name}" for name in self._sysctls() if _enable_sysctl(name))
+        if self._watcher is None or not self._watcher.has_changed():
             return
         before = self._listing()
         self._load_table()
-        passage.grant(self._nft, self._bridge.name)
-        self._vigil.settle()
+        forward_chain.allow_forwarding(self._nft, self._bridge.name)
+        self._watcher.accept()
         if self._listing() != before:
             yield f"nftables rules of bridge {self._bridge.name}"
 
@@ -236,25 +235,29 @@ class HostNetwork:
         except NftFailed:
             return []  # the table has been deleted
 
-    def _vacate(self, name: str) -> None:
-        places = [port.place for port in self._sharing.published(name)]
-        self._lead(self._sharing.drop(name))
-        if places:
+    def _release_ports(self, name: str) -> None:
+        host_ports = [port.host_port for port in self._ports.published(name)]
+        self._update_ports(self._ports.drop(name))
+        if host_ports:
             address = str(self._endpoints[name].address)
-            self._forget(places, lambda flow: flow.answered_by == address)
+            self._delete_stale_flows(host_ports, lambda flow: flow.reply_source == address)
 
-    def _lead(self, places: Sequence[Place]) -> None:
+    def _update_ports(self, host_ports: Sequence[HostPort]) -> None:
         """Write the current targets of these host ports to nftables."""
-        if places and self._bridge is not None:
-            self._change("".join(ports.lead(self._bridge.name, place, self._sharing.targets(place)) for place in places))
+        if host_ports and self._bridge is not None:
+            self._change(
+                "".join(
+                    ports.render_port(self._bridge.name, host_port, self._ports.targets(host_port)) for host_port in host_ports
+                )
+            )
 
-    def _forget(self, places: Sequence[Place], is_stale: Callable[[Flow], bool]) -> None:
+    def _delete_stale_flows(self, host_ports: Sequence[HostPort], is_stale: Callable[[UdpFlow], bool]) -> None:
         """Delete the stale UDP conntrack entries of these host ports, so that their clients get a new target."""
-        numbers = {place.number for place in places if place.protocol == "udp"}
+        numbers = {host_port.number for host_port in host_ports if host_port.protocol == "udp"}
         if not numbers:
             return
         try:
-            forget_flows(lambda flow: flow.port in numbers and is_stale(flow))
+            delete_flows(lambda flow: flow.port in numbers and is_stale(flow))
         except OSError as error:
             log.info(
                 "failed to delete stale conntrack entries, UDP clients may keep sending to a stopped task: error=%s", error
@@ -274,7 +277,7 @@ class HostNetwork:
                 self._load_table()
 
     def _changing(self) -> AbstractContextManager[None]:
-        return self._vigil.changing() if self._vigil is not None else nullcontext()
+        return self._watcher.changing() if self._watcher is not None else nullcontext()
 
     def _bring_up(self) -> IPv4Network:
         """Ensure that the bridge exists with its address, sysctls and rules, recreating it if it was deleted. Return its
@@ -282,23 +285,23 @@ class HostNetwork:
         """
         if self._bridge is not None and self._subnet is not None:
             if self._bridge not in self._netlink.links():
-                for what in self._mend_bridge():
+                for what in self._repair_bridge():
                     log.warning("repaired an external change to the network: what=%s", what)
             return self._subnet
         self._remove_orphans()
-        subnet = pool.choose_subnet(self._netlink.routes(), self._pools)
+        subnet = ipam.choose_subnet(self._netlink.routes(), self._pools)
         self._make_bridge(subnet)
         return subnet
 
     def _make_bridge(self, subnet: IPv4Network) -> None:
-        self._bridge = self._new_bridge(pool.hardware_address(pool.gateway(subnet)))
+        self._bridge = self._new_bridge(ipam.hardware_address(ipam.gateway(subnet)))
         self._subnet = subnet
-        self._netlink.add_address(self._bridge.index, IPv4Interface((pool.gateway(subnet), subnet.prefixlen)))
+        self._netlink.add_address(self._bridge.index, IPv4Interface((ipam.gateway(subnet), subnet.prefixlen)))
         self._netlink.set_up(self._bridge.index)
-        self._open_passages()
+        self._enable_forwarding()
 
     def _new_bridge(self, hardware_address: bytes) -> Link:
-        for name in pool.bridge_names():
+        for name in ipam.bridge_names():
             try:
                 index = self._netlink.add_bridge(name, hardware_address)
             except OSError as error:
@@ -311,16 +314,16 @@ class HostNetwork:
             "net.bridge", "cannot create a bridge: all names from stackd0 to stackd255 are in use", retry=Retry.LATER
         )
 
-    def _open_passages(self) -> None:
+    def _enable_forwarding(self) -> None:
         """Enable IP forwarding and load the bridge's firewall rules."""
         assert self._bridge is not None
-        for name in self._settings():
-            _write_setting(name)
+        for name in self._sysctls():
+            _enable_sysctl(name)
         with self._changing():
             self._load_table()
-            passage.grant(self._nft, self._bridge.name)
+            forward_chain.allow_forwarding(self._nft, self._bridge.name)
 
-    def _settings(self) -> tuple[str, ...]:
+    def _sysctls(self) -> tuple[str, ...]:
         """Return the sysctls that must be enabled.
 
         route_localnet lets replies to clients on 127.0.0.1 arrive over the bridge. The table's first chain prevents its abuse.
@@ -336,12 +339,12 @@ class HostNetwork:
         assert self._bridge is not None
         assert self._subnet is not None
         if self._nft is None:
-            if self.publishing.way_out and not any(self._sharing.places()):
+            if self.publishing.has_egress and not any(self._ports.host_ports()):
                 masquerade.load(self._bridge.name, self._subnet)
             return
-        rules = ports.table(self._bridge.name, self._subnet)
-        for place in self._sharing.places():
-            rules += ports.lead(self._bridge.name, place, self._sharing.targets(place))
+        rules = ports.render_table(self._bridge.name, self._subnet)
+        for host_port in self._ports.host_ports():
+            rules += ports.render_port(self._bridge.name, host_port, self._ports.targets(host_port))
         self._nft.run(rules)
 
     def _take_down(self) -> None:
@@ -349,7 +352,7 @@ class HostNetwork:
             return
         self._remove_own()
         self._bridge = self._subnet = None
-        self._sharing.clear()
+        self._ports.clear()
 
     def _remove_orphans(self) -> None:
         """Remove the bridges of deleted data directories, since no daemon is left to do so."""
@@ -369,9 +372,9 @@ class HostNetwork:
         """Remove a bridge with its nftables table and FORWARD rules."""
         if self._nft is not None:
             self._nft.run(ports.drop_table(bridge))
-        elif self.publishing.way_out:
+        elif self.publishing.has_egress:
             masquerade.drop(bridge)
-        passage.revoke(self._nft, bridge)
+        forward_chain.revoke_forwarding(self._nft, bridge)
         self._netlink.delete(bridge)
 
 
@@ -381,12 +384,12 @@ def open_loopback(namespace: str) -> None:
         inner.set_up(inner.index("lo"))
 
 
-def _subnet_around(address: IPv4Address, pools: Sequence[IPv4Network]) -> IPv4Network:
+def _subnet_containing(address: IPv4Address, pools: Sequence[IPv4Network]) -> IPv4Network:
     """Return the bridge subnet that contains an endpoint's address."""
-    return IPv4Network((address, pool.prefix_length(next((p for p in pools if address in p), pools[0]))), strict=False)
+    return IPv4Network((address, ipam.prefix_length(next((p for p in pools if address in p), pools[0]))), strict=False)
 
 
-def _write_setting(name: str) -> bool:
+def _enable_sysctl(name: str) -> bool:
     """Enable a sysctl, and return True if it was off. An enabled one isn't written, because it may be read-only in a
     container.
     """

@@ -16,7 +16,7 @@ _BRIDGE_PREFIX = 20
 
 
 @dataclass(frozen=True, slots=True)
-class Endpoint:
+class BridgeEndpoint:
     """An attachment to the bridge. `name` is the host side of its veth pair."""
 
     name: str

@@ -11,24 +11,24 @@ from enum import IntEnum
 from typing import NamedTuple
 
 HEADER_BYTES = 12
-PLAIN_BYTES = 512
+DEFAULT_UDP_BYTES = 512
 """Maximum size of a UDP response to a client that doesn't advertise a larger one with EDNS."""
 
-LONGEST_BYTES = 0xFFFF
-_OUR_ROOM_BYTES = 4096
+MAX_MESSAGE_BYTES = 0xFFFF
+_EDNS_UDP_BYTES = 4096
 _NAME_BYTES, _LABEL_BYTES = 255, 63
 
 _RESPONSE, _TRUNCATED, _RECURSION_AVAILABLE = 0x8000, 0x0200, 0x0080
-_OPERATION, _KEPT = 0x7800, 0x7910
+_OPCODE, _COPIED_FLAGS = 0x7800, 0x7910
 """Masks for the opcode, and for the flags that a response copies from the query: opcode, RD and CD."""
 
-_INTERNET = 1
+_CLASS_IN = 1
 _POINTER = 0xC0
 _QUESTIONS_NAME = b"\xc0\x0c"
 """Compression pointer to the name in the question, which most answer records refer to."""
 
 
-class Kind(IntEnum):
+class RecordType(IntEnum):
     """DNS record types."""
 
     A = 1
@@ -39,7 +39,7 @@ class Kind(IntEnum):
     ANY = 255
 
 
-class Code(IntEnum):
+class ResponseCode(IntEnum):
     """DNS response codes (RCODE)."""
 
     NOERROR = 0
@@ -50,7 +50,7 @@ class Code(IntEnum):
     REFUSED = 5
 
 
-class Query(NamedTuple):
+class DnsQuery(NamedTuple):
     """A parsed DNS query. `end` is the offset after the question, `max_udp_bytes` the client's limit, and `has_edns` marks
     EDNS.
     """
@@ -60,11 +60,11 @@ class Query(NamedTuple):
     name: bytes
     kind: int
     end: int
-    room: int
-    extended: bool
+    max_udp_bytes: int
+    has_edns: bool
 
 
-class Unanswerable(Exception):
+class InvalidQuery(Exception):
     """A DNS query that is malformed or unsupported. `reply` is the error response to send, or b"" for none."""
 
     def __init__(self, reply: bytes) -> None:
@@ -72,93 +72,93 @@ class Unanswerable(Exception):
         self.reply = reply
 
 
-def read_query(data: bytes) -> Query:
+def parse_query(data: bytes) -> DnsQuery:
     """Parse a DNS query. Raises only InvalidQuery, whatever `data` contains."""
     if len(data) < HEADER_BYTES:
-        raise Unanswerable(b"")
-    id, flags, questions, answers, authorities, further = struct.unpack_from(">6H", data)
+        raise InvalidQuery(b"")
+    id, flags, questions, answers, authorities, additional = struct.unpack_from(">6H", data)
     if flags & _RESPONSE:
-        raise Unanswerable(b"")  # responding to responses could make two servers loop forever
-    if flags & _OPERATION:
-        raise Unanswerable(_bare(id, flags, Code.NOTIMP))
+        raise InvalidQuery(b"")  # responding to responses could make two servers loop forever
+    if flags & _OPCODE:
+        raise InvalidQuery(_header_only_response(id, flags, ResponseCode.NOTIMP))
     try:
         end = _end_of_question(data)
-        kind, group = struct.unpack_from(">HH", data, end - 4)
-        extended, room = _options(data, end, answers + authorities + further)
+        kind, record_class = struct.unpack_from(">HH", data, end - 4)
+        has_edns, max_udp_bytes = _parse_edns(data, end, answers + authorities + additional)
     except (IndexError, struct.error, ValueError):
-        raise Unanswerable(_bare(id, flags, Code.FORMERR)) from None
+        raise InvalidQuery(_header_only_response(id, flags, ResponseCode.FORMERR)) from None
     if questions != 1:
-        raise Unanswerable(_bare(id, flags, Code.FORMERR))
-    query = Query(id, flags, data[HEADER_BYTES : end - 4].lower(), kind, end, room, extended)
-    if group != _INTERNET:
-        raise Unanswerable(reply(data, query, code=Code.REFUSED))
+        raise InvalidQuery(_header_only_response(id, flags, ResponseCode.FORMERR))
+    query = DnsQuery(id, flags, data[HEADER_BYTES : end - 4].lower(), kind, end, max_udp_bytes, has_edns)
+    if record_class != _CLASS_IN:
+        raise InvalidQuery(build_response(data, query, code=ResponseCode.REFUSED))
     return query
 
 
-def _bare(id: int, flags: int, code: Code) -> bytes:
+def _header_only_response(id: int, flags: int, code: ResponseCode) -> bytes:
     """Build a header-only error response, for a query whose question can't be copied."""
-    return struct.pack(">6H", id, _RESPONSE | flags & _KEPT | code, 0, 0, 0, 0)
+    return struct.pack(">6H", id, _RESPONSE | flags & _COPIED_FLAGS | code, 0, 0, 0, 0)
 
 
 def _end_of_question(data: bytes) -> int:
-    at = HEADER_BYTES
-    while length := data[at]:
+    offset = HEADER_BYTES
+    while length := data[offset]:
         if length > _LABEL_BYTES:
             raise ValueError("DNS label is too long")
-        at += length + 1
-    if at - HEADER_BYTES >= _NAME_BYTES:
+        offset += length + 1
+    if offset - HEADER_BYTES >= _NAME_BYTES:
         raise ValueError("DNS name is too long")
-    return at + 5
+    return offset + 5
 
 
-def _options(data: bytes, at: int, records: int) -> tuple[bool, int]:
+def _parse_edns(data: bytes, offset: int, records: int) -> tuple[bool, int]:
     """Scan the records after the question. Return whether EDNS is present, and the maximum size of a UDP response."""
-    extended, room = False, PLAIN_BYTES
+    has_edns, max_udp_bytes = False, DEFAULT_UDP_BYTES
     for _ in range(records):
-        owner = at
-        while (length := data[at]) and length < _POINTER:
-            at += length + 1
-        at += 2 if length else 1
-        kind, size, _, length = struct.unpack_from(">HHIH", data, at)
-        if kind == Kind.OPT:
-            if extended or at - owner != 1:
+        owner = offset
+        while (length := data[offset]) and length < _POINTER:
+            offset += length + 1
+        offset += 2 if length else 1
+        kind, size, _, length = struct.unpack_from(">HHIH", data, offset)
+        if kind == RecordType.OPT:
+            if has_edns or offset - owner != 1:
                 raise ValueError("a DNS query may have only one OPT record, with the root name")
-            extended, room = True, max(size, PLAIN_BYTES)
-        at += 10 + length
-    if at != len(data):
+            has_edns, max_udp_bytes = True, max(size, DEFAULT_UDP_BYTES)
+        offset += 10 + length
+    if offset != len(data):
         raise ValueError("DNS message length does not match its records")
-    return extended, room
+    return has_edns, max_udp_bytes
 
 
-def reply(
+def build_response(
     data: bytes,
-    query: Query,
+    query: DnsQuery,
     answers: tuple[bytes, ...] | list[bytes] = (),
-    further: tuple[bytes, ...] | list[bytes] = (),
+    additional: tuple[bytes, ...] | list[bytes] = (),
     *,
-    code: Code = Code.NOERROR,
+    code: ResponseCode = ResponseCode.NOERROR,
     truncated: bool = False,
 ) -> bytes:
     """Build the response to `query`, which was parsed from `data`."""
-    flags = _RESPONSE | _RECURSION_AVAILABLE | query.flags & _KEPT | code
+    flags = _RESPONSE | _RECURSION_AVAILABLE | query.flags & _COPIED_FLAGS | code
     if truncated:
         flags |= _TRUNCATED
-    header = struct.pack(">6H", query.id, flags, 1, len(answers), 0, len(further) + query.extended)
-    parts = (header, data[HEADER_BYTES : query.end], *answers, *further, _OUR_OPTIONS if query.extended else b"")
+    header = struct.pack(">6H", query.id, flags, 1, len(answers), 0, len(additional) + query.has_edns)
+    parts = (header, data[HEADER_BYTES : query.end], *answers, *additional, _OPT_RECORD if query.has_edns else b"")
     return b"".join(parts)
 
 
-def room_for_records(query: Query, limit: int) -> int:
+def bytes_for_records(query: DnsQuery, limit: int) -> int:
     """Return the number of bytes available for records in a response of at most `limit` bytes."""
-    return limit - query.end - (len(_OUR_OPTIONS) if query.extended else 0)
+    return limit - query.end - (len(_OPT_RECORD) if query.has_edns else 0)
 
 
-def is_answer(data: bytes, question: bytes) -> bool:
+def is_response(data: bytes, question: bytes) -> bool:
     """Return True if `data` is a response to the query `question`: its ID and question section must match."""
     if len(data) < HEADER_BYTES or data[:2] != question[:2] or not data[2] & 0x80:
         return False
     if data[4:6] == b"\0\0":
-        return code_of(data) != Code.NOERROR  # an error response may omit the question
+        return code_of(data) != ResponseCode.NOERROR  # an error response may omit the question
     end = _end_of_question(question)
     return data[HEADER_BYTES:end].lower() == question[HEADER_BYTES:end].lower()
 
@@ -184,19 +184,19 @@ def wire_name(text: str) -> bytes:
 
 def address_record(address: bytes, seconds: int, owner: bytes = _QUESTIONS_NAME) -> bytes:
     """Build an A or AAAA record for `owner` from a 4- or 16-byte address, with a TTL of `seconds`."""
-    return _record(owner, Kind.A if len(address) == 4 else Kind.AAAA, seconds, address)
+    return _record(owner, RecordType.A if len(address) == 4 else RecordType.AAAA, seconds, address)
 
 
 def pointer_record(name: bytes, seconds: int) -> bytes:
-    return _record(_QUESTIONS_NAME, Kind.PTR, seconds, name)
+    return _record(_QUESTIONS_NAME, RecordType.PTR, seconds, name)
 
 
 def service_record(name: bytes, port: int, seconds: int) -> bytes:
-    return _record(_QUESTIONS_NAME, Kind.SRV, seconds, struct.pack(">HHH", 0, 0, port) + name)
+    return _record(_QUESTIONS_NAME, RecordType.SRV, seconds, struct.pack(">HHH", 0, 0, port) + name)
 
 
-def _record(owner: bytes, kind: Kind, seconds: int, data: bytes) -> bytes:
-    return owner + struct.pack(">HHIH", kind, _INTERNET, seconds, len(data)) + data
+def _record(owner: bytes, kind: RecordType, seconds: int, data: bytes) -> bytes:
+    return owner + struct.pack(">HHIH", kind, _CLASS_IN, seconds, len(data)) + data
 
 
-_OUR_OPTIONS = b"\0" + struct.pack(">HHIH", Kind.OPT, _OUR_ROOM_BYTES, 0, 0)
+_OPT_RECORD = b"\0" + struct.pack(">HHIH", RecordType.OPT, _EDNS_UDP_BYTES, 0, 0)

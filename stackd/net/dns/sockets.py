@@ -20,16 +20,16 @@ PORT = 53
 
 TABLE = "ip stackd-names"
 
-PASSING = 0x5364
+BYPASS_MARK = 0x5364
 """Firewall mark of queries that skip our DNAT rule, to reach Docker Engine's resolver at the same address on its networks."""
 
-_WAITING = 64
-_GET_NAMESPACE = 0x894C
+_BACKLOG = 64
+_SIOCGSKNS = 0x894C
 """The SIOCGSKNS ioctl, from linux/sockios.h."""
 
 
 @dataclass(frozen=True, slots=True)
-class Sockets:
+class DnsSockets:
     """The UDP and TCP sockets on which a task's DNS queries arrive."""
 
     datagrams: socket.socket
@@ -40,7 +40,7 @@ class Sockets:
         self.stream.close()
 
 
-def open_sockets(namespace: str) -> Sockets:
+def open_sockets(namespace: str) -> DnsSockets:
     """Open DNS sockets in a namespace whose loopback is up, and redirect port 53 from any earlier sockets to them.
 
     Blocks for a few milliseconds. Raises OSError or NftFailed.
@@ -48,33 +48,33 @@ def open_sockets(namespace: str) -> Sockets:
     return inside(namespace, _open)
 
 
-def socket_beside(other: socket.socket, family: int, kind: int) -> socket.socket:
+def socket_in_same_namespace(other: socket.socket, family: int, kind: int) -> socket.socket:
     """Open a socket in the same network namespace as `other`. It is marked so that its queries aren't redirected back to us."""
-    namespace = fcntl.ioctl(other, _GET_NAMESPACE)
+    namespace = fcntl.ioctl(other, _SIOCGSKNS)
     try:
         made = inside(f"/proc/self/fd/{namespace}", lambda: socket.socket(family, kind))
     finally:
         os.close(namespace)
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, PASSING)
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, BYPASS_MARK)
     return made
 
 
-def _open() -> Sockets:
-    sockets = Sockets(socket.socket(socket.AF_INET, socket.SOCK_DGRAM), socket.socket(socket.AF_INET, socket.SOCK_STREAM))
+def _open() -> DnsSockets:
+    sockets = DnsSockets(socket.socket(socket.AF_INET, socket.SOCK_DGRAM), socket.socket(socket.AF_INET, socket.SOCK_STREAM))
     try:
         for each in (sockets.datagrams, sockets.stream):
             each.setblocking(False)
             each.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")
             each.bind((ADDRESS, 0))
-        sockets.stream.listen(_WAITING)
-        _lead(rules(sockets.datagrams.getsockname()[1], sockets.stream.getsockname()[1]))
+        sockets.stream.listen(_BACKLOG)
+        _load_rules(redirect_rules(sockets.datagrams.getsockname()[1], sockets.stream.getsockname()[1]))
     except BaseException:
         sockets.close()
         raise
     return sockets
 
 
-def _lead(ruleset: str) -> None:
+def _load_rules(ruleset: str) -> None:
     nft = open_nft()
     if nft is None:
         raise NftFailed("neither libnftables nor the nft command is installed")
@@ -84,7 +84,7 @@ def _lead(ruleset: str) -> None:
         nft.close()
 
 
-def rules(datagrams: int, stream: int) -> str:
+def redirect_rules(datagrams: int, stream: int) -> str:
     """Return the nftables rules that redirect DNS queries to these ports. They replace earlier ones and precede Docker
     Engine's.
 
@@ -96,7 +96,7 @@ flush table {TABLE}
 table {TABLE} {{
     chain output {{
         type nat hook output priority -101
-        meta mark {PASSING:#x} return
+        meta mark {BYPASS_MARK:#x} return
         ip daddr {ADDRESS} udp dport {PORT} dnat to {ADDRESS}:{datagrams}
         ip daddr {ADDRESS} tcp dport {PORT} dnat to {ADDRESS}:{stream}
     }}

@@ -19,17 +19,17 @@ from socket import AF_INET, AF_INET6, inet_pton
 from typing import NamedTuple
 
 from stackd.base.ids import NetworkId, ServiceId
-from stackd.net.desired_state import NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.desired_state import DesiredNetwork, NetworkService, NodeNetworks
 from stackd.net.dns.message import address_record, wire_name
 
-SERVICE_SECONDS = 30
+SERVICE_TTL_SECONDS = 30
 """DNS TTL of a virtual IP, which is stable for the lifetime of its service."""
 
-TASK_SECONDS = 1
+TASK_TTL_SECONDS = 1
 """DNS TTL of a task's address. With Docker's TTL of 600 seconds, clients keep calling tasks that have long stopped."""
 
 
-class Target(NamedTuple):
+class DnsTarget(NamedTuple):
     """A task or virtual IP that a name resolves to: its canonical name and its packed addresses (b"" for none)."""
 
     name: bytes
@@ -41,37 +41,37 @@ class Target(NamedTuple):
         return [address for address in (self.v4, self.v6) if address]
 
 
-class Entry(NamedTuple):
+class DnsEntry(NamedTuple):
     """The DNS data for one name of a service. `v4` and `v6` are encoded address records."""
 
     service: ServiceId
     stack: str
-    targets: tuple[Target, ...]
-    seconds: int
+    targets: tuple[DnsTarget, ...]
+    ttl_seconds: int
     v4: tuple[bytes, ...]
     v6: tuple[bytes, ...]
 
 
-class NetworkTable:
+class DnsTable:
     """The DNS names on one network."""
 
     def __init__(self, name: str = "") -> None:
         self.version = 0
         """Counter that increases whenever a service changes."""
-        self.suffix = _name_or_nothing(name)
+        self.suffix = _wire_name_or_empty(name)
         self._subnets: tuple[IPv4Network | IPv6Network, ...] = ()
-        self._entries: dict[bytes, tuple[Entry, ...]] = {}
-        self._owners: dict[bytes, Target] = {}
-        self._services: dict[ServiceId, tuple[NetworkService, Mapping[bytes, Entry]]] = {}
+        self._entries: dict[bytes, tuple[DnsEntry, ...]] = {}
+        self._owners: dict[bytes, DnsTarget] = {}
+        self._services: dict[ServiceId, tuple[NetworkService, Mapping[bytes, DnsEntry]]] = {}
 
-    def apply(self, news: NetworkIntent) -> None:
+    def apply(self, update: DesiredNetwork) -> None:
         """Apply a full or partial update of the network. Only services that changed are rebuilt."""
-        self.suffix = _name_or_nothing(news.name)
-        self._subnets = tuple(ip_network(subnet.subnet, strict=False) for subnet in news.subnets)
-        gone = self._services.keys() - {service.id for service in news.services} if news.complete else news.gone
+        self.suffix = _wire_name_or_empty(update.name)
+        self._subnets = tuple(ip_network(subnet.subnet, strict=False) for subnet in update.subnets)
+        gone = self._services.keys() - {service.id for service in update.services} if update.complete else update.gone
         for id in gone:
             self.remove(id)
-        for service in news.services:
+        for service in update.services:
             self.put(service)
 
     def put(self, service: NetworkService) -> None:
@@ -87,7 +87,7 @@ class NetworkTable:
         _, entries = self._services.pop(id, (None, {}))
         self._change(id, entries, {})
 
-    def _change(self, id: ServiceId, before: Mapping[bytes, Entry], after: Mapping[bytes, Entry]) -> None:
+    def _change(self, id: ServiceId, before: Mapping[bytes, DnsEntry], after: Mapping[bytes, DnsEntry]) -> None:
         """Replace a service's entries. Each name is swapped atomically, so a concurrent lookup sees the old or the new
         entry.
         """
@@ -111,7 +111,7 @@ class NetworkTable:
     def services(self) -> Iterator[NetworkService]:
         return (service for service, _ in self._services.values())
 
-    def find(self, name: bytes) -> Sequence[Entry]:
+    def find(self, name: bytes) -> Sequence[DnsEntry]:
         return self._entries.get(name, ())
 
     def owner(self, address: bytes) -> bytes:
@@ -124,41 +124,41 @@ class NetworkTable:
         return any(ip_address(address) in subnet for subnet in self._subnets)
 
 
-class NodeTables:
+class NodeDnsTables:
     """The DNS tables of all networks on a node."""
 
     def __init__(self) -> None:
-        self._tables: dict[NetworkId, NetworkTable] = {}
+        self._tables: dict[NetworkId, DnsTable] = {}
 
     def apply(self, change: NodeNetworks) -> None:
         """Apply an update from a manager. Tables are changed in place, so the tasks' views remain valid."""
         kept = {network.id for network in change.networks}
         for id in self._tables.keys() - kept if change.complete else change.dropped:
-            self.table(id).apply(NetworkIntent(id=id, name=""))
+            self.table(id).apply(DesiredNetwork(id=id, name=""))
         for network in change.networks:
             self.table(network.id).apply(network)
 
-    def table(self, id: NetworkId) -> NetworkTable:
+    def table(self, id: NetworkId) -> DnsTable:
         """Return the table of a network, creating an empty one if the network isn't known yet."""
-        return self._tables.setdefault(id, NetworkTable())
+        return self._tables.setdefault(id, DnsTable())
 
-    def items(self) -> list[tuple[NetworkId, NetworkTable]]:
+    def items(self) -> list[tuple[NetworkId, DnsTable]]:
         return list(self._tables.items())
 
 
 @dataclass(frozen=True, slots=True)
-class TaskView:
+class TaskDnsView:
     """The DNS tables visible to a task of `stack`, in order of precedence."""
 
     stack: str
-    networks: tuple[NetworkTable, ...]
+    networks: tuple[DnsTable, ...]
 
-    def find(self, name: bytes) -> Sequence[Entry]:
+    def find(self, name: bytes) -> Sequence[DnsEntry]:
         """Return the entries for a name, preferring the task's own stack. The result is empty if the name is unknown."""
         return self._find(name, self.networks) or self._find_qualified(name)
 
-    def _find(self, name: bytes, networks: Iterable[NetworkTable]) -> Sequence[Entry]:
-        others: Sequence[Entry] = ()
+    def _find(self, name: bytes, networks: Iterable[DnsTable]) -> Sequence[DnsEntry]:
+        others: Sequence[DnsEntry] = ()
         for network in networks:
             entries = network.find(name)
             if not entries:
@@ -170,7 +170,7 @@ class TaskView:
             others = others or entries
         return others
 
-    def _find_qualified(self, name: bytes) -> Sequence[Entry]:
+    def _find_qualified(self, name: bytes) -> Sequence[DnsEntry]:
         """Look up a name that is qualified with a network, such as `web.shop_default`."""
         for network in self.networks:
             if network.suffix and name.endswith(network.suffix):
@@ -185,39 +185,39 @@ class TaskView:
         return b"" if any(network.covers(address) for network in self.networks) else None
 
 
-def _entries(service: NetworkService) -> Iterator[tuple[bytes, Entry]]:
+def _entries(service: NetworkService) -> Iterator[tuple[bytes, DnsEntry]]:
     """Yield the DNS entries of a service and its tasks. If a name occurs twice, the last entry wins."""
     own = [(member, _target(service.task_name(member), member.v4, member.v6)) for member in service.members]
-    ready = _entry(service, [target for member, target in own if member.balanced], TASK_SECONDS)
+    ready = _entry(service, [target for member, target in own if member.balanced], TASK_TTL_SECONDS)
     virtual = _target(service.name, service.v4, service.v6)
-    found = _entry(service, [virtual], SERVICE_SECONDS) if service.v4 or service.v6 else ready
-    hosts: dict[str, list[Target]] = {}
+    found = _entry(service, [virtual], SERVICE_TTL_SECONDS) if service.v4 or service.v6 else ready
+    hosts: dict[str, list[DnsTarget]] = {}
     for member, target in own:
         hosts.setdefault(member.hostname or member.task_id[:12], []).append(target)
-        yield target.name, _entry(service, [target], TASK_SECONDS)
+        yield target.name, _entry(service, [target], TASK_TTL_SECONDS)
     for name, targets in hosts.items():
-        yield _name_or_nothing(name), _entry(service, targets, TASK_SECONDS)
+        yield _wire_name_or_empty(name), _entry(service, targets, TASK_TTL_SECONDS)
     for name in (*service.aliases, service.name):
-        yield _name_or_nothing(f"tasks.{name}"), ready
-        yield _name_or_nothing(name), found
+        yield _wire_name_or_empty(f"tasks.{name}"), ready
+        yield _wire_name_or_empty(name), found
 
 
-def _entry(service: NetworkService, targets: list[Target], seconds: int) -> Entry:
-    return Entry(
+def _entry(service: NetworkService, targets: list[DnsTarget], seconds: int) -> DnsEntry:
+    return DnsEntry(
         service=service.id,
         stack=service.stack,
         targets=tuple(targets),
-        seconds=seconds,
+        ttl_seconds=seconds,
         v4=tuple(address_record(target.v4, seconds) for target in targets if target.v4),
         v6=tuple(address_record(target.v6, seconds) for target in targets if target.v6),
     )
 
 
-def _target(name: str, v4: str, v6: str) -> Target:
-    return Target(_name_or_nothing(name), inet_pton(AF_INET, v4) if v4 else b"", inet_pton(AF_INET6, v6) if v6 else b"")
+def _target(name: str, v4: str, v6: str) -> DnsTarget:
+    return DnsTarget(_wire_name_or_empty(name), inet_pton(AF_INET, v4) if v4 else b"", inet_pton(AF_INET6, v6) if v6 else b"")
 
 
-def _name_or_nothing(text: str) -> bytes:
+def _wire_name_or_empty(text: str) -> bytes:
     """Encode a name in wire format, or return b"" if it is invalid, such as an alias of 64 characters."""
     try:
         return wire_name(text)

@@ -12,13 +12,13 @@ from urllib.parse import quote
 
 from stackd.base.ids import NetworkId
 from stackd.net.desired_state import NetworkService
-from stackd.net.dns.table import NetworkTable
+from stackd.net.dns.table import DnsTable
 from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
 
 
-class Notes:
+class DnsTableFiles:
     """The DNS table files in `directory`. Not thread-safe."""
 
     def __init__(self, directory: Path) -> None:
@@ -28,7 +28,7 @@ class Notes:
     def path(self, network: NetworkId) -> Path:
         return self._directory / f"{quote(network, safe='')}.names"
 
-    def take(self, network: NetworkId, table: NetworkTable) -> None:
+    def save(self, network: NetworkId, table: DnsTable) -> None:
         """Write a network's file if its table has changed. Errors such as a full disk are only logged: they affect only the
         fallback.
         """

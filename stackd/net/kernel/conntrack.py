@@ -27,15 +27,15 @@ LOOPBACKS = ("7F", "00000000000000000000000001000000")
 """Suffixes of loopback addresses in the tables of /proc/net: 127.0.0.0/8 (also IPv4-mapped), and ::1."""
 
 
-class Flow(NamedTuple):
+class UdpFlow(NamedTuple):
     """A UDP conntrack entry: the address and port that the client sends to, and the address that replies after NAT."""
 
     address: str
     port: int
-    answered_by: str
+    reply_source: str
 
 
-def forget_flows(is_stale: Callable[[Flow], bool]) -> int:
+def delete_flows(is_stale: Callable[[UdpFlow], bool]) -> int:
     """Delete the UDP entries that `is_stale` selects, so that their next datagram passes the NAT rules again.
 
     Return the number of deleted entries. Raises OSError if conntrack isn't available over netlink."""
@@ -55,7 +55,7 @@ def has_flows() -> bool:
     return not count.exists() or count.read_text().strip() != "0"
 
 
-def has_senders() -> bool:
+def has_udp_senders() -> bool:
     """Return True if this network namespace has a UDP socket that isn't bound to a loopback address."""
     tables = (Path("/proc/thread-self/net", name) for name in ("udp", "udp6"))
     rows = (line.split() for table in tables if table.exists() for line in table.read_text().splitlines()[1:])
@@ -72,7 +72,7 @@ def is_local(address: str) -> bool:
     return True
 
 
-def _parse_udp_flow(message: bytes) -> Flow | None:
+def _parse_udp_flow(message: bytes) -> UdpFlow | None:
     """Return the flow of a conntrack entry, or None if the entry isn't for UDP."""
     entry = split_attributes(message, HEADER_BYTES + 4)
     if _CTA_TUPLE_ORIG not in entry or _CTA_TUPLE_REPLY not in entry:
@@ -83,7 +83,7 @@ def _parse_udp_flow(message: bytes) -> Flow | None:
         return None
     destination = split_attributes(original[_CTA_TUPLE_IP])[_CTA_IP_V4_DST]
     source = split_attributes(split_attributes(entry[_CTA_TUPLE_REPLY])[_CTA_TUPLE_IP])[_CTA_IP_V4_SRC]
-    return Flow(socket.inet_ntoa(destination), int.from_bytes(protocol[_CTA_PROTO_DST_PORT]), socket.inet_ntoa(source))
+    return UdpFlow(socket.inet_ntoa(destination), int.from_bytes(protocol[_CTA_PROTO_DST_PORT]), socket.inet_ntoa(source))
 
 
 def _delete_request(message: bytes) -> bytes:

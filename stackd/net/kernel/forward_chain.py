@@ -17,7 +17,7 @@ _LEGACY_TABLES = Path("/proc/net/ip_tables_names")
 _DIRECTIONS = ("-i", "-o")
 
 
-def grant(nft: Nft | None, bridge: str) -> None:
+def allow_forwarding(nft: Nft | None, bridge: str) -> None:
     """Accept forwarded packets to and from `bridge` if the FORWARD policy is DROP. Idempotent and cheap to repeat."""
     if not _may_drop(nft):
         return
@@ -30,7 +30,7 @@ def grant(nft: Nft | None, bridge: str) -> None:
             _iptables("-I", chain, direction, bridge, "-j", "ACCEPT")
 
 
-def revoke(nft: Nft | None, bridge: str) -> None:
+def revoke_forwarding(nft: Nft | None, bridge: str) -> None:
     """Delete the accept rules for `bridge` from all chains."""
     if not _may_drop(nft):
         return

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-SELECTABLE = 1024
+FD_SETSIZE = 1024
 KEPT = 64
 """Number of reserved descriptors. Each thread that changes rules needs one, and a few are always in use."""
 
@@ -24,46 +24,46 @@ class LowDescriptors:
     """This process's pool of reserved low file descriptors. Thread-safe."""
 
     def __init__(self) -> None:
-        self._kept: list[int] = []
+        self._reserved: list[int] = []
         self._lock = threading.Lock()
 
-    def use(self, opened: Callable[[], T], close: Callable[[T], None]) -> T | None:
+    def use(self, open_socket: Callable[[], T], close: Callable[[T], None]) -> T | None:
         """Call `open_socket` so that the non-blocking netlink socket that it opens gets a low descriptor.
 
         Return its result, or None if no low descriptor is available.
         """
-        if resource.getrlimit(resource.RLIMIT_NOFILE)[0] <= SELECTABLE:
-            return opened()
+        if resource.getrlimit(resource.RLIMIT_NOFILE)[0] <= FD_SETSIZE:
+            return open_socket()
         with self._lock:
-            self._keep()
-            while self._kept:
-                number = self._kept.pop()
+            self._refill()
+            while self._reserved:
+                number = self._reserved.pop()
                 os.close(number)  # now the lowest free descriptor, unless another thread takes it first
-                made = opened()
-                if _is_ours(number):
-                    return made
-                close(made)
+                result = open_socket()
+                if _is_nftables_socket(number):
+                    return result
+                close(result)
         return None
 
-    def give_back(self, close: Callable[[], None]) -> None:
+    def release(self, close: Callable[[], None]) -> None:
         """Call `close`, then reserve the freed descriptor again before a long-lived file takes it."""
         close()
         with self._lock:
-            if self._kept:
-                self._keep()
+            if self._reserved:
+                self._refill()
 
-    def _keep(self) -> None:
+    def _refill(self) -> None:
         """Refill the pool by opening /dev/null on free low descriptors."""
-        while len(self._kept) < KEPT:
+        while len(self._reserved) < KEPT:
             number = os.open(os.devnull, os.O_RDONLY)
-            if number >= SELECTABLE:
+            if number >= FD_SETSIZE:
                 os.close(number)
                 break
-            self._kept.append(number)
-        self._kept.sort(reverse=True)
+            self._reserved.append(number)
+        self._reserved.sort(reverse=True)
 
 
-def _is_ours(number: int) -> bool:
+def _is_nftables_socket(number: int) -> bool:
     """Return True if the descriptor is libnftables' socket. It is non-blocking, unlike stackd's own netlink sockets."""
     try:
         found = socket.socket(fileno=number)

@@ -31,7 +31,7 @@ def drop(table: str) -> None:
     _commit(*_drop(table))
 
 
-def works() -> bool:
+def is_supported() -> bool:
     """Return True if the kernel accepts the masquerade rule. The probe adds and deletes it in one transaction."""
     name = "stackd-trial"
     try:

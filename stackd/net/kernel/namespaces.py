@@ -26,10 +26,10 @@ def inside(namespace: str, function: Callable[[], T]) -> T:
     """Call `function` in the network namespace at the path `namespace`. Only the calling thread enters it, and returns
     afterwards.
     """
-    with _away():
+    with _restoring_namespace():
         descriptor = os.open(namespace, os.O_RDONLY)
         try:
-            _call("setns", descriptor, _CLONE_NEWNET, about=namespace)
+            _call("setns", descriptor, _CLONE_NEWNET, path_for_error=namespace)
         finally:
             os.close(descriptor)
         return function()
@@ -42,15 +42,15 @@ def make(path: Path) -> None:
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     path.touch(mode=0o400)
 
-    with _away():
-        _call("unshare", _CLONE_NEWNET, about=str(path))
-        _call("mount", _OWN.encode(), os.fsencode(path), b"none", ctypes.c_ulong(_MS_BIND), None, about=str(path))
+    with _restoring_namespace():
+        _call("unshare", _CLONE_NEWNET, path_for_error=str(path))
+        _call("mount", _OWN.encode(), os.fsencode(path), b"none", ctypes.c_ulong(_MS_BIND), None, path_for_error=str(path))
 
 
 def remove(path: Path) -> None:
     """Unmount and delete a named network namespace, if it exists."""
     while is_namespace(path):
-        _call("umount2", os.fsencode(path), _MNT_DETACH, about=str(path))
+        _call("umount2", os.fsencode(path), _MNT_DETACH, path_for_error=str(path))
     path.unlink(missing_ok=True)
 
 
@@ -63,18 +63,20 @@ def is_namespace(path: Path) -> bool:
 
 
 @contextmanager
-def _away() -> Iterator[None]:
+def _restoring_namespace() -> Iterator[None]:
     """Restore the calling thread's network namespace at the end of the block."""
-    home = os.open(_OWN, os.O_RDONLY)
+    original = os.open(_OWN, os.O_RDONLY)
     try:
         yield
     finally:
-        is_home = os.path.samestat(os.fstat(home), os.stat(_OWN))  # without root, the thread never left and setns would fail
-        if not is_home and _libc.setns(home, _CLONE_NEWNET) != 0:
+        is_unchanged = os.path.samestat(
+            os.fstat(original), os.stat(_OWN)
+        )  # without root, the thread never left and setns would fail
+        if not is_unchanged and _libc.setns(original, _CLONE_NEWNET) != 0:
             os.abort()  # should never happen, but a thread left in the wrong namespace would change the wrong network
-        os.close(home)
+        os.close(original)
 
 
-def _call(name: str, *arguments: object, about: str) -> None:
+def _call(name: str, *arguments: object, path_for_error: str) -> None:
     if getattr(_libc, name)(*arguments) != 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), about)
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), path_for_error)

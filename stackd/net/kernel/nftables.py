@@ -90,13 +90,13 @@ class OwnedTable:
                 raise NftFailed("neither libnftables nor the nft command is installed")
 
 
-class Vigil(NetlinkSocket):
+class RulesetWatcher(NetlinkSocket):
     """Detects external changes to the nftables ruleset of the caller's network namespace. Raises OSError without nftables."""
 
     def __init__(self) -> None:
         super().__init__(NETLINK_NETFILTER)
         self._socket.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)  # don't echo rejected messages in errors
-        self._known = _NEVER
+        self._expected = _NEVER
 
     def generation(self) -> int:
         """Return the ruleset generation, which changes with every nftables transaction in the namespace."""
@@ -116,18 +116,18 @@ class Vigil(NetlinkSocket):
     @contextmanager
     def changing(self) -> Iterator[None]:
         """Treat ruleset changes within the block as our own. Earlier external changes are still detected."""
-        undisturbed = self._known == _NEVER or self._known == self.generation()
+        is_unchanged = self._expected == _NEVER or self._expected == self.generation()
         yield
-        if undisturbed:
-            self._known = self.generation()
+        if is_unchanged:
+            self._expected = self.generation()
 
-    def is_disturbed(self) -> bool:
+    def has_changed(self) -> bool:
         """Return True if another process has changed any nftables rules since ours were loaded."""
-        return self._known != _NEVER and self._known != self.generation()
+        return self._expected != _NEVER and self._expected != self.generation()
 
-    def settle(self) -> None:
+    def accept(self) -> None:
         """Accept the current ruleset as the expected one."""
-        self._known = self.generation()
+        self._expected = self.generation()
 
 
 @cache
@@ -195,7 +195,7 @@ class _Library:
             _closers.release()
 
     def _free(self) -> None:
-        _descriptors.give_back(lambda: self._library.nft_ctx_free(self._context))
+        _descriptors.release(lambda: self._library.nft_ctx_free(self._context))
 
 
 class _Command:

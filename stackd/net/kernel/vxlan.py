@@ -26,14 +26,14 @@ _BATCH_SIZE = 100
 
 
 @dataclass(frozen=True, slots=True)
-class Reach:
+class VxlanEntries:
     """The static entries of a VXLAN device. `hosts` maps MAC addresses to hosts (the FDB), `neighbours` IP to MAC addresses."""
 
     hosts: Mapping[bytes, str] = field(default_factory=dict)
     neighbours: Mapping[str, bytes] = field(default_factory=dict)
 
 
-class Forwarding(Netlink):
+class VxlanNetlink(Netlink):
     """An rtnetlink socket with operations on VXLAN devices."""
 
     def add_tunnel(self, name: str, vni: int, port: int, namespace: int, *, mtu: int, is_v6: bool = False) -> None:
@@ -51,7 +51,7 @@ class Forwarding(Netlink):
         )
         self.add_link(name, "vxlan", data, IFLA_MTU=mtu, IFLA_NET_NS_FD=namespace)
 
-    def reach(self, index: int) -> Reach:
+    def entries(self, index: int) -> VxlanEntries:
         """Return the current static entries of the VXLAN device with this index."""
         hosts: dict[bytes, str] = {}
         neighbours: dict[str, bytes] = {}
@@ -66,9 +66,9 @@ class Forwarding(Netlink):
                     neighbours[address] = mac
                 elif flags & _NTF_SELF:
                     hosts[mac] = address
-        return Reach(hosts, neighbours)
+        return VxlanEntries(hosts, neighbours)
 
-    def change_reach(self, index: int, before: Reach, after: Reach) -> int:
+    def update_entries(self, index: int, before: VxlanEntries, after: VxlanEntries) -> int:
         """Change the entries of a VXLAN device from `before` to `after`. Return the number of entries added or replaced."""
         delete, replace = ("RTM_DELNEIGH", ACK, index), ("RTM_NEWNEIGH", CREATE_OR_REPLACE, index)
         removed = [_entry(*delete, host, mac, is_fdb=True) for mac, host in before.hosts.items() if mac not in after.hosts]
@@ -81,7 +81,7 @@ class Forwarding(Netlink):
         return len(added)
 
 
-def in_short(address: str) -> str:
+def canonical_address(address: str) -> str:
     """Return an IP address in the canonical form in which entries are read back from the kernel."""
     return _format_address(IPv6Address(address).packed if ":" in address else socket.inet_aton(address))
 

@@ -12,44 +12,44 @@ from functools import partial
 from ipaddress import ip_interface
 from pathlib import Path
 
-from stackd.net.dns import sockets as names
+from stackd.net.dns import sockets as dns_sockets
 from stackd.net.kernel import namespaces
-from stackd.net.kernel.conntrack import Flow, forget_flows, has_flows, has_senders
+from stackd.net.kernel.conntrack import UdpFlow, delete_flows, has_flows, has_udp_senders
 from stackd.net.kernel.netlink import Netlink
-from stackd.net.kernel.nftables import NftFailed, Vigil, open_nft
-from stackd.net.overlay import load_balancer as rules
-from stackd.net.overlay.load_balancer import Balance
-from stackd.net.overlay.load_balancer_netlink import moves
-from stackd.net.overlay.plan import Configure, Interface, subnet_of
+from stackd.net.kernel.nftables import NftFailed, RulesetWatcher, open_nft
+from stackd.net.overlay import load_balancer
+from stackd.net.overlay.load_balancer import VipBackends
+from stackd.net.overlay.load_balancer_netlink import encode_backend_update
+from stackd.net.overlay.plan import ConfigureInterface, InterfaceState, subnet_of
 
 GATEWAY_INTERFACE = "eth0"
 """The task's interface for outbound traffic and published ports. The overlay doesn't manage it."""
 
 
-class Endpoint:
+class OverlayEndpoint:
     """A handle on a task's network namespace, opened from the path `namespace`."""
 
     def __init__(self, namespace: str) -> None:
         self.descriptor = os.open(namespace, os.O_RDONLY)
         self._path = f"/proc/self/fd/{self.descriptor}"
-        self._netlink, self._vigil = namespaces.inside(self._path, lambda: (Netlink(), Vigil()))
-        self._balance: Balance | None = None
-        self._gate = ""
-        self._left: set[str] = set()
+        self._netlink, self._watcher = namespaces.inside(self._path, lambda: (Netlink(), RulesetWatcher()))
+        self._backends: VipBackends | None = None
+        self._isolation_chain = ""
+        self._shrunk_vips: set[str] = set()
         """Virtual IPs that have lost backends, and may still have stale UDP conntrack entries."""
 
     def close(self) -> None:
         """Close the handle on the namespace, and leave its interfaces and rules in place."""
         self._netlink.close()
-        self._vigil.close()
+        self._watcher.close()
         os.close(self.descriptor)
 
-    def interfaces(self) -> dict[str, Interface]:
+    def interfaces(self) -> dict[str, InterfaceState]:
         """Return the namespace's overlay interfaces by name: all except loopback and the gateway interface."""
         links = {link.index: link for link in self._netlink.links() if link.name not in ("lo", GATEWAY_INTERFACE)}
         addresses, subnets = self._netlink.addresses(), self._netlink.subnets()
         return {
-            link.name: Interface(
+            link.name: InterfaceState(
                 is_up=link.is_up,
                 addresses=frozenset(str(address) for at, address in addresses if at == index),
                 subnets=frozenset(str(subnet) for at, subnet in subnets if at == index),
@@ -57,94 +57,97 @@ class Endpoint:
             for index, link in links.items()
         }
 
-    def resize(self, interface: str, mtu: int) -> None:
+    def set_mtu(self, interface: str, mtu: int) -> None:
         """Set the MTU of an interface. Existing connections adapt to it."""
         self._netlink.set_mtu(self._netlink.index(interface), mtu)
 
     def remove(self, interface: str) -> None:
         self._netlink.delete(interface)
 
-    def configure(self, missing: Configure) -> None:
+    def configure(self, missing: ConfigureInterface) -> None:
         """Bring an interface up, and add its missing addresses and routes. The kernel adds the routes of new addresses
         itself.
         """
-        index = self._netlink.index(missing.plug.interface)
+        index = self._netlink.index(missing.veth.interface)
         self._netlink.set_up(index)
         if any(":" in address for address in missing.addresses):
-            namespaces.inside(self._path, partial(_allow_v6, missing.plug.interface))
+            namespaces.inside(self._path, partial(_allow_v6, missing.veth.interface))
         for address in missing.addresses:
             self._netlink.add_address(index, ip_interface(address))
-        for address in missing.plug.addresses:
+        for address in missing.veth.addresses:
             if address not in missing.addresses and subnet_of(address) in missing.subnets:
                 with suppress(FileExistsError):
                     self._netlink.add_subnet_route(index, ip_interface(address))
 
-    def balance(self, wanted: Balance, gate: str = "") -> None:
+    def load_rules(self, wanted: VipBackends, gate: str = "") -> None:
         """Load these virtual IPs and the isolation chain into nftables. Raises NftFailed."""
-        before, former = self._balance, self._gate
-        if wanted == (before or {}) and gate == former:
+        before, previous_chain = self._backends, self._isolation_chain
+        if wanted == (before or {}) and gate == previous_chain:
             return
-        self._balance, self._gate = None, ""  # the state is unknown if loading fails
-        with self._vigil.changing():
-            has_place = before and wanted and bool(gate) == bool(former)
-            if not (has_place and self._change(before or {}, wanted, former, gate)):
-                self._run(rules.load(wanted, GATEWAY_INTERFACE, gate))
-        self._balance, self._gate = wanted, gate
+        self._backends, self._isolation_chain = None, ""  # the state is unknown if loading fails
+        with self._watcher.changing():
+            is_incremental = before and wanted and bool(gate) == bool(previous_chain)
+            if not (is_incremental and self._change(before or {}, wanted, previous_chain, gate)):
+                self._run(load_balancer.render_table(wanted, GATEWAY_INTERFACE, gate))
+        self._backends, self._isolation_chain = wanted, gate
         changed = {address: tasks for address, tasks in (before or {}).items() if tasks != wanted.get(address)}
-        if left := {address for address, tasks in changed.items() if set(tasks) - set(wanted.get(address, ()))}:
-            self._left |= left
-            self.forget_flows(thoroughly=False)
+        if shrunk := {address for address, tasks in changed.items() if set(tasks) - set(wanted.get(address, ()))}:
+            self._shrunk_vips |= shrunk
+            self.delete_stale_flows(force=False)
 
-    def forget_flows(self, *, thoroughly: bool = True) -> None:
+    def delete_stale_flows(self, *, force: bool = True) -> None:
         """Delete the UDP conntrack entries that point to removed backends.
 
         Scanning the table takes milliseconds. So without `force`, it is deferred while the namespace has no UDP socket that
         could use them.
         """
-        if self._left:
+        if self._shrunk_vips:
             with suppress(OSError):  # without conntrack access, the entries expire after two minutes
-                namespaces.inside(self._path, partial(self._forget_flows, thoroughly))
+                namespaces.inside(self._path, partial(self._delete_stale_flows, force))
 
-    def _forget_flows(self, thoroughly: bool) -> None:
+    def _delete_stale_flows(self, force: bool) -> None:
         if has_flows():
-            if not (thoroughly or has_senders()):
+            if not (force or has_udp_senders()):
                 return
-            forget_flows(partial(_is_stale, self._balance or {}, self._left))
-        self._left = set()
+            delete_flows(partial(_is_stale, self._backends or {}, self._shrunk_vips))
+        self._shrunk_vips = set()
 
     def clear(self) -> None:
         """Delete our load balancer and DNS tables. Errors are ignored, because leftover rules are harmless without a
         network.
         """
-        for table in (rules.TABLE, names.TABLE):
+        for table in (load_balancer.TABLE, dns_sockets.TABLE):
             with suppress(NftFailed):
                 self._run(f"add table {table}\ndelete table {table}\n")
 
-    def mend(self) -> bool:
+    def repair(self) -> bool:
         """Reload the virtual IPs and the isolation chain after an external change. Return True if they differed. Raises
         NftFailed.
         """
-        if not self._vigil.is_disturbed():
+        if not self._watcher.has_changed():
             return False
         before = self._listing()
-        self._run(rules.load(self._balance or {}, GATEWAY_INTERFACE, self._gate))
-        self._vigil.settle()
+        self._run(load_balancer.render_table(self._backends or {}, GATEWAY_INTERFACE, self._isolation_chain))
+        self._watcher.accept()
         return self._listing() != before
 
-    def _change(self, before: Balance, wanted: Balance, former: str, gate: str) -> bool:
+    def _change(self, before: VipBackends, wanted: VipBackends, previous_chain: str, isolation_chain: str) -> bool:
         """Apply an incremental change. Return False if the table isn't as we left it and needs a full reload."""
         try:
-            if gate == former and (batch := moves(before, wanted)):
-                self._vigil.load(batch)
+            if isolation_chain == previous_chain and (batch := encode_backend_update(before, wanted)):
+                self._watcher.load(batch)
             else:
-                self._run(rules.change(before, wanted) + (rules.change_gate(gate) if gate != former else ""))
+                self._run(
+                    load_balancer.render_update(before, wanted)
+                    + (load_balancer.render_isolation_update(isolation_chain) if isolation_chain != previous_chain else "")
+                )
         except (NftFailed, OSError):
             return False
         return True
 
     def _listing(self) -> str:
         try:
-            return self._run(f"list table {rules.TABLE}")
+            return self._run(f"list table {load_balancer.TABLE}")
         except NftFailed:
             return ""  # the table was deleted or never loaded
 
@@ -170,5 +173,5 @@ def _allow_v6(interface: str) -> None:
         setting.write_text("0")
 
 
-def _is_stale(balance: Balance, addresses: Container[str], flow: Flow) -> bool:
-    return flow.address in addresses and flow.answered_by not in balance.get(flow.address, ())
+def _is_stale(backends: VipBackends, addresses: Container[str], flow: UdpFlow) -> bool:
+    return flow.address in addresses and flow.reply_source not in backends.get(flow.address, ())

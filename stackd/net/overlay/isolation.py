@@ -15,13 +15,13 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network
 from typing import TypeVar
 
-from stackd.net.bridge import ipam as pool
+from stackd.net.bridge import ipam
 
 Key = TypeVar("Key")
 
 
 @dataclass(frozen=True, slots=True)
-class Gate:
+class IsolationFilter:
     """Isolation settings of a task with `address` in the node-local `subnet`.
 
     `networks` are the networks that it belongs to, and `unaddressed` those among them on which it has no address.
@@ -30,47 +30,49 @@ class Gate:
     address: str
     subnet: IPv4Network
     networks: frozenset[str] = frozenset()
-    bare: frozenset[str] = frozenset()
+    unaddressed: frozenset[str] = frozenset()
     gateway: str = ""
     """The host's address in the subnet, if that is a Docker Engine network."""
 
 
-def let_in(gates: Mapping[Key, Gate]) -> dict[Key, tuple[str, ...]]:
+def allowed_peers(filters: Mapping[Key, IsolationFilter]) -> dict[Key, tuple[str, ...]]:
     """Return, for each task, the addresses of the other tasks that may reach it over the node-local bridge."""
-    bare = {network for gate in gates.values() for network in gate.bare}
-    if not bare:
-        return dict.fromkeys(gates, ())
-    found = {network: [gate for gate in gates.values() if network in gate.networks] for network in bare}
+    unaddressed = {network for isolation in filters.values() for network in isolation.unaddressed}
+    if not unaddressed:
+        return dict.fromkeys(filters, ())
+    found = {network: [isolation for isolation in filters.values() if network in isolation.networks] for network in unaddressed}
     return {
         key: tuple(
             sorted(
                 {
                     other.address
-                    for network in gate.networks & bare
+                    for network in isolation.networks & unaddressed
                     for other in found[network]
-                    if other is not gate and network in gate.bare | other.bare
+                    if other is not isolation and network in isolation.unaddressed | other.unaddressed
                 }
             )
         )
-        for key, gate in gates.items()
+        for key, isolation in filters.items()
     }
 
 
-def chain(gate: Gate, interface: str, addresses: Sequence[str]) -> str:
+def render_chain(isolation: IsolationFilter, interface: str, addresses: Sequence[str]) -> str:
     """Return the isolation chain for `interface`, the task's interface on the node-local bridge.
 
     The chain is part of the load balancer's table, because a separate table would double the load time. IPv6 isn't filtered on
     a Docker Engine network: it is off unless the user enables it, and the host's address there is unknown.
     """
-    own = pool.gateway(gate.subnet)
-    of_host = pool.hardware_address(own).hex(":")
-    others = f'        iifname "{interface}" meta nfproto ipv6 ether saddr != {of_host} drop\n' if not gate.gateway else ""
+    own = ipam.gateway(isolation.subnet)
+    host_mac = ipam.hardware_address(own).hex(":")
+    others = (
+        f'        iifname "{interface}" meta nfproto ipv6 ether saddr != {host_mac} drop\n' if not isolation.gateway else ""
+    )
     exceptions = f'        iifname "{interface}" ip saddr {{ {", ".join(addresses)} }} accept\n' if addresses else ""
     return f"""\
     chain gate {{
         type filter hook prerouting priority raw
 {exceptions}\
-        iifname "{interface}" ip saddr {gate.subnet} ip saddr != {gate.gateway or own} drop
+        iifname "{interface}" ip saddr {isolation.subnet} ip saddr != {isolation.gateway or own} drop
 {others}\
     }}
 """

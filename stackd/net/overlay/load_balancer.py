@@ -14,16 +14,16 @@ from ipaddress import ip_address
 import msgspec
 
 from stackd.base.ids import NetworkId, TaskId
-from stackd.net.desired_state import Member, NetworkIntent, NetworkService
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService
 
-Balance = Mapping[str, tuple[str, ...]]
+VipBackends = Mapping[str, tuple[str, ...]]
 """The backend addresses of each virtual IP."""
 
 TABLE = "inet stackd"
 
 
 @dataclass(frozen=True, slots=True)
-class Presence:
+class LocalTaskStatus:
     """The node's own knowledge of a local task.
 
     `serves`: it is running and healthy. `networks`: those on which it has an interface. `address`: its address on the
@@ -36,75 +36,77 @@ class Presence:
     hostname: str = ""
 
 
-ABSENT = Presence(serves=False, networks=frozenset())
+ABSENT = LocalTaskStatus(serves=False, networks=frozenset())
 
 
-def as_found(network: NetworkIntent, own: Mapping[TaskId, Presence]) -> NetworkIntent:
+def with_local_status(network: DesiredNetwork, local: Mapping[TaskId, LocalTaskStatus]) -> DesiredNetwork:
     """Return a network as its tasks should see it: the managers' state, adjusted by the status of the local tasks."""
-    services = tuple(_service_as_found(network.id, service, own) for service in network.services)
+    services = tuple(_service_with_status(network.id, service, local) for service in network.services)
     return msgspec.structs.replace(network, services=services)
 
 
-def _service_as_found(network: NetworkId, service: NetworkService, own: Mapping[TaskId, Presence]) -> NetworkService:
-    members = tuple(_member_as_found(network, member, own.get(member.task_id, ABSENT)) for member in service.members)
+def _service_with_status(
+    network: NetworkId, service: NetworkService, local: Mapping[TaskId, LocalTaskStatus]
+) -> NetworkService:
+    members = tuple(_member_with_status(network, member, local.get(member.task_id, ABSENT)) for member in service.members)
     return msgspec.structs.replace(service, members=members) if members != service.members else service
 
 
-def _member_as_found(network: NetworkId, member: Member, presence: Presence) -> Member:
+def _member_with_status(network: NetworkId, member: NetworkMember, status: LocalTaskStatus) -> NetworkMember:
     """Adjust a member by its local status. Remote members are returned unchanged.
 
     A task without an interface on the network, like one started by an earlier version, is reached over the node-local bridge.
     """
     if member.host:
         return member
-    balanced = member.balanced and presence.serves
-    if presence.hostname and not member.hostname:
-        member = msgspec.structs.replace(member, hostname=presence.hostname)
-    if network not in presence.networks:
-        return msgspec.structs.replace(member, v4=presence.address, v6="", balanced=balanced)
+    balanced = member.balanced and status.serves
+    if status.hostname and not member.hostname:
+        member = msgspec.structs.replace(member, hostname=status.hostname)
+    if network not in status.networks:
+        return msgspec.structs.replace(member, v4=status.address, v6="", balanced=balanced)
     return msgspec.structs.replace(member, balanced=balanced) if balanced != member.balanced else member
 
 
-def balance_of(found: NetworkIntent) -> Balance:
+def vip_backends(network: DesiredNetwork) -> VipBackends:
     """Return the backend addresses of each virtual IP on a network."""
-    balance: dict[str, tuple[str, ...]] = {}
-    for service in found.services:
+    vips: dict[str, tuple[str, ...]] = {}
+    for service in network.services:
         serving = [member for member in service.members if member.balanced]
         if service.v4:
-            balance[service.v4] = tuple(sorted(member.v4 for member in serving if member.v4))
+            vips[service.v4] = tuple(sorted(member.v4 for member in serving if member.v4))
         if service.v6:
-            balance[service.v6] = tuple(sorted(member.v6 for member in serving if member.v6))
-    return balance
+            vips[service.v6] = tuple(sorted(member.v6 for member in serving if member.v6))
+    return vips
 
 
-def load(balance: Balance, way_out: str, gate: str = "") -> str:
+def render_table(vips: VipBackends, gateway_interface: str, gate: str = "") -> str:
     """Return the ruleset that replaces the whole table, including the task's isolation chain if it has one."""
     return f"""\
 add table {TABLE}
 delete table {TABLE}
 table {TABLE} {{
 {gate}\
-{_virtual(balance, way_out) if balance else ""}\
+{_render_vips(vips, gateway_interface) if vips else ""}\
 }}
 """
 
 
-def change_gate(gate: str) -> str:
+def render_isolation_update(isolation_chain: str) -> str:
     """Return the ruleset that replaces the isolation chain in a loaded table."""
-    return f"flush chain {TABLE} gate\ntable {TABLE} {{\n{gate}}}\n"
+    return f"flush chain {TABLE} gate\ntable {TABLE} {{\n{isolation_chain}}}\n"
 
 
-def _virtual(balance: Balance, way_out: str) -> str:
+def _render_vips(vips: VipBackends, gateway_interface: str) -> str:
     """Return the chains and maps for the virtual IPs.
 
     A backend without an interface on the network is reached through `gateway_interface`, with masquerading so that replies
     return.
     """
-    chains = "".join(_chain_with_rules(address, balance[address]) for address in balance)
+    chains = "".join(_chain_with_rules(address, vips[address]) for address in vips)
     return f"""\
 {chains}\
-{_map("services4", "ipv4_addr", [one for one in balance if ":" not in one])}\
-{_map("services6", "ipv6_addr", [one for one in balance if ":" in one])}\
+{_map("services4", "ipv4_addr", [one for one in vips if ":" not in one])}\
+{_map("services6", "ipv6_addr", [one for one in vips if ":" in one])}\
     chain output {{
         type nat hook output priority -100
         ip daddr vmap @services4
@@ -112,12 +114,12 @@ def _virtual(balance: Balance, way_out: str) -> str:
     }}
     chain postrouting {{
         type nat hook postrouting priority srcnat
-        oifname "{way_out}" ct status dnat masquerade
+        oifname "{gateway_interface}" ct status dnat masquerade
     }}
 """
 
 
-def change(before: Balance, after: Balance) -> str:
+def render_update(before: VipBackends, after: VipBackends) -> str:
     """Return the ruleset that changes the virtual IPs from `before` to `after`, or "" if they are equal.
 
     Neither may be empty, because a table without virtual IPs has no maps to add to.
@@ -125,7 +127,7 @@ def change(before: Balance, after: Balance) -> str:
     return "".join(_changes(before, after))
 
 
-def _changes(before: Balance, after: Balance) -> Iterator[str]:
+def _changes(before: VipBackends, after: VipBackends) -> Iterator[str]:
     for address in before:
         if address not in after:
             chain = f"{TABLE} {chain_of(address)}"

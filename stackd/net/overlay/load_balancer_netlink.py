@@ -13,9 +13,9 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from stackd.net.kernel.codec import NESTED, raw_attribute, raw_message
-from stackd.net.overlay.load_balancer import TABLE, Balance, chain_of
+from stackd.net.overlay.load_balancer import TABLE, VipBackends, chain_of
 
-MOST_TASKS = 1000
+MAX_BACKENDS = 1000
 """Maximum number of backends per virtual IP, because a netlink attribute is limited to 64 KB. Larger services use the text
 form.
 """
@@ -30,19 +30,19 @@ _MAP = "__map%d"
 """Name template for an anonymous map. The kernel replaces `%d` with a number."""
 _ANONYMOUS_CONSTANT_MAP = 0x1 | 0x2 | 0x8
 _INTEGER, _V4, _V6 = 4, 7, 8
-_ORDER_OF_BYTES = struct.pack("=BBIBBI", 0, 4, 1, 1, 4, 2)
+_BYTE_ORDER = struct.pack("=BBIBBI", 0, 4, 1, 1, 4, 2)
 """Data types of the map's keys and values, and their byte order. The kernel only stores them, for `nft list`."""
 
 _REGISTER, _RANDOM, _DESTINATION = 1, 1, 1
 
 
-class _Part(NamedTuple):
+class _Message(NamedTuple):
     kind: int
     flags: int
     body: bytes
 
 
-def moves(before: Balance, after: Balance) -> bytes:
+def encode_backend_update(before: VipBackends, after: VipBackends) -> bytes:
     """Return the netlink batch that changes `before` to `after`, or b"" if the fast path doesn't apply.
 
     It applies if only backends have changed, and each changed virtual IP still has at least one.
@@ -50,7 +50,7 @@ def moves(before: Balance, after: Balance) -> bytes:
     if before.keys() != after.keys():
         return b""
     changed = tuple((address, tasks) for address, tasks in after.items() if before[address] != tasks)
-    return _batch(changed) if changed and all(0 < len(tasks) <= MOST_TASKS for _, tasks in changed) else b""
+    return _batch(changed) if changed and all(0 < len(tasks) <= MAX_BACKENDS for _, tasks in changed) else b""
 
 
 @lru_cache(16)
@@ -59,7 +59,7 @@ def _batch(changed: tuple[tuple[str, tuple[str, ...]], ...]) -> bytes:
 
     Only the last message requests an acknowledgement, which arrives after any errors.
     """
-    *parts, last = (part for number, one in enumerate(changed, 1) for part in _lead(number, *one))
+    *parts, last = (part for number, one in enumerate(changed, 1) for part in _chain_messages(number, *one))
     parts.append(last._replace(flags=last.flags | _ACKNOWLEDGED))
     return b"".join(
         (
@@ -70,22 +70,22 @@ def _batch(changed: tuple[tuple[str, tuple[str, ...]], ...]) -> bytes:
     )
 
 
-def _lead(number: int, address: str, tasks: Sequence[str]) -> Iterator[_Part]:
+def _chain_messages(number: int, address: str, tasks: Sequence[str]) -> Iterator[_Message]:
     """Yield the messages that replace the rules in a virtual IP's chain. `number` identifies its map within the batch."""
     table, chain = _text(1, TABLE.split()[1]), _text(2, chain_of(address))
     family = 10 if ":" in address else 2
     nat = _expression("nat", _number(1, _DESTINATION), _number(2, family), _number(3, _REGISTER))
-    yield _Part(_DELETE_RULE, 0, table + chain)
+    yield _Message(_DELETE_RULE, 0, table + chain)
     if len(tasks) > 1:
         yield from _map(number, table, [ip_address(task).packed for task in tasks])
         choice = _expression("numgen", _number(1, _REGISTER), _number(2, len(tasks)), _number(3, _RANDOM), _number(4, 0))
         choice += _expression("lookup", _text(1, _MAP), _number(2, _REGISTER), _number(3, _REGISTER), _number(4, number))
-        yield _Part(_NEW_RULE, _CREATE | _APPEND, table + chain + _nested(4, choice, nat))
+        yield _Message(_NEW_RULE, _CREATE | _APPEND, table + chain + _nested(4, choice, nat))
     first = _expression("immediate", _number(1, _REGISTER), _nested(2, raw_attribute(1, ip_address(tasks[0]).packed)))
-    yield _Part(_NEW_RULE, _CREATE | _APPEND, table + chain + _nested(4, first, nat))
+    yield _Message(_NEW_RULE, _CREATE | _APPEND, table + chain + _nested(4, first, nat))
 
 
-def _map(number: int, table: bytes, targets: Sequence[bytes]) -> Iterator[_Part]:
+def _map(number: int, table: bytes, targets: Sequence[bytes]) -> Iterator[_Message]:
     """Yield the messages that create an anonymous map from 0, 1, 2, ... to the targets."""
     length = len(targets[0])
     settings = (
@@ -96,14 +96,14 @@ def _map(number: int, table: bytes, targets: Sequence[bytes]) -> Iterator[_Part]
         _number(7, length),
         _nested(9, _number(1, len(targets))),
         _number(10, number),
-        raw_attribute(13, _ORDER_OF_BYTES),
+        raw_attribute(13, _BYTE_ORDER),
     )
-    yield _Part(_NEW_SET, _CREATE, table + _text(2, _MAP) + b"".join(settings))
+    yield _Message(_NEW_SET, _CREATE, table + _text(2, _MAP) + b"".join(settings))
     elements = (
         _nested(1, _nested(1, raw_attribute(1, struct.pack("=I", key))), _nested(2, raw_attribute(1, target)))
         for key, target in enumerate(targets)
     )
-    yield _Part(_NEW_ELEMENTS, _CREATE, table + _text(2, _MAP) + _number(4, number) + _nested(3, *elements))
+    yield _Message(_NEW_ELEMENTS, _CREATE, table + _text(2, _MAP) + _number(4, number) + _nested(3, *elements))
 
 
 def _expression(name: str, *settings: bytes) -> bytes:

@@ -17,25 +17,25 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 
-from stackd.net.overlay.tunnel import PORT, USUAL_MTU
+from stackd.net.overlay.tunnel import DEFAULT_MTU, PORT
 
 SIZES = (8900, 4000, 1500, 1492, 1480, 1472, 1460, 1450, 1440, 1420, 1400, 1380, 1360, 1340, 1320, 1300, 1280)
 """Common path MTUs to probe. The kernel's own value is probed as well."""
 
-FIRST_SECONDS = 0.05
+FIRST_WAIT_SECONDS = 0.05
 """Time to wait for a reply to the largest probe before sending smaller ones."""
 
-SECONDS = 0.2
+WAIT_SECONDS = 0.2
 
 _DISCOVER, _V6_DISCOVER, _PROBE = 10, 23, 3
 _IP_MTU, _IPV6_MTU = 14, 24
 """Socket options from linux/in.h and linux/in6.h."""
 
-_ANSWER_BYTES = 128
+_REPLY_BYTES = 128
 
 
 @dataclass(frozen=True, slots=True)
-class _Version:
+class _IcmpVersion:
     """ICMP echo parameters for one IP version. `header_bytes` is the IP header's size; raw sockets return `skipped` bytes of
     it.
     """
@@ -43,52 +43,52 @@ class _Version:
     family: int
     protocol: int
     request: int
-    answer: int
-    head: int
+    reply: int
+    header_bytes: int
     skipped: int
     discover: tuple[int, int]
     mtu: tuple[int, int]
 
 
-_V4 = _Version(
+_V4 = _IcmpVersion(
     family=socket.AF_INET,
     protocol=socket.IPPROTO_ICMP,
     request=8,
-    answer=0,
-    head=20,
+    reply=0,
+    header_bytes=20,
     skipped=20,
     discover=(socket.IPPROTO_IP, _DISCOVER),
     mtu=(socket.IPPROTO_IP, _IP_MTU),
 )
-_V6 = _Version(
+_V6 = _IcmpVersion(
     family=socket.AF_INET6,
     protocol=socket.IPPROTO_ICMPV6,
     request=128,
-    answer=129,
-    head=40,
+    reply=129,
+    header_bytes=40,
     skipped=0,
     discover=(socket.IPPROTO_IPV6, _V6_DISCOVER),
     mtu=(socket.IPPROTO_IPV6, _IPV6_MTU),
 )
 
 
-class Paths:
+class PathMtuCache:
     """Cache of the path MTU to each host. A path is probed again when the kernel's value for it changes."""
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[int, int]] = {}
         """The kernel's MTU and the probed MTU, by host."""
 
-    def largest(self, hosts: Collection[str]) -> int:
+    def path_mtu(self, hosts: Collection[str]) -> int:
         """Return the largest packet size that reaches all of these hosts. Blocks briefly to probe unknown paths."""
-        said = {host: kernels_word(host) for host in hosts}
-        news = {host: size for host, size in said.items() if self._known.get(host, (0, 0))[0] != size}
-        found = tried(news) if news else {}
-        self._known = {host: (size, found.get(host) or self._known[host][1]) for host, size in said.items()}
-        return min((size for _, size in self._known.values()), default=USUAL_MTU)
+        kernel_mtus = {host: kernel_path_mtu(host) for host in hosts}
+        changed = {host: size for host, size in kernel_mtus.items() if self._known.get(host, (0, 0))[0] != size}
+        found = probe_path_mtus(changed) if changed else {}
+        self._known = {host: (size, found.get(host) or self._known[host][1]) for host, size in kernel_mtus.items()}
+        return min((size for _, size in self._known.values()), default=DEFAULT_MTU)
 
 
-def kernels_word(host: str) -> int:
+def kernel_path_mtu(host: str) -> int:
     """Return the kernel's path MTU to a host."""
     version = _version_of(host)
     with socket.socket(version.family, socket.SOCK_DGRAM) as probe:
@@ -96,31 +96,31 @@ def kernels_word(host: str) -> int:
             probe.connect((host, PORT))
             return probe.getsockopt(*version.mtu)
         except OSError:
-            return USUAL_MTU  # there is currently no route to the host
+            return DEFAULT_MTU  # there is currently no route to the host
 
 
-def tried(sizes: Mapping[str, int]) -> dict[str, int]:
+def probe_path_mtus(sizes: Mapping[str, int]) -> dict[str, int]:
     """Return the largest packet size that each host replies to, up to the given maximum. A silent host gets the maximum."""
     with ExitStack() as stack:
-        echoes = {host: _Echo(host, size) for host, size in sizes.items()}
+        echoes = {host: _EchoProbe(host, size) for host, size in sizes.items()}
         for echo in echoes.values():
             stack.callback(echo.close)
-            echo.send([echo.most])
-        _listen(echoes.values(), FIRST_SECONDS)
+            echo.send([echo.max_size])
+        _wait_for_replies(echoes.values(), FIRST_WAIT_SECONDS)
         silent = [echo for echo in echoes.values() if not echo.is_done]
         for echo in silent:
-            echo.send([echo.most, *(size for size in SIZES if size < echo.most)])
-        _listen(silent, SECONDS)
-        return {host: echo.answered or echo.most for host, echo in echoes.items()}
+            echo.send([echo.max_size, *(size for size in SIZES if size < echo.max_size)])
+        _wait_for_replies(silent, WAIT_SECONDS)
+        return {host: echo.answered or echo.max_size for host, echo in echoes.items()}
 
 
-class _Echo:
+class _EchoProbe:
     """ICMP echo probes to one host. `max_size` is the largest size to try, `answered` the largest that got a reply (0 for
     none).
     """
 
-    def __init__(self, host: str, most: int) -> None:
-        self.most = most
+    def __init__(self, host: str, max_size: int) -> None:
+        self.max_size = max_size
         self.answered = 0
         self._version = _version_of(host)
         self._id = int.from_bytes(os.urandom(2))
@@ -141,27 +141,27 @@ class _Echo:
 
     @property
     def is_done(self) -> bool:
-        return self.answered == self.most or self.socket is None
+        return self.answered == self.max_size or self.socket is None
 
     def send(self, sizes: Collection[int]) -> None:
         """Send one echo request per size. The sequence number carries the size, so that replies identify it."""
         for size in sizes:
-            room = size - self._version.head - 8
+            payload_bytes = size - self._version.header_bytes - 8
             head = struct.pack("!BBHHH", self._version.request, 0, 0, self._id, size)
             checked = struct.pack("!BBHHH", self._version.request, 0, _checksum(head), self._id, size)
             with suppress(OSError):
                 if self.socket is not None:
-                    self.socket.send(checked + bytes(room))
+                    self.socket.send(checked + bytes(payload_bytes))
 
-    def hear(self) -> None:
+    def receive(self) -> None:
         with suppress(OSError):
             while self.socket is not None:
-                kind, _, _, id, size = struct.unpack_from("!BBHHH", self.socket.recv(_ANSWER_BYTES), self._version.skipped)
-                if (kind, id) == (self._version.answer, self._id):
+                kind, _, _, id, size = struct.unpack_from("!BBHHH", self.socket.recv(_REPLY_BYTES), self._version.skipped)
+                if (kind, id) == (self._version.reply, self._id):
                     self.answered = max(self.answered, size)
 
 
-def _listen(echoes: Collection[_Echo], seconds: float) -> None:
+def _wait_for_replies(echoes: Collection[_EchoProbe], seconds: float) -> None:
     """Receive echo replies until all probes are done or `seconds` have passed."""
     deadline = time.monotonic() + seconds
     waiting = {echo.socket.fileno(): echo for echo in echoes if echo.socket is not None}
@@ -173,7 +173,7 @@ def _listen(echoes: Collection[_Echo], seconds: float) -> None:
         left = max(0.0, deadline - time.monotonic())
         is_over = not left  # poll once more, for replies that arrived while this thread was delayed
         for descriptor, _ in poll.poll(left * 1000):
-            waiting[descriptor].hear()
+            waiting[descriptor].receive()
             if waiting[descriptor].is_done:
                 poll.unregister(descriptor)
                 del waiting[descriptor]
@@ -187,5 +187,5 @@ def _checksum(head: bytes) -> int:
     return ~((total & 0xFFFF) + (total >> 16)) & 0xFFFF
 
 
-def _version_of(host: str) -> _Version:
+def _version_of(host: str) -> _IcmpVersion:
     return _V6 if ip_address(host).version == 6 else _V4

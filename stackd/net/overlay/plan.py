@@ -25,7 +25,7 @@ NO_TUNNELS: Tunnels = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
-class Plug:
+class Veth:
     """The veth pair that connects an endpoint to a network.
 
     `interface` is the end in the endpoint's namespace, with `addresses` such as "10.0.16.5/20". The other end is a bridge port
@@ -38,13 +38,13 @@ class Plug:
     addresses: tuple[str, ...]
 
 
-def plugs_of(name: str, attachments: Sequence[Attachment], first: int = 1) -> tuple[Plug, ...]:
+def veths_of(name: str, attachments: Sequence[Attachment], first: int = 1) -> tuple[Veth, ...]:
     """Return a task's veths, one per attachment, named eth<first>, eth<first + 1> and so on. Lower numbers aren't ours.
 
     With `first=0` they are named after their networks instead, so that each can be added and removed independently.
     """
     return tuple(
-        Plug(
+        Veth(
             name,
             one.network,
             f"eth{number}" if first else f"sd{one.network[:13]}",
@@ -55,7 +55,7 @@ def plugs_of(name: str, attachments: Sequence[Attachment], first: int = 1) -> tu
 
 
 @dataclass(frozen=True, slots=True)
-class Bridge:
+class BridgeState:
     """The observed state of a network's namespace. `is_up`: the bridge exists and is up. `ports`: whether each port is attached
     and up.
     """
@@ -65,7 +65,7 @@ class Bridge:
 
 
 @dataclass(frozen=True, slots=True)
-class Interface:
+class InterfaceState:
     """The observed state of an endpoint's interface: its addresses and the subnets that are routed through it."""
 
     is_up: bool = False
@@ -74,11 +74,11 @@ class Interface:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ObservedState:
     """The observed kernel state: the networks, and the interfaces by endpoint and name."""
 
-    networks: Mapping[NetworkId, Bridge]
-    interfaces: Mapping[tuple[str, str], Interface]
+    networks: Mapping[NetworkId, BridgeState]
+    interfaces: Mapping[tuple[str, str], InterfaceState]
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +100,7 @@ class RemovePort:
 
 
 @dataclass(frozen=True, slots=True)
-class Join:
+class JoinBridge:
     """Add a port to the network's bridge and bring it up."""
 
     network: NetworkId
@@ -116,69 +116,69 @@ class AddTunnel:
 
 
 @dataclass(frozen=True, slots=True)
-class Connect:
+class AddVeth:
     """Create the veth pair between the bridge and an endpoint, without addresses, replacing any remains of an old pair."""
 
-    plug: Plug
+    veth: Veth
 
 
 @dataclass(frozen=True, slots=True)
-class Configure:
+class ConfigureInterface:
     """Bring an endpoint's interface up, and add these addresses and the routes to these subnets."""
 
-    plug: Plug
+    veth: Veth
     addresses: tuple[str, ...]
     subnets: tuple[str, ...]
 
 
-Operation = AddNetwork | RemoveNetwork | RemovePort | Join | AddTunnel | Connect | Configure
+Operation = AddNetwork | RemoveNetwork | RemovePort | JoinBridge | AddTunnel | AddVeth | ConfigureInterface
 
 
-def plan(plugs: Sequence[Plug], found: Found, tunnels: Tunnels = NO_TUNNELS) -> list[Operation]:
+def plan(veths: Sequence[Veth], observed: ObservedState, tunnels: Tunnels = NO_TUNNELS) -> list[Operation]:
     """Return the operations that leave the kernel with exactly these veths, their networks and those networks' `tunnels`."""
-    used = {plug.network for plug in plugs}
+    used = {veth.network for veth in veths}
     wanted = {network: tunnel for network, tunnel in tunnels.items() if network in used}
-    return [*additions(plugs, found), *_tunnels(wanted, found), *_leftovers(plugs, found, wanted)]
+    return [*additions(veths, observed), *_tunnels(wanted, observed), *_removals(veths, observed, wanted)]
 
 
-def additions(plugs: Sequence[Plug], found: Found) -> Iterator[Operation]:
+def additions(veths: Sequence[Veth], observed: ObservedState) -> Iterator[Operation]:
     """Yield the operations that create the missing parts of these veths, without removing anything."""
-    yield from _networks(plugs, found)
-    for plug in plugs:
-        yield from _connection(plug, found)
+    yield from _networks(veths, observed)
+    for veth in veths:
+        yield from _connection(veth, observed)
 
 
-def _networks(plugs: Sequence[Plug], found: Found) -> Iterator[Operation]:
-    for network in dict.fromkeys(plug.network for plug in plugs):
-        if not found.networks.get(network, Bridge()).is_up:
+def _networks(veths: Sequence[Veth], observed: ObservedState) -> Iterator[Operation]:
+    for network in dict.fromkeys(veth.network for veth in veths):
+        if not observed.networks.get(network, BridgeState()).is_up:
             yield AddNetwork(network)
 
 
-def _connection(plug: Plug, found: Found) -> Iterator[Operation]:
+def _connection(veth: Veth, observed: ObservedState) -> Iterator[Operation]:
     """Yield the operations that complete one veth, assuming that its network exists."""
-    bridge = found.networks.get(plug.network, Bridge())
-    interface = found.interfaces.get((plug.endpoint, plug.interface))
-    if interface is None or plug.endpoint not in bridge.ports:
-        yield Connect(plug)
-        interface = Interface()
-    elif not bridge.ports[plug.endpoint]:
-        yield Join(plug.network, plug.endpoint)
-    addresses = tuple(one for one in plug.addresses if one not in interface.addresses)
-    subnets = tuple(subnet for one in plug.addresses if (subnet := subnet_of(one)) not in interface.subnets)
+    bridge = observed.networks.get(veth.network, BridgeState())
+    interface = observed.interfaces.get((veth.endpoint, veth.interface))
+    if interface is None or veth.endpoint not in bridge.ports:
+        yield AddVeth(veth)
+        interface = InterfaceState()
+    elif not bridge.ports[veth.endpoint]:
+        yield JoinBridge(veth.network, veth.endpoint)
+    addresses = tuple(one for one in veth.addresses if one not in interface.addresses)
+    subnets = tuple(subnet for one in veth.addresses if (subnet := subnet_of(one)) not in interface.subnets)
     if addresses or subnets or not interface.is_up:
-        yield Configure(plug, addresses, subnets)
+        yield ConfigureInterface(veth, addresses, subnets)
 
 
-def _tunnels(tunnels: Tunnels, found: Found) -> Iterator[Operation]:
+def _tunnels(tunnels: Tunnels, observed: ObservedState) -> Iterator[Operation]:
     for network, tunnel in tunnels.items():
-        if not found.networks.get(network, Bridge()).ports.get(TUNNEL):
+        if not observed.networks.get(network, BridgeState()).ports.get(TUNNEL):
             yield AddTunnel(network, tunnel)
 
 
-def _leftovers(plugs: Sequence[Plug], found: Found, tunnels: Tunnels) -> Iterator[Operation]:
-    used = {plug.network for plug in plugs}
-    wanted = {(plug.network, plug.endpoint) for plug in plugs} | {(network, TUNNEL) for network in tunnels}
-    for network, bridge in found.networks.items():
+def _removals(veths: Sequence[Veth], observed: ObservedState, tunnels: Tunnels) -> Iterator[Operation]:
+    used = {veth.network for veth in veths}
+    wanted = {(veth.network, veth.endpoint) for veth in veths} | {(network, TUNNEL) for network in tunnels}
+    for network, bridge in observed.networks.items():
         if network not in used:
             yield RemoveNetwork(network)
             continue
@@ -187,10 +187,10 @@ def _leftovers(plugs: Sequence[Plug], found: Found, tunnels: Tunnels) -> Iterato
 
 def network_of(operation: Operation) -> NetworkId:
     """Return the ID of the network that an operation affects."""
-    return operation.plug.network if isinstance(operation, Connect | Configure) else operation.network
+    return operation.veth.network if isinstance(operation, AddVeth | ConfigureInterface) else operation.network
 
 
-def in_words(operation: Operation, names: Mapping[str, str] = MappingProxyType({})) -> str:
+def describe_drift(operation: Operation, names: Mapping[str, str] = MappingProxyType({})) -> str:
     """Describe the drift that an operation would repair. `names` maps endpoint names to the names shown to users."""
     match operation:
         case AddNetwork(network=network):
@@ -203,13 +203,13 @@ def in_words(operation: Operation, names: Mapping[str, str] = MappingProxyType({
             return f"the VXLAN device of network {network} is missing or down"
         case RemovePort(network=network, port=port):
             return f"interface {port} on network {network} belongs to no task"
-        case Join(network=network, port=port):
+        case JoinBridge(network=network, port=port):
             return f"{names.get(port, port)} is not connected to network {network}"
-        case Connect(plug=plug):
-            return f"{names.get(plug.endpoint, plug.endpoint)} has no interface {plug.interface} on network {plug.network}"
-        case Configure(plug=plug, addresses=addresses, subnets=subnets):
-            lacks = ", ".join(addresses) or ", ".join(f"the route to {subnet}" for subnet in subnets)
-            return f"{plug.interface} of {names.get(plug.endpoint, plug.endpoint)} is {f'missing {lacks}' if lacks else 'down'}"
+        case AddVeth(veth=veth):
+            return f"{names.get(veth.endpoint, veth.endpoint)} has no interface {veth.interface} on network {veth.network}"
+        case ConfigureInterface(veth=veth, addresses=addresses, subnets=subnets):
+            missing = ", ".join(addresses) or ", ".join(f"the route to {subnet}" for subnet in subnets)
+            return f"{veth.interface} of {names.get(veth.endpoint, veth.endpoint)} is {f'missing {missing}' if missing else 'down'}"
         case unknown:
             assert_never(unknown)
 

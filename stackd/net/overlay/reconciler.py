@@ -18,44 +18,44 @@ from pathlib import Path
 
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import NetworkId, TaskId
-from stackd.net.desired_state import Known, NetworkSight, NodeNetworks, Peer, known_after
+from stackd.net.desired_state import DesiredNetworks, NetworkObservation, NodeNetworks, WireGuardPeer, merge_update
 from stackd.net.kernel.nftables import NftFailed
-from stackd.net.overlay import isolation as gates
-from stackd.net.overlay.apply import Kernel, remove_orphans
-from stackd.net.overlay.endpoint import GATEWAY_INTERFACE, Endpoint
-from stackd.net.overlay.isolation import Gate
-from stackd.net.overlay.load_balancer import Balance, Presence, as_found, balance_of
-from stackd.net.overlay.peers import Spans
+from stackd.net.overlay import isolation
+from stackd.net.overlay.apply import OverlayKernel, remove_orphans
+from stackd.net.overlay.endpoint import GATEWAY_INTERFACE, OverlayEndpoint
+from stackd.net.overlay.isolation import IsolationFilter
+from stackd.net.overlay.load_balancer import LocalTaskStatus, VipBackends, vip_backends, with_local_status
+from stackd.net.overlay.peers import VxlanPeers
 from stackd.net.overlay.plan import (
     AddTunnel,
-    Bridge,
-    Found,
+    BridgeState,
+    ObservedState,
     Operation,
-    Plug,
     RemoveNetwork,
     RemovePort,
+    Veth,
     additions,
-    in_words,
+    describe_drift,
     network_of,
     plan,
 )
-from stackd.net.overlay.state_file import KnownFile
+from stackd.net.overlay.state_file import NetworkStateFile
 from stackd.net.overlay.wireguard import WireGuard
 from stackd.util.reconciler import ReconcilerThread
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS = 2.0
+CHECK_INTERVAL_SECONDS = 2.0
 """Interval between drift checks of the overlay networks."""
 
-LOOK_SHARE = 50
+CHECK_PAUSE_RATIO = 50
 """Minimum ratio of the pause after a drift check to the check's CPU time, which limits checks to 2 % of a core. Time spent
 waiting, mostly for a core on a busy host, doesn't count.
 """
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class OverlayMember:
     """A local task, as the overlay reconciler sees it.
 
     - `name`: the name of its bridge ports.
@@ -69,78 +69,78 @@ class Member:
 
     id: TaskId
     name: str
-    plugs: tuple[Plug, ...]
+    veths: tuple[Veth, ...]
     address: str
     is_alive: Callable[[], bool]
     serves: bool = False
-    gate: Gate | None = None
+    isolation: IsolationFilter | None = None
     hostname: str = ""
-    asks: bool = True
+    uses_vips: bool = True
 
 
-class Wiring:
+class OverlayReconciler:
     """Keeps the overlay networks of the data directory `owner` in their desired state. Thread-safe."""
 
     def __init__(
         self,
         owner: Path,
-        changed: Callable[[Known], None] = lambda _known: None,
-        mend_others: Callable[[], Iterable[str]] = tuple,
+        on_change: Callable[[DesiredNetworks], None] = lambda _known: None,
+        repair_others: Callable[[], Iterable[str]] = tuple,
     ) -> None:
         """Create the reconciler.
 
         `on_change` receives the networks, as tasks see them, after each change. `repair_others` is called with each drift
         check, and returns descriptions of its own repairs.
         """
-        self.mended = 0
+        self.repairs = 0
         """Number of repairs of external changes so far."""
-        self._kernel = Kernel(owner)
-        self._spans = Spans(self._kernel)
+        self._kernel = OverlayKernel(owner)
+        self._vxlan = VxlanPeers(self._kernel)
         self._encryption = WireGuard(owner)
-        self._peers: tuple[Peer, ...] | None = None
+        self._peers: tuple[WireGuardPeer, ...] | None = None
         self._key_round = 0
-        self._file = KnownFile(owner)
-        self._changed = changed
-        self._mend_others = mend_others
+        self._file = NetworkStateFile(owner)
+        self._on_change = on_change
+        self._repair_others = repair_others
         self._lock = threading.RLock()
-        self._turns: deque[tuple[TaskId, bool]] = deque()
-        self._members: dict[TaskId, Member] = {}
-        self._endpoints: dict[str, Endpoint] = {}
-        self._known: Known = {}
-        self._found: Known = {}
+        self._serving_changes: deque[tuple[TaskId, bool]] = deque()
+        self._members: dict[TaskId, OverlayMember] = {}
+        self._endpoints: dict[str, OverlayEndpoint] = {}
+        self._desired: DesiredNetworks = {}
+        self._effective: DesiredNetworks = {}
         self._next_check_at = 0.0
         self._thread = ReconcilerThread[NodeNetworks]("networks", self._reconcile, self._idle)
 
     @property
-    def key_words(self) -> tuple[str, ...]:
+    def key_features(self) -> tuple[str, ...]:
         """Return the feature flags that announce this host's WireGuard keys to managers, or none if it can't encrypt."""
-        return self._encryption.words
+        return self._encryption.features
 
     @property
     def has_tunnels(self) -> bool:
         """Return True if the host supports VXLAN, so that networks can span nodes."""
         return self._kernel.has_tunnels
 
-    def open(self, members: Iterable[tuple[Member, str]]) -> None:
+    def open(self, members: Iterable[tuple[OverlayMember, str]]) -> None:
         """Adopt the running tasks (each with its namespace path), load the saved desired state, remove leftovers and start the
         thread.
 
         Raises OSError or NftFailed if this host doesn't support overlay networks.
         """
         with self._lock:
-            self._kernel.try_out()
-            if self._kernel.has_tunnels and (why := self._encryption.open()):
-                log.info("encrypted networks cannot reach other nodes from this node: reason=%s", why)
-            self._known = self._file.read()
-            self._spans.heed(self._known)
+            self._kernel.check_support()
+            if self._kernel.has_tunnels and (reason := self._encryption.open()):
+                log.info("encrypted networks cannot reach other nodes from this node: reason=%s", reason)
+            self._desired = self._file.read()
+            self._vxlan.set_desired(self._desired)
             for member, namespace in members:
                 self._members[member.id] = member
-                if member.plugs or member.gate:
-                    self._take_up(member, namespace)
+                if member.veths or member.isolation:
+                    self._open_endpoint(member, namespace)
             remove_orphans()
-            self._look(counts=False)
-            self._resize()
-        self._next_check_at = time.monotonic() + LOOK_SECONDS
+            self._check_drift(count_repairs=False)
+            self._update_mtu()
+        self._next_check_at = time.monotonic() + CHECK_INTERVAL_SECONDS
         self._thread.start()
 
     def close(self) -> None:
@@ -152,78 +152,78 @@ class Wiring:
             self._endpoints.clear()
             self._kernel.close()
 
-    def heed(self, message: NodeNetworks) -> None:
+    def submit(self, message: NodeNetworks) -> None:
         """Queue a network update from a manager, without blocking."""
         self._thread.submit(message)
 
-    def has_company(self, task_id: TaskId) -> bool:
+    def has_serving_sibling(self, task_id: TaskId) -> bool:
         """Return True if another task of the same service accepts connections, on any node."""
         with self._lock:
-            self._take_news()
-            services = (service for network in self._known.values() for service in network.services)
+            self._merge_updates()
+            services = (service for network in self._desired.values() for service in network.services)
             own = next((one for one in services if any(member.task_id == task_id for member in one.members)), None)
             others = [member for member in own.members if member.task_id != task_id] if own is not None else []
             serving = {id for id, member in self._members.items() if member.serves}
             return any(one.balanced if one.host else one.task_id in serving for one in others)
 
-    def settled(self) -> Future[None]:
+    def barrier(self) -> Future[None]:
         """Return a future that completes when all updates so far have been applied to the kernel, or have failed."""
         return self._thread.barrier()
 
-    def attach(self, member: Member, namespace: str) -> None:
+    def attach(self, member: OverlayMember, namespace: str) -> None:
         """Give a task its overlay interfaces and the rules for its virtual IPs. Raises TaskFault.
 
         A task that is already attached may change networks; the interfaces that it keeps aren't touched.
         """
         with self._lock:
-            former = self._members.get(member.id)
+            previous = self._members.get(member.id)
             self._members[member.id] = member
-            self._take_news()
-            if not (member.plugs or member.gate):
+            self._merge_updates()
+            if not (member.veths or member.isolation):
                 return
             try:
-                self._take_up(member, namespace)
-                if former is None:
+                self._open_endpoint(member, namespace)
+                if previous is None:
                     self._connect(member)
                 else:
-                    self._replug()
-                self._spans.tell(self._used())
-                self._balance([member])
-                if member.gate and member.gate.bare:
-                    self._balance()  # the other tasks' isolation filters must allow this one
+                    self._apply_differences()
+                self._vxlan.sync(self._used())
+                self._update_load_balancers([member])
+                if member.isolation and member.isolation.unaddressed:
+                    self._update_load_balancers()  # the other tasks' isolation filters must allow this one
             except (OSError, NftFailed) as error:
                 self.detach(member.id)
-                said = error.message if isinstance(error, NftFailed) else error.strerror
-                raise TaskFault("net.attach", f"cannot attach the task to its networks: {said}", retry=Retry.LATER) from error
+                reason = error.message if isinstance(error, NftFailed) else error.strerror
+                raise TaskFault("net.attach", f"cannot attach the task to its networks: {reason}", retry=Retry.LATER) from error
 
-    def plug(self, member: Member, namespace: str) -> None:
+    def set_networks(self, member: OverlayMember, namespace: str) -> None:
         """Attach a member to exactly the networks of its veths, leaving unchanged ones untouched. Raises OSError."""
         with self._lock:
-            self._take_news()
-            if not member.plugs:
+            self._merge_updates()
+            if not member.veths:
                 self.detach(member.id)
                 return
             self._members[member.id] = member
             if member.name not in self._endpoints:
-                self._endpoints[member.name] = Endpoint(namespace)
-            self._replug()
-            self._spans.tell(self._used())
+                self._endpoints[member.name] = OverlayEndpoint(namespace)
+            self._apply_differences()
+            self._vxlan.sync(self._used())
 
-    def serve(self, task_id: TaskId, *, serves: bool) -> None:
+    def set_serving(self, task_id: TaskId, *, serves: bool) -> None:
         """Add a task to, or remove it from, load balancing. The change is in effect when this returns.
 
         Every change updates every task's rules, so the caller that gets the lock applies the changes of all waiting callers at
         once.
         """
-        self._turns.append((task_id, serves))
+        self._serving_changes.append((task_id, serves))
         with self._lock:
             has_changed = False
-            while self._turns:
-                has_changed |= self._take_turn(*self._turns.popleft())
+            while self._serving_changes:
+                has_changed |= self._record_serving(*self._serving_changes.popleft())
             if has_changed:
-                self._balance()
+                self._update_load_balancers()
 
-    def _take_turn(self, task_id: TaskId, serves: bool) -> bool:
+    def _record_serving(self, task_id: TaskId, serves: bool) -> bool:
         """Record whether a task is serving. Return True if the load balancer rules need an update."""
         member = self._members.get(task_id)
         if member is None:
@@ -236,10 +236,10 @@ class Wiring:
             return False
         return True
 
-    def stand_ins(self, task_id: TaskId) -> set[TaskId]:
+    def serving_siblings(self, task_id: TaskId) -> set[TaskId]:
         """Return the other local tasks that receive new connections for this task's service."""
         with self._lock:
-            groups = [service.members for network in self._found.values() for service in network.services]
+            groups = [service.members for network in self._effective.values() for service in network.services]
             own = self._members.keys() - {task_id}
         return {
             one.task_id for group in groups if any(one.task_id == task_id for one in group) for one in group if one.balanced
@@ -256,19 +256,19 @@ class Wiring:
             if endpoint := self._endpoints.pop(member.name, None):
                 endpoint.close()
             used = self._used()
-            for plug in member.plugs:
-                if plug.network not in used:
-                    self._carry_out(RemoveNetwork(plug.network))
-            self._spans.tell(used)
+            for veth in member.veths:
+                if veth.network not in used:
+                    self._try_apply(RemoveNetwork(veth.network))
+            self._vxlan.sync(used)
             if self._peers:
-                self._encrypt()
+                self._sync_wireguard()
 
     def release(self, task_id: TaskId) -> None:
         """Detach a running container from all its networks, and remove our interfaces and rules from it."""
         with self._lock:
             if member := self._members.get(task_id):
-                for plug in member.plugs:
-                    self._carry_out(RemovePort(plug.network, plug.endpoint))
+                for veth in member.veths:
+                    self._try_apply(RemovePort(veth.network, veth.endpoint))
                 if endpoint := self._endpoints.get(member.name):
                     endpoint.clear()
             self.detach(task_id)
@@ -276,24 +276,24 @@ class Wiring:
     def differences(self) -> list[Operation]:
         """Return the operations that would bring the kernel to the desired state. The list is usually empty."""
         with self._lock:
-            return plan(self._plugs(), self._kernel.look(self._endpoints), self._spans.wanted(self._used()))
+            return plan(self._veths(), self._kernel.observe(self._endpoints), self._vxlan.wanted(self._used()))
 
-    def sights(self) -> tuple[NetworkSight, ...]:
+    def observations(self) -> tuple[NetworkObservation, ...]:
         """Return the observed state of each network that has local tasks."""
         with self._lock:
-            self._balance()
+            self._update_load_balancers()
             used, names = self._used(), {member.name: str(member.id) for member in self._members.values()}
-            faults = [(network_of(step), in_words(step, names)) for step in self.differences()]
-            faults += [(id, text) for id in used for text in self._spans.faults([id])]
+            faults = [(network_of(step), describe_drift(step, names)) for step in self.differences()]
+            faults += [(id, text) for id in used for text in self._vxlan.faults([id])]
             for member in self._members.values():
-                if member.plugs and self._mend(member.name):
+                if member.veths and self._repair_rules(member.name):
                     text = f"the load balancer rules of task {member.id} were changed externally"
-                    faults += [(plug.network, text) for plug in member.plugs]
-            leads = {id: balance_of(network) for id, network in self._found.items()}
+                    faults += [(veth.network, text) for veth in member.veths]
+            backends = {id: vip_backends(network) for id, network in self._effective.items()}
             return tuple(
-                NetworkSight(
+                NetworkObservation(
                     network=id,
-                    leads=tuple(sorted(leads.get(id, {}).items())),
+                    leads=tuple(sorted(backends.get(id, {}).items())),
                     faults=tuple(text for where, text in faults if where == id),
                 )
                 for id in sorted(used)
@@ -301,35 +301,35 @@ class Wiring:
 
     def _used(self) -> set[NetworkId]:
         """Return the networks that have local tasks."""
-        return {plug.network for member in self._members.values() for plug in member.plugs}
+        return {veth.network for member in self._members.values() for veth in member.veths}
 
-    def _plugs(self) -> list[Plug]:
-        return [plug for member in self._members.values() if member.name in self._endpoints for plug in member.plugs]
+    def _veths(self) -> list[Veth]:
+        return [veth for member in self._members.values() if member.name in self._endpoints for veth in member.veths]
 
-    def _take_up(self, member: Member, namespace: str) -> None:
-        if former := self._endpoints.pop(member.name, None):
-            former.close()
+    def _open_endpoint(self, member: OverlayMember, namespace: str) -> None:
+        if previous := self._endpoints.pop(member.name, None):
+            previous.close()
         try:
-            self._endpoints[member.name] = Endpoint(namespace)
+            self._endpoints[member.name] = OverlayEndpoint(namespace)
         except FileNotFoundError:
             log.info("cannot find the task's network namespace: task=%s", member.id)
 
-    def _connect(self, member: Member) -> None:
+    def _connect(self, member: OverlayMember) -> None:
         """Create a new task's interfaces. The kernel's state is read only if a network has changed since it was last used."""
-        present = {plug.network: Bridge(is_up=self._kernel.has(plug.network)) for plug in member.plugs}
+        present = {veth.network: BridgeState(is_up=self._kernel.has(veth.network)) for veth in member.veths}
         try:
-            self._add(member, Found(present, {}))
+            self._add(member, ObservedState(present, {}))
         except OSError:
-            self._add(member, self._kernel.look({}))
+            self._add(member, self._kernel.observe({}))
 
-    def _add(self, member: Member, found: Found) -> None:
-        for step in additions(member.plugs, found):
-            self._kernel.carry_out(step, self._endpoints)
+    def _add(self, member: OverlayMember, found: ObservedState) -> None:
+        for step in additions(member.veths, found):
+            self._kernel.apply(step, self._endpoints)
 
-    def _replug(self) -> None:
+    def _apply_differences(self) -> None:
         """Apply all planned operations immediately."""
         for operation in self.differences():
-            self._kernel.carry_out(operation, self._endpoints)
+            self._kernel.apply(operation, self._endpoints)
 
     # Reconciler thread
 
@@ -339,68 +339,70 @@ class Wiring:
         is_check_due = began >= self._next_check_at
         try:
             with self._lock:
-                if began >= self._encryption.greet_at:
-                    self._greet_again()
+                if began >= self._encryption.retry_at:
+                    self._retry_handshakes()
                 if is_requested:
-                    self._take_news()
-                    self._spans.tell(self._used())
-                    self._balance()
+                    self._merge_updates()
+                    self._vxlan.sync(self._used())
+                    self._update_load_balancers()
                 if is_check_due:
-                    self._look(counts=not is_requested)
+                    self._check_drift(count_repairs=not is_requested)
         finally:
             if is_check_due:
-                self._next_check_at = time.monotonic() + max(LOOK_SECONDS, LOOK_SHARE * (time.thread_time() - cpu_began))
+                self._next_check_at = time.monotonic() + max(
+                    CHECK_INTERVAL_SECONDS, CHECK_PAUSE_RATIO * (time.thread_time() - cpu_began)
+                )
 
     def _idle(self) -> float:
         """Save the desired state to disk, and return the seconds until the next drift check or WireGuard handshake retry."""
-        self._file.keep(self._known)
-        return max(0.0, min(self._next_check_at, self._encryption.greet_at) - time.monotonic())
+        self._file.save(self._desired)
+        return max(0.0, min(self._next_check_at, self._encryption.retry_at) - time.monotonic())
 
-    def _look(self, *, counts: bool = True) -> None:
+    def _check_drift(self, *, count_repairs: bool = True) -> None:
         """Compare the whole desired state with the kernel, and repair any drift."""
         for member in [one for one in self._members.values() if not one.is_alive()]:
             self.detach(member.id)
         for operation in self.differences():
             was_there = not isinstance(operation, RemoveNetwork | RemovePort)
             if isinstance(operation, AddTunnel):
-                was_there = self._spans.renew(operation.network)
-            elif not self._carry_out(operation):
+                was_there = self._vxlan.reset(operation.network)
+            elif not self._try_apply(operation):
                 continue
-            if counts and was_there:
-                self._count(in_words(operation))
-        for lacking in self._spans.mend():
-            self._count(lacking)
-        self._spans.tell(self._used())
+            if count_repairs and was_there:
+                self._count_repair(describe_drift(operation))
+        for repair in self._vxlan.repair():
+            self._count_repair(repair)
+        self._vxlan.sync(self._used())
         if self._peers:
-            self._encrypt()
-        if self._spans.measure():
-            self._resize()
-        for what in self._mend_others():
-            self._count(what)
+            self._sync_wireguard()
+        if self._vxlan.measure_mtu():
+            self._update_mtu()
+        for what in self._repair_others():
+            self._count_repair(what)
         for name, endpoint in self._endpoints.items():
-            self._mend(name)
-            endpoint.forget_flows()
-        self._balance()
+            self._repair_rules(name)
+            endpoint.delete_stale_flows()
+        self._update_load_balancers()
 
-    def _mend(self, name: str) -> bool:
+    def _repair_rules(self, name: str) -> bool:
         """Restore an endpoint's load balancer rules after an external change. Return True if they were repaired."""
         try:
-            if name not in self._endpoints or not self._endpoints[name].mend():
+            if name not in self._endpoints or not self._endpoints[name].repair():
                 return False
         except (OSError, NftFailed) as error:
             log.warning("failed to check the load balancer rules: endpoint=%s error=%s", name, error)
             return False
-        self._count(f"load balancer rules of {name}")
+        self._count_repair(f"load balancer rules of {name}")
         return True
 
-    def _count(self, what: str) -> None:
-        self.mended += 1
+    def _count_repair(self, what: str) -> None:
+        self.repairs += 1
         log.warning("repaired an external change to the network: what=%s", what)
 
-    def _carry_out(self, operation: Operation) -> bool:
+    def _try_apply(self, operation: Operation) -> bool:
         """Apply an operation and return True on success. The next drift check retries a failed one."""
         try:
-            self._kernel.carry_out(operation, self._endpoints)
+            self._kernel.apply(operation, self._endpoints)
         except OSError as error:
             log.warning("failed to apply a network operation: operation=%s error=%s", operation, error)
             return False
@@ -408,67 +410,67 @@ class Wiring:
 
     # Updates from managers
 
-    def _take_news(self) -> None:
-        before, peers = self._known, self._peers
+    def _merge_updates(self) -> None:
+        before, peers = self._desired, self._peers
         for message in self._thread.drain():
-            self._known = known_after(self._known, message)
+            self._desired = merge_update(self._desired, message)
             if message.peers is not None:
                 self._peers, self._key_round = message.peers, message.key_round
-        self._encrypt()
-        if self._known != before or self._peers != peers:
-            self._spans.heed(self._known, self._peers or ())
-            if self._spans.measure():
-                self._resize()
+        self._sync_wireguard()
+        if self._desired != before or self._peers != peers:
+            self._vxlan.set_desired(self._desired, self._peers or ())
+            if self._vxlan.measure_mtu():
+                self._update_mtu()
 
-    def _resize(self) -> None:
+    def _update_mtu(self) -> None:
         """Update the MTU of all networks in use after the path MTU between hosts has changed."""
-        plugs = self._plugs()
+        veths = self._veths()
         for network in self._used():
             try:
-                self._kernel.resize(network, self._endpoints, plugs)
+                self._kernel.update_mtu(network, self._endpoints, veths)
             except OSError as error:
                 log.warning("failed to set the MTU of a network: network=%s error=%s", network, error)
 
-    def _encrypt(self) -> None:
+    def _sync_wireguard(self) -> None:
         """Configure the WireGuard peers while a local task is on an encrypted network, and remove them otherwise."""
         if self._peers is not None and self._encryption.key:
-            is_needed = any(id in self._known and self._known[id].encrypted for id in self._used())
+            is_needed = any(id in self._desired and self._desired[id].encrypted for id in self._used())
             try:
-                self._encryption.settle(self._peers if is_needed else (), self._key_round)
+                self._encryption.sync(self._peers if is_needed else (), self._key_round)
             except OSError as error:
                 log.warning("failed to configure WireGuard, encrypted networks cannot reach other nodes: error=%s", error)
 
-    def _greet_again(self) -> None:
+    def _retry_handshakes(self) -> None:
         try:
-            self._encryption.greet_again()
+            self._encryption.retry_handshakes()
         except OSError as error:
             log.warning("failed to retry WireGuard handshakes after a key rotation: error=%s", error)
 
-    def _balance(self, members: Iterable[Member] | None = None) -> None:
+    def _update_load_balancers(self, members: Iterable[OverlayMember] | None = None) -> None:
         """Update the load balancer rules of `members`, by default of all tasks.
 
         For explicit `members`, errors raise OSError or NftFailed. Otherwise they are logged, and the next pass retries.
         """
         own = {
-            id: Presence(one.serves, frozenset(plug.network for plug in one.plugs), one.address, one.hostname)
+            id: LocalTaskStatus(one.serves, frozenset(veth.network for veth in one.veths), one.address, one.hostname)
             for id, one in self._members.items()
         }
-        found = {id: as_found(network, own) for id, network in self._known.items()}
-        if found != self._found:
-            self._found = found
-            self._changed(found)
-        let_in = gates.let_in({one.id: one.gate for one in self._members.values() if one.gate})
-        balances: dict[NetworkId, Balance] = {}
+        found = {id: with_local_status(network, own) for id, network in self._desired.items()}
+        if found != self._effective:
+            self._effective = found
+            self._on_change(found)
+        allowed = isolation.allowed_peers({one.id: one.isolation for one in self._members.values() if one.isolation})
+        backends_by_network: dict[NetworkId, VipBackends] = {}
         for member in self._members.values() if members is None else members:
             wanted: dict[str, tuple[str, ...]] = {}
-            for plug in member.plugs if member.asks else ():
-                if plug.network not in balances:
-                    balances[plug.network] = balance_of(found[plug.network]) if plug.network in found else {}
-                wanted |= balances[plug.network]
+            for veth in member.veths if member.uses_vips else ():
+                if veth.network not in backends_by_network:
+                    backends_by_network[veth.network] = vip_backends(found[veth.network]) if veth.network in found else {}
+                wanted |= backends_by_network[veth.network]
             if endpoint := self._endpoints.get(member.name):
-                gate = member.gate and gates.chain(member.gate, GATEWAY_INTERFACE, let_in[member.id])
+                chain = member.isolation and isolation.render_chain(member.isolation, GATEWAY_INTERFACE, allowed[member.id])
                 try:
-                    endpoint.balance(wanted, gate or "")
+                    endpoint.load_rules(wanted, chain or "")
                 except (OSError, NftFailed) as error:
                     if members is not None:
                         raise

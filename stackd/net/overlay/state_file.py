@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from stackd.base.records import decoder, encode
-from stackd.net.desired_state import Known, NodeNetworks, known_after
+from stackd.net.desired_state import DesiredNetworks, NodeNetworks, merge_update
 from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
@@ -18,30 +18,30 @@ _FILE = "networks"
 _decode = decoder(NodeNetworks).decode
 
 
-class KnownFile:
+class NetworkStateFile:
     """The saved network state of the data directory `owner`."""
 
     def __init__(self, owner: Path) -> None:
         self._path = owner / _FILE
-        self._kept: Known | None = None
+        self._saved: DesiredNetworks | None = None
         self._has_failed = False
 
-    def read(self) -> Known:
+    def read(self) -> DesiredNetworks:
         """Return the saved networks, or an empty mapping if the file can't be read."""
         try:
             message: NodeNetworks = _decode(self._path.read_bytes())
         except (OSError, msgspec.DecodeError):
             return {}
-        self._kept = known_after({}, message)
-        return self._kept
+        self._saved = merge_update({}, message)
+        return self._saved
 
-    def keep(self, known: Known) -> None:
+    def save(self, networks: DesiredNetworks) -> None:
         """Save the networks if they have changed. After an error such as a full disk, the next call retries."""
-        if known is self._kept:
+        if networks is self._saved:
             return
         try:
-            write_atomic(self._path, encode(NodeNetworks(generation=0, complete=True, networks=tuple(known.values()))))
-            self._kept, self._has_failed = known, False
+            write_atomic(self._path, encode(NodeNetworks(generation=0, complete=True, networks=tuple(networks.values()))))
+            self._saved, self._has_failed = networks, False
         except OSError as error:
             if not self._has_failed:  # log only once, since this is retried every few seconds
                 log.warning("failed to save the network state to disk: error=%s", error)

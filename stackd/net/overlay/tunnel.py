@@ -10,8 +10,8 @@ import socket
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
-from stackd.net.desired_state import Member, NetworkIntent
-from stackd.net.kernel.vxlan import Reach, in_short
+from stackd.net.desired_state import DesiredNetwork, NetworkMember
+from stackd.net.kernel.vxlan import VxlanEntries, canonical_address
 
 PORT = 2377
 """UDP port for VXLAN. The standard port isn't used: Docker Swarm may run on the same host with that port and the same IDs."""
@@ -19,9 +19,9 @@ PORT = 2377
 OVERHEAD = {4: 50, 6: 70}
 """Bytes that VXLAN adds to each packet, by the IP version of the hosts."""
 
-USUAL_MTU = 1500
+DEFAULT_MTU = 1500
 
-_LEAST_MTU = 1280
+_MIN_MTU = 1280
 """Minimum MTU of IPv6 (RFC 8200, section 5)."""
 
 
@@ -33,30 +33,30 @@ class Tunnel:
     version: int = 4
 
 
-def tunnel_of(network: NetworkIntent) -> Tunnel | None:
+def tunnel_of(network: DesiredNetwork) -> Tunnel | None:
     """Return a network's VXLAN parameters, or None if it has no VXLAN ID or no tasks on other nodes."""
     hosts = hosts_of(network)
     return Tunnel(network.vni, version_of(hosts)) if network.vni and hosts else None
 
 
-def reach_of(network: NetworkIntent, version: int) -> Reach:
+def vxlan_entries_of(network: DesiredNetwork, version: int) -> VxlanEntries:
     """Return the forwarding entries for remote tasks whose hosts use this IP version. One VXLAN device can't use both."""
     hosts: dict[bytes, str] = {}
     neighbours: dict[str, bytes] = {}
-    for member in _elsewhere(network):
+    for member in _remote_members(network):
         if (6 if ":" in member.host else 4) != version:
             continue
         hardware = hardware_address(socket.inet_aton(member.v4))
         hosts[hardware] = member.host
         neighbours[member.v4] = hardware
         if member.v6:
-            neighbours[in_short(member.v6)] = hardware
-    return Reach(hosts, neighbours)
+            neighbours[canonical_address(member.v6)] = hardware
+    return VxlanEntries(hosts, neighbours)
 
 
-def hosts_of(network: NetworkIntent) -> frozenset[str]:
+def hosts_of(network: DesiredNetwork) -> frozenset[str]:
     """Return the addresses of the other hosts that have tasks on a network."""
-    return frozenset(member.host for member in _elsewhere(network))
+    return frozenset(member.host for member in _remote_members(network))
 
 
 def version_of(hosts: Collection[str]) -> int:
@@ -66,7 +66,7 @@ def version_of(hosts: Collection[str]) -> int:
 
 def inner_mtu(outer: int, version: int) -> int:
     """Return the MTU for tasks when the path MTU between the hosts is `outer`."""
-    return max(_LEAST_MTU, outer - OVERHEAD[version])
+    return max(_MIN_MTU, outer - OVERHEAD[version])
 
 
 def hardware_address(seed: bytes) -> bytes:
@@ -74,5 +74,5 @@ def hardware_address(seed: bytes) -> bytes:
     return b"\x02\x42" + (seed if len(seed) == 4 else hashlib.sha256(seed).digest()[:4])
 
 
-def _elsewhere(network: NetworkIntent) -> Iterator[Member]:
+def _remote_members(network: DesiredNetwork) -> Iterator[NetworkMember]:
     return (member for service in network.services for member in service.members if member.host and member.v4)

@@ -25,7 +25,7 @@ from ipaddress import IPv6Address, IPv6Interface, ip_address
 from pathlib import Path
 
 from stackd.engine.state import nodekeys
-from stackd.net.desired_state import Peer
+from stackd.net.desired_state import WireGuardPeer
 from stackd.net.kernel.netlink import Netlink
 from stackd.util.files import write_atomic
 
@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 PORT = 2378
 """UDP port for WireGuard."""
 
-KEY_SECONDS = 7 * 24 * 3600.0
+MAX_KEY_AGE_SECONDS = 7 * 24 * 3600.0
 """Maximum age of a host's static key. Traffic is encrypted with session keys that derive from it and change every two
 minutes.
 """
@@ -49,7 +49,7 @@ _PREFIX = int(IPv6Address("fd53:7461:636b:6400::"))
 """stackd's unique local IPv6 prefix for tunnel addresses (RFC 4193)."""
 
 _TUNNEL_DEVICE = Path("/dev/net/tun")
-_APPEAR_SECONDS = 3.0
+_DEVICE_TIMEOUT_SECONDS = 3.0
 
 _UNUSED = "unused"
 """Stored instead of a rotation number while a new key hasn't been published yet."""
@@ -57,16 +57,16 @@ _UNUSED = "unused"
 _DISCARD = 9
 """UDP port of the discard protocol (RFC 863)."""
 
-_GREETINGS = 8
+_HANDSHAKE_RETRIES = 8
 """Maximum number of handshake retries after a key rotation. They cover the five seconds until WireGuard retries by itself."""
 
-_GREETING_SECONDS = (0.4, 0.8)
+_HANDSHAKE_DELAY_SECONDS = (0.4, 0.8)
 """Range of the delay between handshake retries. It exceeds a round trip, and is random so that two hosts don't collide
 again.
 """
 
 
-def inner_address(host: str) -> str:
+def tunnel_address(host: str) -> str:
     """Return a host's IPv6 address inside the WireGuard tunnel."""
     address = ip_address(host)
     number = int(address) if address.version == 4 else int.from_bytes(hashlib.sha256(address.packed).digest()[:8])
@@ -81,24 +81,24 @@ class WireGuard:
         self._file = owner / "wireguard"
         self._next_file = owner / "wireguard-next"
         self._round_file = owner / "wireguard-round"
-        self._peers: Sequence[Peer] = ()
+        self._peers: Sequence[WireGuardPeer] = ()
         self.key = ""
         """This host's public key, or "" if WireGuard is unavailable."""
         self._next = ""
         """The next public key, during a rotation."""
-        self.greet_at = math.inf
+        self.retry_at = math.inf
         """The `time.monotonic` time at which `retry_handshakes` is due."""
-        self._others: Sequence[Peer] = ()
-        self._greetings_left = 0
+        self._others: Sequence[WireGuardPeer] = ()
+        self._retries_left = 0
 
     def open(self) -> str:
         """Check that WireGuard is available, and load or generate the key. Return the reason for a failure, or ""."""
         if _program("wg") is None:
             return "the wg command is not installed (package wireguard-tools)"
         with Netlink() as netlink:
-            there = any(link.name == self.device for link in netlink.links())
-            in_kernel = there or _make(netlink, self.device)
-            if in_kernel and not there:
+            exists = any(link.name == self.device for link in netlink.links())
+            in_kernel = exists or _add_kernel_device(netlink, self.device)
+            if in_kernel and not exists:
                 netlink.delete(self.device)
         if not in_kernel and (_program("wireguard-go") is None or not _TUNNEL_DEVICE.exists()):
             return "the kernel does not support WireGuard, and wireguard-go is not installed"
@@ -106,101 +106,101 @@ class WireGuard:
             if not self._file.exists():
                 _make_key(self._file)
                 self._round_file.write_text(_UNUSED)
-            self.key = _public(self._file)
-            self._next = _public(self._next_file) if self._next_file.exists() else ""
+            self.key = _public_key(self._file)
+            self._next = _public_key(self._next_file) if self._next_file.exists() else ""
         except OSError as error:
             return f"cannot create a WireGuard key: {error}"
         return ""
 
     @property
-    def words(self) -> tuple[str, ...]:
+    def features(self) -> tuple[str, ...]:
         """Return the feature flags that report this host's keys and rotation state to managers."""
         if not self.key:
             return ()
-        coming = (f"{nodekeys.NEXT}{self._next}",) if self._next else ()
+        next_key = (f"{nodekeys.NEXT}{self._next}",) if self._next else ()
         ready = nodekeys.ready_feature(peer.next for peer in self._peers if peer.next != self._next)
         number = self._round()
         done = (f"{nodekeys.ROUND}{number}",) if number else ()
-        return (f"{nodekeys.KEY}{self.key}", *coming, *((ready,) if ready else ()), *done)
+        return (f"{nodekeys.KEY}{self.key}", *next_key, *((ready,) if ready else ()), *done)
 
-    def settle(self, peers: Sequence[Peer], key_round: int = 0) -> None:
+    def sync(self, peers: Sequence[WireGuardPeer], key_round: int = 0) -> None:
         """Configure the device for `peers`, which include this host, or delete it if there are no other peers.
 
         `key_round` is the number of key rotations requested so far. Raises OSError.
         """
-        here = next((peer for peer in peers if peer.key in (self.key, self._next)), None)
-        others = [peer for peer in peers if peer is not here]
-        if has_turned := here is not None and here.key == self._next:
-            self._turn(key_round)
-        elif here is not None:
-            self._grow_old(key_round)
+        local = next((peer for peer in peers if peer.key in (self.key, self._next)), None)
+        others = [peer for peer in peers if peer is not local]
+        if has_rotated := local is not None and local.key == self._next:
+            self._activate_next_key(key_round)
+        elif local is not None:
+            self._rotate_if_due(key_round)
         with Netlink() as netlink:
-            if here is None or not others:
+            if local is None or not others:
                 netlink.delete(self.device)  # wireguard-go exits when its device is deleted
                 self._peers = self._others = ()
                 return
             if not any(link.name == self.device for link in netlink.links()):
-                self._start(netlink, here)
+                self._start(netlink, local)
             elif self._peers == peers:
                 return
         # `setconf` resets all handshakes, so `retry_handshakes` sees only those with the new key.
-        _run("wg", "setconf" if has_turned else "syncconf", self.device, "/dev/stdin", said=self._configuration(others))
+        _run("wg", "setconf" if has_rotated else "syncconf", self.device, "/dev/stdin", stdin=self._configuration(others))
         self._peers, self._others = tuple(peers), others
-        if has_turned:
-            self._greetings_left = _GREETINGS
-            self._greet(others)
+        if has_rotated:
+            self._retries_left = _HANDSHAKE_RETRIES
+            self._trigger_handshakes(others)
 
-    def greet_again(self) -> None:
+    def retry_handshakes(self) -> None:
         """Restart the handshake with each peer that hasn't completed one since our key rotation. Raises OSError.
 
         All hosts learn of new keys at the same moment, so two often start a handshake simultaneously. Both then fail, and
         WireGuard waits five seconds before the next unless the peer is removed and added again.
         """
-        self.greet_at = math.inf
+        self.retry_at = math.inf
         if not self._others:
             return
         handshakes = dict(line.split() for line in _run("wg", "show", self.device, "latest-handshakes").splitlines())
         if silent := [peer for peer in self._others if handshakes.get(peer.key, "0") == "0"]:
             _run("wg", "set", self.device, *(word for peer in silent for word in ("peer", peer.key, "remove")))
             try:
-                _run("wg", "addconf", self.device, "/dev/stdin", said="".join(map(_section, silent)))
+                _run("wg", "addconf", self.device, "/dev/stdin", stdin="".join(map(_peer_section, silent)))
             except OSError:
                 self._peers = ()  # the next drift check adds the peers again
                 raise
-            self._greetings_left -= 1
-            self._greet(silent)
+            self._retries_left -= 1
+            self._trigger_handshakes(silent)
 
-    def _greet(self, peers: Sequence[Peer]) -> None:
+    def _trigger_handshakes(self, peers: Sequence[WireGuardPeer]) -> None:
         """Send each peer an empty packet to trigger a handshake now. Otherwise a host that only responds waits until the old
         key expires.
         """
-        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as greeting:
+        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sender:
             for peer in peers:
                 with suppress(OSError):
-                    greeting.sendto(b"", (inner_address(peer.host), _DISCARD))
-        if self._greetings_left:
-            self.greet_at = time.monotonic() + random.uniform(*_GREETING_SECONDS)
+                    sender.sendto(b"", (tunnel_address(peer.host), _DISCARD))
+        if self._retries_left:
+            self.retry_at = time.monotonic() + random.uniform(*_HANDSHAKE_DELAY_SECONDS)
 
-    def _configuration(self, others: Sequence[Peer]) -> str:
+    def _configuration(self, others: Sequence[WireGuardPeer]) -> str:
         own = f"[Interface]\nPrivateKey = {self._file.read_text().strip()}\nListenPort = {PORT}\n"
-        return own + "".join(map(_section, others))
+        return own + "".join(map(_peer_section, others))
 
-    def _turn(self, key_round: int) -> None:
+    def _activate_next_key(self, key_round: int) -> None:
         """Make the next key the current one."""
         os.replace(self._next_file, self._file)
         self.key, self._next = self._next, ""
         self._round_file.write_text(str(key_round))
         log.info("rotated the WireGuard key for encrypted networks: key=%s", self.key)
 
-    def _grow_old(self, key_round: int) -> None:
+    def _rotate_if_due(self, key_round: int) -> None:
         """Generate the next key if the current one is too old or a rotation was requested."""
         if self._next:
             return
         if self._round_file.exists() and self._round_file.read_text() == _UNUSED:
             self._round_file.write_text(str(key_round))
-        elif self._round() < key_round or time.time() - self._file.stat().st_mtime > KEY_SECONDS:
+        elif self._round() < key_round or time.time() - self._file.stat().st_mtime > MAX_KEY_AGE_SECONDS:
             _make_key(self._next_file)
-            self._next = _public(self._next_file)
+            self._next = _public_key(self._next_file)
 
     def _round(self) -> int:
         """Return the number of the rotation for which the current key was generated."""
@@ -210,19 +210,19 @@ class WireGuard:
             return 0  # the key was created by an earlier version
         return int(text) if text.isdecimal() else 0
 
-    def _start(self, netlink: Netlink, here: Peer) -> None:
-        if not _make(netlink, self.device):
+    def _start(self, netlink: Netlink, local: WireGuardPeer) -> None:
+        if not _add_kernel_device(netlink, self.device):
             environment = {**os.environ, "WG_I_PREFER_BUGGY_USERSPACE_TO_POLISHED_KMOD": "1"}
             program = _program("wireguard-go") or "wireguard-go"
             quiet = subprocess.DEVNULL
             subprocess.run([program, self.device], check=True, env=environment, stdin=quiet, stdout=quiet, stderr=quiet)
-        deadline = time.monotonic() + _APPEAR_SECONDS
+        deadline = time.monotonic() + _DEVICE_TIMEOUT_SECONDS
         while not any(link.name == self.device for link in netlink.links()):
             if time.monotonic() > deadline:
                 raise OSError(errno.ENODEV, "wireguard-go did not create its device")
             time.sleep(0.01)
         index = netlink.index(self.device)
-        netlink.add_address(index, IPv6Interface(f"{inner_address(here.host)}/64"))
+        netlink.add_address(index, IPv6Interface(f"{tunnel_address(local.host)}/64"))
         netlink.set_up(index)
 
 
@@ -230,18 +230,18 @@ def _make_key(path: Path) -> None:
     write_atomic(path, _run("wg", "genkey").encode(), mode=0o600)
 
 
-def _public(path: Path) -> str:
-    return _run("wg", "pubkey", said=path.read_text()).strip()
+def _public_key(path: Path) -> str:
+    return _run("wg", "pubkey", stdin=path.read_text()).strip()
 
 
-def _section(peer: Peer) -> str:
+def _peer_section(peer: WireGuardPeer) -> str:
     """Return the `wg` configuration for a peer. Its next key may already complete handshakes, but carries no traffic."""
     host = f"[{peer.host}]" if ":" in peer.host else peer.host
-    text = f"[Peer]\nPublicKey = {peer.key}\nEndpoint = {host}:{PORT}\nAllowedIPs = {inner_address(peer.host)}/128\n"
+    text = f"[Peer]\nPublicKey = {peer.key}\nEndpoint = {host}:{PORT}\nAllowedIPs = {tunnel_address(peer.host)}/128\n"
     return text + (f"[Peer]\nPublicKey = {peer.next}\nEndpoint = {host}:{PORT}\n" if peer.next else "")
 
 
-def _make(netlink: Netlink, name: str) -> bool:
+def _add_kernel_device(netlink: Netlink, name: str) -> bool:
     """Create a kernel WireGuard device. Return False if the kernel doesn't support or permit it."""
     try:
         netlink.add_link(name, "wireguard")
@@ -256,9 +256,9 @@ def _program(name: str) -> str | None:
     return shutil.which(name) or shutil.which(name, path="/usr/sbin:/sbin")
 
 
-def _run(name: str, *arguments: str, said: str = "") -> str:
+def _run(name: str, *arguments: str, stdin: str = "") -> str:
     """Run a program and return its output. Raises OSError with its stderr if it fails."""
-    done = subprocess.run([_program(name) or name, *arguments], input=said, capture_output=True, text=True, check=False)
+    done = subprocess.run([_program(name) or name, *arguments], input=stdin, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise OSError(errno.EIO, done.stderr.strip() or f"{name} failed")
     return done.stdout

@@ -9,13 +9,13 @@ from stackd.net.kernel import masquerade
 from stackd.net.kernel.nftables import Nft, NftFailed, open_nft
 from stackd.net.ports import rules as ports
 
-_TRIAL = "stackd-trial"
-_TRIAL_SUBNET = IPv4Network("192.0.2.0/24")
+_PROBE_TABLE = "stackd-trial"
+_PROBE_SUBNET = IPv4Network("192.0.2.0/24")
 """Documentation subnet (RFC 5737), used to probe nftables support."""
 
 
 @dataclass(frozen=True, slots=True)
-class Publishing:
+class PortBackend:
     """The mechanism for publishing ports on this host.
 
     `nft` loads the rules. If it is None, the relay is used and `reason` says why. `has_egress`: tasks can reach other machines.
@@ -23,34 +23,36 @@ class Publishing:
 
     nft: Nft | None
     reason: str = ""
-    way_out: bool = True
+    has_egress: bool = True
 
     @property
-    def cost(self) -> str:
+    def limitations(self) -> str:
         """Describe the limitations of this mechanism for tasks, or return "" if there are none."""
         if self.nft is not None:
             return ""
-        lost = "" if self.way_out else ", and cannot reach other machines because the kernel does not support NAT"
+        lost = "" if self.has_egress else ", and cannot reach other machines because the kernel does not support NAT"
         return f"tasks see this host's address instead of the client's address{lost}"
 
-    def relays(self, host_ip: str) -> bool:
+    def needs_relay(self, host_ip: str) -> bool:
         """Return True if a port published on `host_ip` needs the relay. The rules are IPv4-only, because tasks have only IPv4
         addresses.
         """
         return self.nft is None or ":" in host_ip
 
 
-def find_publishing() -> Publishing:
+def detect_port_backend() -> PortBackend:
     """Detect nftables and probe every feature that our rules need. The kernel may lack some, or deny them in a container."""
     nft = open_nft()
     if nft is None:
         return _relay("neither libnftables nor the nft command is installed")
     try:
-        nft.run(ports.table(_TRIAL, _TRIAL_SUBNET) + ports.drop_table(_TRIAL))  # one transaction, so the table is never visible
+        nft.run(
+            ports.render_table(_PROBE_TABLE, _PROBE_SUBNET) + ports.drop_table(_PROBE_TABLE)
+        )  # one transaction, so the table is never visible
     except NftFailed as error:
         return _relay(f"the kernel rejected the rules: {error.message}")
-    return Publishing(nft)
+    return PortBackend(nft)
 
 
-def _relay(reason: str) -> Publishing:
-    return Publishing(None, reason, way_out=masquerade.works())
+def _relay(reason: str) -> PortBackend:
+    return PortBackend(None, reason, has_egress=masquerade.is_supported())

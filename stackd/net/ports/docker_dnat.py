@@ -13,29 +13,29 @@ from dataclasses import dataclass
 
 from stackd.net.kernel.nftables import NftFailed, OwnedTable
 from stackd.net.ports import rules as ports
-from stackd.net.ports.rules import Place, Target
+from stackd.net.ports.rules import HostPort, PortTarget
 
 log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Forward:
+class DnatTarget:
     """One container that a host port is forwarded to. `subnet` is the container's subnet."""
 
-    place: Place
+    host_port: HostPort
     address: str
     port: int
-    inside: str
+    subnet: str
 
 
-class Forwards:
+class DockerDnat:
     """The nftables table that forwards host ports to Docker containers. Thread-safe."""
 
     def __init__(self, table: str) -> None:
         self._name = table
         self._table = OwnedTable(f"ip {table}")
 
-    def load(self, forwards: Sequence[Forward]) -> None:
+    def load(self, forwards: Sequence[DnatTarget]) -> None:
         """Replace all DNAT rules with `forwards`. A failure is only logged, because clients then use the relay."""
         try:
             if self._table.is_available:
@@ -46,7 +46,7 @@ class Forwards:
             )
 
 
-def table(name: str, forwards: Sequence[Forward]) -> str:
+def table(name: str, forwards: Sequence[DnatTarget]) -> str:
     """Return the nftables definition of the DNAT table."""
     rules = f"""\
 table ip {name} {{
@@ -59,8 +59,8 @@ table ip {name} {{
     }}
 }}
 """
-    for place in dict.fromkeys(one.place for one in forwards):
-        targets = [one for one in forwards if one.place == place]
-        inside = sorted({one.inside for one in targets})
-        rules += ports.lead(name, place, [Target(one.address, one.port) for one in targets], inside)
+    for host_port in dict.fromkeys(one.host_port for one in forwards):
+        targets = [one for one in forwards if one.host_port == host_port]
+        subnets = sorted({one.subnet for one in targets})
+        rules += ports.render_port(name, host_port, [PortTarget(one.address, one.port) for one in targets], subnets)
     return rules

@@ -21,33 +21,33 @@ from pathlib import Path
 from stackd.base.errors import Retry, TaskFault
 from stackd.net import relay
 from stackd.net.control_socket import CONTROL, control_address
-from stackd.net.ports.rules import Place, PublishedPort
-from stackd.net.ports.sharing import Sharing
+from stackd.net.ports.rules import HostPort, PublishedPort
+from stackd.net.ports.sharing import PortRegistry
 
 log = logging.getLogger(__name__)
 
 _SCRIPT = str(Path(relay.__file__).with_name("__main__.py"))
-_ANSWER_SECONDS = 10.0
-_ANSWER_BYTES = 256
+_RESPONSE_TIMEOUT_SECONDS = 10.0
+_RESPONSE_BYTES = 256
 
 
 class PortUnusable(Exception):
     """A host port couldn't be bound. `number` is the errno."""
 
-    def __init__(self, place: str, number: int) -> None:
-        self.place = place
+    def __init__(self, host_port: str, number: int) -> None:
+        self.host_port = host_port
         self.number = number
 
     def __str__(self) -> str:
-        return f"{self.place}: {os.strerror(self.number)}"
+        return f"{self.host_port}: {os.strerror(self.number)}"
 
 
-class Relays:
+class RelayManager:
     """The relay processes under one directory, which is created for the first relay."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._sharing = Sharing()
+        self._ports = PortRegistry()
         self._lock = threading.Lock()
         self._watched: dict[str, int] = {}
         self._is_closed = False
@@ -58,41 +58,41 @@ class Relays:
         On failure, the task keeps the ports that it had before. Raises PortUnusable or TaskFault.
         """
         with self._lock:
-            before = self._sharing.published(name)
-            self._sharing.hold(name, address, published)
+            before = self._ports.published(name)
+            self._ports.register(name, address, published)
             try:
                 for group in self._groups(published, name):
-                    self._tell(group)
+                    self._sync(group)
             except (PortUnusable, TaskFault):
                 if before:
-                    self._sharing.hold(name, address, before)
+                    self._ports.register(name, address, before)
                 else:
                     self._drop(name)
                 raise
 
-    def move(self, name: str, address: str) -> None:
+    def set_address(self, name: str, address: str) -> None:
         """Set a task's address if it wasn't known when its ports were reserved. The relay receives it with the next change."""
         with self._lock:
-            self._sharing.move(name, address)
+            self._ports.set_address(name, address)
 
     def publish(self, name: str) -> None:
         """Start sending new clients to a task. Raises TaskFault."""
         with self._lock:
-            self._sharing.open(name)
-            self._tell_of(name)
+            self._ports.open(name)
+            self._sync_task(name)
 
-    def has_company(self, name: str) -> bool:
+    def shares_port(self, name: str) -> bool:
         """Return True if another task holds one of this task's ports."""
         with self._lock:
-            return self._sharing.has_company(name)
+            return self._ports.shares_port(name)
 
     def withdraw(self, name: str) -> None:
         """Stop sending new clients to a task. Existing connections continue."""
         with self._lock:
-            if self._sharing.close(name):
-                self._let_know(self._groups(self._sharing.published(name), name))
+            if self._ports.close(name):
+                self._try_sync(self._groups(self._ports.published(name), name))
 
-    def vacate(self, name: str) -> None:
+    def release_ports(self, name: str) -> None:
         """Release the ports of a task that has stopped."""
         with self._lock:
             self._drop(name)
@@ -100,82 +100,83 @@ class Relays:
     def restore(self, name: str, address: str, published: Sequence[PublishedPort], *, is_open: bool) -> None:
         """Record the ports of a running task after a daemon restart. Call this before `reopen`."""
         with self._lock:
-            self._sharing.hold(name, address, published)
+            self._ports.register(name, address, published)
             if is_open:
-                self._sharing.open(name)
+                self._ports.open(name)
 
     def reopen(self) -> None:
         """Reconnect to the relays of a previous daemon and send them the current state. Relays that aren't needed exit."""
         with self._lock:
             found = {entry.name for entry in self._directory.iterdir()} if self._directory.is_dir() else set()
             for group in found | {group for group, *_ in self._members()}:
-                self._let_know([group])
+                self._try_sync([group])
 
     def close(self) -> None:
         """Stop restarting the relays, and leave them running."""
         self._is_closed = True
 
     def _drop(self, name: str) -> None:
-        groups = self._groups(self._sharing.published(name), name)
-        self._sharing.drop(name)
-        self._let_know(groups)
+        groups = self._groups(self._ports.published(name), name)
+        self._ports.drop(name)
+        self._try_sync(groups)
 
-    def _let_know(self, groups: Iterable[str]) -> None:
+    def _try_sync(self, groups: Iterable[str]) -> None:
         """Send these relays their current state, and only log failures."""
         for group in groups:
             try:
-                self._tell(group)
+                self._sync(group)
             except (PortUnusable, TaskFault) as error:
                 log.warning("failed to update a port relay, its ports are unavailable: group=%s error=%s", group, error)
 
-    def _tell_of(self, name: str) -> None:
+    def _sync_task(self, name: str) -> None:
         try:
-            for group in self._groups(self._sharing.published(name), name):
-                self._tell(group)
+            for group in self._groups(self._ports.published(name), name):
+                self._sync(group)
         except PortUnusable as error:  # the relay had died, and another process bound the port first
             raise TaskFault("net.port.publish", f"cannot publish ports: {error}", retry=Retry.LATER) from error
 
     @staticmethod
     def _groups(published: Sequence[PublishedPort], name: str) -> frozenset[str]:
         """Return the names of the relay groups that serve these ports."""
-        return frozenset(port.sharers or name for port in published)
+        return frozenset(port.group or name for port in published)
 
-    def _members(self) -> Iterator[tuple[str, Place, str]]:
+    def _members(self) -> Iterator[tuple[str, HostPort, str]]:
         """Yield the relay group, host port and target of each task's ports. The target is "" until the task has an address."""
-        for name, port, target, is_open in self._sharing.members():
+        for name, port, target, is_open in self._ports.members():
             # unlike nftables, the relay distinguishes "" from 0.0.0.0
-            place = Place(port.protocol, port.published, port.host_ip)
+            host_port = HostPort(port.protocol, port.published, port.host_ip)
             yield (
-                port.sharers or name,
-                place,
+                port.group or name,
+                host_port,
                 f"{'' if is_open else '!'}{target.address}:{target.port}" if target.address else "",
             )
 
-    def _state(self, group: str) -> str:
+    def _render_config(self, group: str) -> str:
         """Return the complete configuration of one relay, in the format of its control protocol."""
-        leads: dict[Place, list[str]] = {}
-        for one, place, target in self._members():
+        targets_by_port: dict[HostPort, list[str]] = {}
+        for one, host_port, target in self._members():
             if one == group:
-                leads.setdefault(place, []).append(target)
+                targets_by_port.setdefault(host_port, []).append(target)
         lines = (
-            f"{place.protocol} {place.number} {place.host_ip or '-'} {' '.join(targets)}\n" for place, targets in leads.items()
+            f"{host_port.protocol} {host_port.number} {host_port.host_ip or '-'} {' '.join(targets)}\n"
+            for host_port, targets in targets_by_port.items()
         )
         return "".join(lines)
 
-    def _tell(self, group: str) -> None:
+    def _sync(self, group: str) -> None:
         """Send a relay its configuration. Start it if it isn't running; it exits if it has no ports left."""
-        directory, state = self._directory / group, self._state(group)
-        answer = _ask(directory, state or "\n")
-        if answer is None and state:
-            answer = self._start(group, directory, state)
+        directory, state = self._directory / group, self._render_config(group)
+        response = _request(directory, state or "\n")
+        if response is None and state:
+            response = self._start(group, directory, state)
         if not state:
             shutil.rmtree(directory, ignore_errors=True)
             self._watched.pop(group, None)
             return
-        word, *rest = (answer or "").split()
-        if word == "unusable":
+        status, *rest = (response or "").split()
+        if status == "unusable":
             if group not in self._watched:
-                _ask(directory, "\n")  # the relay was started only for this request
+                _request(directory, "\n")  # the relay was started only for this request
                 shutil.rmtree(directory, ignore_errors=True)
             raise PortUnusable(rest[0], int(rest[1]))
         self._watch(group, int(rest[0]))
@@ -183,12 +184,12 @@ class Relays:
     def _start(self, group: str, directory: Path, state: str) -> str:
         process = _spawn(directory)
         threading.Thread(target=process.wait, name=f"relay {group}", daemon=True).start()  # reap our child process
-        answer = _ask(directory, state)
-        if answer is None:
-            complaint = (directory / "faults").read_text(errors="replace").strip().splitlines()[-1:]
-            text = f"the relay for published ports exited: {''.join(complaint) or 'no error output'}"
+        response = _request(directory, state)
+        if response is None:
+            last_line = (directory / "faults").read_text(errors="replace").strip().splitlines()[-1:]
+            text = f"the relay for published ports exited: {''.join(last_line) or 'no error output'}"
             raise TaskFault("net.port.relay", text, retry=Retry.LATER)
-        return answer
+        return response
 
     def _watch(self, group: str, pid: int) -> None:
         """Restart the relay if it exits while it is still needed."""
@@ -209,7 +210,7 @@ class Relays:
                 if self._is_closed or self._watched.get(group) != pid:
                     return
                 log.warning("the relay for published ports exited, restarting it: group=%s", group)
-                self._let_know([group])
+                self._try_sync([group])
 
         threading.Thread(target=wait, name=f"relay {group}", daemon=True).start()
 
@@ -221,27 +222,27 @@ def _spawn(directory: Path) -> subprocess.Popen[bytes]:
         (directory / CONTROL).unlink(missing_ok=True)
         control.bind(address)
         control.listen(16)
-        with open(directory / "faults", "wb") as faults:
+        with open(directory / "faults", "wb") as error_log:
             return subprocess.Popen(
                 [sys.executable, "-I", "-S", "-X", "utf8", _SCRIPT, str(directory)],
                 stdin=control.fileno(),
-                stdout=faults,
-                stderr=faults,
+                stdout=error_log,
+                stderr=error_log,
                 cwd=directory,
                 env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ},
                 start_new_session=True,
             )
 
 
-def _ask(directory: Path, text: str) -> str | None:
+def _request(directory: Path, text: str) -> str | None:
     """Send a request to the relay in `directory`. Return its response, or None if there is none."""
     try:
         with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
-            client.settimeout(_ANSWER_SECONDS)
+            client.settimeout(_RESPONSE_TIMEOUT_SECONDS)
             client.connect(address)
             client.sendall(text.encode())
             client.shutdown(socket.SHUT_WR)
-            return client.recv(_ANSWER_BYTES).decode() or None
+            return client.recv(_RESPONSE_BYTES).decode() or None
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE):
             log.warning("the relay for published ports did not respond: group=%s error=%s", directory.name, error)

@@ -16,7 +16,7 @@ from typing import NamedTuple
 ANY_ADDRESS = ("", "0.0.0.0")
 
 
-class Place(NamedTuple):
+class HostPort(NamedTuple):
     """A port of the host. An empty `host_ip` means all addresses."""
 
     protocol: str
@@ -38,15 +38,15 @@ class PublishedPort:
     target: int
     protocol: str = "tcp"
     host_ip: str = ""
-    sharers: str = ""
+    group: str = ""
 
     @property
-    def place(self) -> Place:
-        return Place(self.protocol, self.published, "" if self.host_ip in ANY_ADDRESS else self.host_ip)
+    def host_port(self) -> HostPort:
+        return HostPort(self.protocol, self.published, "" if self.host_ip in ANY_ADDRESS else self.host_ip)
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class PortTarget:
     """The address and port of an endpoint that a host port is forwarded to."""
 
     address: str
@@ -69,7 +69,7 @@ LOOKUPS = """\
 """
 
 
-def table(bridge: str, subnet: IPv4Network) -> str:
+def render_table(bridge: str, subnet: IPv4Network) -> str:
     """Return the ruleset that replaces a bridge's table with one that has no published ports."""
     return f"""\
 {drop_table(bridge)}\
@@ -97,22 +97,24 @@ table ip {bridge} {{
 """
 
 
-def lead(bridge: str, place: Place, targets: Sequence[Target], but_from: Sequence[str] = ()) -> str:
+def render_port(bridge: str, host_port: HostPort, targets: Sequence[PortTarget], excluded_subnets: Sequence[str] = ()) -> str:
     """Return the ruleset that forwards new connections on a host port to `targets`, or stops forwarding if there are none.
 
     Clients in `excluded_subnets` aren't forwarded. The last rule catches packets that are in the chain while it is replaced.
     They continue with the old rules, whose map the kernel has already emptied, and would otherwise be refused.
     """
-    chain = f"ip {bridge} {_chain(place)}"
+    chain = f"ip {bridge} {_chain(host_port)}"
     if not targets:
-        return f"delete element ip {bridge} {_map(place)} {{ {_key(place)} }}\nflush chain {chain}\ndelete chain {chain}\n"
+        return (
+            f"delete element ip {bridge} {_map(host_port)} {{ {_key(host_port)} }}\nflush chain {chain}\ndelete chain {chain}\n"
+        )
     choices = ", ".join(f"{number} : {target.address} . {target.port}" for number, target in enumerate(targets))
     return (
         f"add chain {chain}\nflush chain {chain}\n"
-        + "".join(f"add rule {chain} ip saddr {subnet} accept\n" for subnet in but_from)
-        + f"add rule {chain} meta l4proto {place.protocol} dnat ip to numgen random mod {len(targets)} map {{ {choices} }}\n"
-        f"add rule {chain} meta l4proto {place.protocol} dnat ip to {targets[0].address}:{targets[0].port}\n"
-        f"add element ip {bridge} {_map(place)} {{ {_key(place)} : goto {_chain(place)} }}\n"
+        + "".join(f"add rule {chain} ip saddr {subnet} accept\n" for subnet in excluded_subnets)
+        + f"add rule {chain} meta l4proto {host_port.protocol} dnat ip to numgen random mod {len(targets)} map {{ {choices} }}\n"
+        f"add rule {chain} meta l4proto {host_port.protocol} dnat ip to {targets[0].address}:{targets[0].port}\n"
+        f"add element ip {bridge} {_map(host_port)} {{ {_key(host_port)} : goto {_chain(host_port)} }}\n"
     )
 
 
@@ -121,15 +123,15 @@ def drop_table(bridge: str) -> str:
     return f"add table ip {bridge}\ndelete table ip {bridge}\n"
 
 
-def _map(place: Place) -> str:
-    return "published_at" if place.host_ip else "published"
+def _map(host_port: HostPort) -> str:
+    return "published_at" if host_port.host_ip else "published"
 
 
-def _key(place: Place) -> str:
-    key = f"{place.protocol} . {place.number}"
-    return f"{place.host_ip} . {key}" if place.host_ip else key
+def _key(host_port: HostPort) -> str:
+    key = f"{host_port.protocol} . {host_port.number}"
+    return f"{host_port.host_ip} . {key}" if host_port.host_ip else key
 
 
-def _chain(place: Place) -> str:
-    name = f"{place.protocol}_{place.number}"
-    return f"{name}_at_{place.host_ip}" if place.host_ip else name
+def _chain(host_port: HostPort) -> str:
+    name = f"{host_port.protocol}_{host_port.number}"
+    return f"{name}_at_{host_port.host_ip}" if host_port.host_ip else name

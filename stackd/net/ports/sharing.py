@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from stackd.net.ports.rules import Place, PublishedPort, Target
+from stackd.net.ports.rules import HostPort, PortTarget, PublishedPort
 
 
 @dataclass(slots=True)
@@ -19,13 +19,13 @@ class _Holder:
     is_open: bool = False
 
 
-class Sharing:
+class PortRegistry:
     """The published ports of each endpoint, in order of registration."""
 
     def __init__(self) -> None:
         self._holders: dict[str, _Holder] = {}
 
-    def hold(self, name: str, address: str, published: Sequence[PublishedPort]) -> tuple[PublishedPort, ...]:
+    def register(self, name: str, address: str, published: Sequence[PublishedPort]) -> tuple[PublishedPort, ...]:
         """Register an endpoint's ports. A new endpoint starts closed.
 
         Return the ports that it doesn't share with another endpoint; the caller must check that those are free.
@@ -34,20 +34,20 @@ class Sharing:
         self._holders[name] = _Holder(address, tuple(published), is_open=before is not None and before.is_open)
         return tuple(port for port in published if not self._is_shared(name, port))
 
-    def move(self, name: str, address: str) -> None:
+    def set_address(self, name: str, address: str) -> None:
         """Change the address of an endpoint."""
         if name in self._holders:
             self._holders[name].address = address
 
-    def open(self, name: str) -> tuple[Place, ...]:
+    def open(self, name: str) -> tuple[HostPort, ...]:
         """Let an endpoint accept new connections. Return the host ports whose targets changed."""
-        return self._turn(name, is_open=True)
+        return self._set_open(name, is_open=True)
 
-    def close(self, name: str) -> tuple[Place, ...]:
+    def close(self, name: str) -> tuple[HostPort, ...]:
         """Stop new connections to an endpoint. Return the host ports whose targets changed."""
-        return self._turn(name, is_open=False)
+        return self._set_open(name, is_open=False)
 
-    def drop(self, name: str) -> tuple[Place, ...]:
+    def drop(self, name: str) -> tuple[HostPort, ...]:
         """Remove an endpoint. Return the host ports whose targets changed."""
         changed = self.close(name)
         self._holders.pop(name, None)
@@ -61,41 +61,41 @@ class Sharing:
         holder = self._holders.get(name)
         return holder.published if holder is not None else ()
 
-    def targets(self, place: Place) -> tuple[Target, ...]:
+    def targets(self, host_port: HostPort) -> tuple[PortTarget, ...]:
         """Return the targets for new connections to a host port."""
         return tuple(
-            Target(holder.address, port.target)
+            PortTarget(holder.address, port.target)
             for holder in self._holders.values()
             if holder.is_open
             for port in holder.published
-            if port.place == place
+            if port.host_port == host_port
         )
 
-    def has_company(self, name: str) -> bool:
+    def shares_port(self, name: str) -> bool:
         """Return True if another endpoint holds one of this endpoint's ports."""
-        places = {port.place for port in self.published(name)}
+        host_ports = {port.host_port for port in self.published(name)}
         others = (holder for other, holder in self._holders.items() if other != name)
-        return any(port.place in places for holder in others for port in holder.published)
+        return any(port.host_port in host_ports for holder in others for port in holder.published)
 
-    def members(self) -> Iterator[tuple[str, PublishedPort, Target, bool]]:
+    def members(self) -> Iterator[tuple[str, PublishedPort, PortTarget, bool]]:
         """Yield the endpoint name, port, target and open state for every port of every endpoint."""
         for name, holder in self._holders.items():
             for port in holder.published:
-                yield name, port, Target(holder.address, port.target), holder.is_open
+                yield name, port, PortTarget(holder.address, port.target), holder.is_open
 
-    def places(self) -> Iterator[Place]:
+    def host_ports(self) -> Iterator[HostPort]:
         """Return the distinct host ports that have at least one open endpoint."""
-        open_ports = (port.place for holder in self._holders.values() if holder.is_open for port in holder.published)
+        open_ports = (port.host_port for holder in self._holders.values() if holder.is_open for port in holder.published)
         return iter(dict.fromkeys(open_ports))
 
     def _is_shared(self, name: str, port: PublishedPort) -> bool:
         others = (holder for other, holder in self._holders.items() if other != name)
-        same = (one for holder in others for one in holder.published if one.place == port.place)
-        return bool(port.sharers) and any(one.sharers == port.sharers for one in same)
+        same = (one for holder in others for one in holder.published if one.host_port == port.host_port)
+        return bool(port.group) and any(one.group == port.group for one in same)
 
-    def _turn(self, name: str, *, is_open: bool) -> tuple[Place, ...]:
+    def _set_open(self, name: str, *, is_open: bool) -> tuple[HostPort, ...]:
         holder = self._holders.get(name)
         if holder is None or holder.is_open == is_open:
             return ()
         holder.is_open = is_open
-        return tuple(port.place for port in holder.published)
+        return tuple(port.host_port for port in holder.published)

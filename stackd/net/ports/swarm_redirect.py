@@ -10,18 +10,18 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from stackd.net.kernel.nftables import OwnedTable
-from stackd.net.ports.rules import ANY_ADDRESS, Place
+from stackd.net.ports.rules import ANY_ADDRESS, HostPort
 
 
 @dataclass(frozen=True, slots=True)
-class Detour:
+class PortRedirect:
     """A redirect from a host port to the local `port` on which stackd listens."""
 
-    place: Place
+    host_port: HostPort
     port: int
 
 
-class Detours:
+class SwarmRedirects:
     """The nftables table of port redirects. Thread-safe."""
 
     def __init__(self, table: str) -> None:
@@ -29,19 +29,19 @@ class Detours:
         self._table = OwnedTable(f"inet {table}")
 
     @property
-    def is_possible(self) -> bool:
+    def is_available(self) -> bool:
         """Return True if nftables is installed on this host."""
         return self._table.is_available
 
-    def load(self, detours: Iterable[Detour]) -> None:
+    def load(self, redirects: Iterable[PortRedirect]) -> None:
         """Replace all redirects with the given ones. Raises NftFailed."""
-        wanted = tuple(dict.fromkeys(detours))
+        wanted = tuple(dict.fromkeys(redirects))
         self._table.replace(table(self._name, wanted) if wanted else "")
 
 
-def table(name: str, detours: Iterable[Detour]) -> str:
+def table(name: str, redirects: Iterable[PortRedirect]) -> str:
     """Return the nftables definition of the redirect table."""
-    rules = "".join(f"        {_rule(one)}\n" for one in detours)
+    rules = "".join(f"        {_rule(one)}\n" for one in redirects)
     return f"""\
 table inet {name} {{
     chain prerouting {{
@@ -56,9 +56,9 @@ table inet {name} {{
 """
 
 
-def _rule(detour: Detour) -> str:
-    protocol, number, host_ip = detour.place
+def _rule(redirect: PortRedirect) -> str:
+    protocol, number, host_ip = redirect.host_port
     if host_ip not in ANY_ADDRESS:
-        return f"ip daddr {host_ip} {protocol} dport {number} dnat ip to {host_ip}:{detour.port}"
+        return f"ip daddr {host_ip} {protocol} dport {number} dnat ip to {host_ip}:{redirect.port}"
     family = "meta nfproto ipv4 " if host_ip else ""
-    return f"{family}fib daddr type local {protocol} dport {number} redirect to :{detour.port}"
+    return f"{family}fib daddr type local {protocol} dport {number} redirect to :{redirect.port}"

@@ -12,26 +12,26 @@ from functools import partial
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from stackd.net.relay.loop import Loop
-    from stackd.net.relay.targets import Targets
+    from stackd.net.relay.loop import EpollLoop
+    from stackd.net.relay.targets import RoundRobinTargets
 
     Client = tuple[tuple[str, int], tuple[tuple[int, int, bytes], ...]]
     """A UDP client: its address, and the local address that it sent to."""
 
-SILENT_SECONDS = 120.0
+IDLE_TIMEOUT_SECONDS = 120.0
 
 _DATAGRAM_BYTES = 65535
-_AT_ONCE = 64
+_MAX_READS = 64
 _IP_PKTINFO = 8
 """The IP_PKTINFO option of ip(7), which Python doesn't define."""
 
 
-class Datagrams:
+class UdpForwarder:
     """Forwards datagrams between the clients of `listener` and the tasks. A client keeps its task as long as the task
     exists.
     """
 
-    def __init__(self, loop: Loop, listener: socket.socket, targets: Targets) -> None:
+    def __init__(self, loop: EpollLoop, listener: socket.socket, targets: RoundRobinTargets) -> None:
         self._loop = loop
         self._listener = listener
         self._targets = targets
@@ -46,32 +46,32 @@ class Datagrams:
         """Remove the clients that have been idle for too long."""
         while self._clients:
             client, (_, used) = next(iter(self._clients.items()))
-            if now - used < SILENT_SECONDS:
+            if now - used < IDLE_TIMEOUT_SECONDS:
                 return
-            self._forget(client)
+            self._remove_client(client)
 
-    def led_anew(self) -> None:
+    def drop_stale_clients(self) -> None:
         """Remove the clients whose task is gone, so that their next datagram goes to another task."""
         for client, (task, _) in list(self._clients.items()):
             if task.getpeername() not in self._targets:
-                self._forget(client)
+                self._remove_client(client)
 
     def close(self) -> None:
         """Remove all clients and close the listening socket."""
         for client in list(self._clients):
-            self._forget(client)
-        self._loop.forget(self._listener.fileno())
+            self._remove_client(client)
+        self._loop.unwatch(self._listener.fileno())
         self._listener.close()
 
     def _from_clients(self, events: int) -> None:
-        for _ in range(_AT_ONCE):
+        for _ in range(_MAX_READS):
             try:
                 data, ancillary, _, address = self._listener.recvmsg(_DATAGRAM_BYTES, 64)
             except OSError:
                 return  # no more datagrams, or an ICMP error for an earlier reply
-            self._carry(data, (address, tuple(_own_address(*one) for one in ancillary)))
+            self._forward(data, (address, tuple(_reply_pktinfo(*one) for one in ancillary)))
 
-    def _carry(self, data: bytes, client: Client) -> None:
+    def _forward(self, data: bytes, client: Client) -> None:
         known = self._clients.pop(client, None)
         task = known[0] if known else self._connect(client)
         if task is None:
@@ -87,7 +87,7 @@ class Datagrams:
         if target is None:
             return None
         if self._loop.files_left < 1 and self._clients:
-            self._forget(next(iter(self._clients)))
+            self._remove_client(next(iter(self._clients)))
         task = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._loop.files_left -= 1
         task.setblocking(False)
@@ -97,7 +97,7 @@ class Datagrams:
 
     def _from_task(self, task: socket.socket, client: Client, events: int) -> None:
         address, ancillary = client
-        for _ in range(_AT_ONCE):
+        for _ in range(_MAX_READS):
             try:
                 data = task.recv(_DATAGRAM_BYTES)
             except BlockingIOError:
@@ -111,14 +111,14 @@ class Datagrams:
         if self._clients.pop(client, None):
             self._clients[client] = (task, time.monotonic())
 
-    def _forget(self, client: Client) -> None:
+    def _remove_client(self, client: Client) -> None:
         task, _ = self._clients.pop(client)
-        self._loop.forget(task.fileno())
+        self._loop.unwatch(task.fileno())
         task.close()
         self._loop.files_left += 1
 
 
-def _own_address(level: int, kind: int, data: bytes) -> tuple[int, int, bytes]:
+def _reply_pktinfo(level: int, kind: int, data: bytes) -> tuple[int, int, bytes]:
     """Turn a received pktinfo into one for replies: keep the local address as their source, but allow any interface.
 
     See struct in_pktinfo in ip(7) and struct in6_pktinfo in ipv6(7).

@@ -12,14 +12,14 @@ if TYPE_CHECKING:
     Target = tuple[str, int]
     """The address and port of a task that the relay forwards to."""
 
-HELD_BYTES = 64 << 20
+MAX_BUFFERED_BYTES = 64 << 20
 """Approximate limit on the total bytes buffered for slow receivers."""
 
-_PIECE_BYTES, _SMALLEST_PIECE_BYTES = 256 << 10, 4 << 10
+_MAX_READ_BYTES, _MIN_READ_BYTES = 256 << 10, 4 << 10
 """Largest and smallest read size. The size shrinks as the number of connections grows."""
 
 
-class Loop:
+class EpollLoop:
     """An epoll loop that calls each ready socket's handler with its events.
 
     Callers decrement `files_left` when they open a socket, and increment it when they close one.
@@ -29,13 +29,13 @@ class Loop:
         self.files_left = files
         self._epoll = select.epoll()
         self._handlers: dict[int, Handler] = {}
-        self._buffer = memoryview(bytearray(_PIECE_BYTES))
+        self._buffer = memoryview(bytearray(_MAX_READ_BYTES))
 
     @property
-    def piece(self) -> memoryview:
+    def read_buffer(self) -> memoryview:
         """Return the buffer for the next read, which all connections share."""
-        fair = HELD_BYTES // (len(self._handlers) or 1)
-        return self._buffer[: max(fair, _SMALLEST_PIECE_BYTES)]
+        fair = MAX_BUFFERED_BYTES // (len(self._handlers) or 1)
+        return self._buffer[: max(fair, _MIN_READ_BYTES)]
 
     def watch(self, descriptor: int, events: int, handler: Handler) -> None:
         self._epoll.register(descriptor, events)
@@ -44,11 +44,11 @@ class Loop:
     def change(self, descriptor: int, events: int) -> None:
         self._epoll.modify(descriptor, events)
 
-    def forget(self, descriptor: int) -> None:
+    def unwatch(self, descriptor: int) -> None:
         if self._handlers.pop(descriptor, None):
             self._epoll.unregister(descriptor)
 
-    def turn(self, seconds: float) -> None:
+    def run_once(self, seconds: float) -> None:
         """Wait up to `seconds` for events, and call their handlers."""
         for descriptor, events in self._epoll.poll(seconds):
             handler = self._handlers.get(descriptor)

@@ -13,23 +13,23 @@ import signal
 import socket
 import time
 
-from stackd.net.relay.loop import Loop
-from stackd.net.relay.shared_port import Door
-from stackd.net.relay.sockets import allowed_files
+from stackd.net.relay.loop import EpollLoop
+from stackd.net.relay.shared_port import RelayPort
+from stackd.net.relay.sockets import raise_file_limit
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stackd.net.relay.loop import Target
-    from stackd.net.relay.streams import Stream
+    from stackd.net.relay.streams import TcpStream
 
     Key = tuple[str, str, str]
-    Wanted = dict[Key, tuple[list[Target], list[Target]]]
+    RelayConfig = dict[Key, tuple[list[Target], list[Target]]]
 
-LAST_WORDS_SECONDS = 2.0
+LINGER_SECONDS = 2.0
 """Time allowed for delivering the last task's remaining data to its clients before the relay exits."""
 
-_LOOK_SECONDS = 10.0
-_LISTEN_SECONDS = 1.0
+_EXPIRY_INTERVAL_SECONDS = 10.0
+_REQUEST_TIMEOUT_SECONDS = 1.0
 """Timeout for reading a control request. The daemon sends each request in one piece."""
 
 _RECEIVE_BYTES = 1 << 16
@@ -39,82 +39,82 @@ def main(control: socket.socket) -> None:
     """Run the relay until it has no ports left. `control` is the listening socket for the daemon's requests."""
     for number in (signal.SIGHUP, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
-    server = Server(control)
+    server = RelayServer(control)
     while server.is_needed:
-        server.turn()
+        server.run_once()
 
 
-class Server:
+class RelayServer:
     """The published ports and the control socket of one relay process."""
 
     def __init__(self, control: socket.socket) -> None:
-        self._loop = Loop(allowed_files())
-        self._doors: dict[Key, Door] = {}
-        self._streams: set[Stream] = set()
-        self._looked = time.monotonic()
-        self._idle_since = self._looked
+        self._loop = EpollLoop(raise_file_limit())
+        self._ports: dict[Key, RelayPort] = {}
+        self._streams: set[TcpStream] = set()
+        self._expired_at = time.monotonic()
+        self._idle_since = self._expired_at
         self._has_served = False
         self._control = control
         control.setblocking(False)
-        self._loop.watch(control.fileno(), select.EPOLLIN, self._hear)
+        self._loop.watch(control.fileno(), select.EPOLLIN, self._handle_request)
 
     @property
     def is_needed(self) -> bool:
         """Return True while the relay has ports, or is still delivering data to its last clients."""
-        if self._doors:
+        if self._ports:
             return os.stat(".").st_nlink > 0  # exit if the data directory was deleted, since no daemon will stop us
-        patient = time.monotonic() - self._idle_since < LAST_WORDS_SECONDS
-        return patient and (any(stream.task_speaks for stream in self._streams) or not self._has_served)
+        is_lingering = time.monotonic() - self._idle_since < LINGER_SECONDS
+        return is_lingering and (any(stream.has_task_output for stream in self._streams) or not self._has_served)
 
-    def turn(self) -> None:
+    def run_once(self) -> None:
         """Run one iteration of the event loop, and expire idle UDP clients."""
-        self._loop.turn(_LOOK_SECONDS if self._doors else 0.1)
+        self._loop.run_once(_EXPIRY_INTERVAL_SECONDS if self._ports else 0.1)
         now = time.monotonic()
-        if now - self._looked >= _LOOK_SECONDS:
-            self._looked = now
-            for door in self._doors.values():
-                door.expire(now)
+        if now - self._expired_at >= _EXPIRY_INTERVAL_SECONDS:
+            self._expired_at = now
+            for shared_port in self._ports.values():
+                shared_port.expire(now)
 
-    def _hear(self, events: int) -> None:
+    def _handle_request(self, events: int) -> None:
         try:
             daemon, _ = self._control.accept()
         except OSError:
             return
         with daemon:
-            daemon.settimeout(_LISTEN_SECONDS)
+            daemon.settimeout(_REQUEST_TIMEOUT_SECONDS)
             try:
-                daemon.sendall(self._lead(_wanted(_all_of(daemon))).encode())
+                daemon.sendall(self._configure(_parse_config(_read_request(daemon))).encode())
             except (OSError, ValueError):
                 pass  # the daemon disconnected mid-request, and will retry
 
-    def _lead(self, wanted: Wanted) -> str:
-        fresh: dict[Key, Door] = {}
-        for key in wanted.keys() - self._doors.keys():
+    def _configure(self, config: RelayConfig) -> str:
+        fresh: dict[Key, RelayPort] = {}
+        for key in config.keys() - self._ports.keys():
             protocol, port, host_ip = key
             try:
-                fresh[key] = Door(self._loop, self._streams, protocol, int(port), "" if host_ip == "-" else host_ip)
+                fresh[key] = RelayPort(self._loop, self._streams, protocol, int(port), "" if host_ip == "-" else host_ip)
             except OSError as error:
-                for door in fresh.values():
-                    door.close()
+                for shared_port in fresh.values():
+                    shared_port.close()
                 return f"unusable {port}/{protocol} {error.errno}"
-        self._doors |= fresh
-        for key in self._doors.keys() - wanted.keys():
-            self._doors.pop(key).close()
-        for key, (open, closing) in wanted.items():
-            self._doors[key].lead(open, closing)
+        self._ports |= fresh
+        for key in self._ports.keys() - config.keys():
+            self._ports.pop(key).close()
+        for key, (open, closing) in config.items():
+            self._ports[key].set_targets(open, closing)
         self._has_served, self._idle_since = True, time.monotonic()
         return f"ok {os.getpid()}"
 
 
-def _all_of(daemon: socket.socket) -> str:
-    said = b""
+def _read_request(daemon: socket.socket) -> str:
+    request = b""
     while data := daemon.recv(_RECEIVE_BYTES):
-        said += data
-    return said.decode()
+        request += data
+    return request.decode()
 
 
-def _wanted(text: str) -> Wanted:
-    wanted: Wanted = {}
+def _parse_config(text: str) -> RelayConfig:
+    config: RelayConfig = {}
     if not text.endswith("\n"):
         raise ValueError("incomplete relay control request")
     for line in text.splitlines():
@@ -123,8 +123,8 @@ def _wanted(text: str) -> Wanted:
         protocol, port, host_ip, *targets = line.split()
         open = [_target(one) for one in targets if not one.startswith("!")]
         closing = [_target(one[1:]) for one in targets if one.startswith("!")]
-        wanted[protocol, port, host_ip] = open, closing
-    return wanted
+        config[protocol, port, host_ip] = open, closing
+    return config
 
 
 def _target(text: str) -> Target:

@@ -13,7 +13,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from stackd.net.relay.loop import Loop
+    from stackd.net.relay.loop import EpollLoop
 
 FILES = 20_000
 """Maximum number of sockets in a relay. A TCP connection uses two, and a UDP client one."""
@@ -30,14 +30,14 @@ the relay.
 """
 
 
-def addresses(host_ip: str) -> tuple[tuple[int, str], ...]:
+def bind_addresses(host_ip: str) -> tuple[tuple[int, str], ...]:
     """Return the (family, address) pairs to bind for `host_ip`. "" means all IPv4 and IPv6 addresses."""
     if not host_ip:
         return ((socket.AF_INET, "0.0.0.0"), (socket.AF_INET6, "::"))
     return ((socket.AF_INET6 if ":" in host_ip else socket.AF_INET, host_ip),)
 
 
-def bound(family: int, protocol: str, address: str, port: int, *, optional: bool) -> socket.socket | None:
+def bind_port(family: int, protocol: str, address: str, port: int, *, optional: bool) -> socket.socket | None:
     """Bind a socket exclusively to a port. Return None if it is `optional` and the host has no IPv6. Raises OSError."""
     try:
         listener = socket.socket(family, socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM)
@@ -50,14 +50,14 @@ def bound(family: int, protocol: str, address: str, port: int, *, optional: bool
         if family == socket.AF_INET6:
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         if protocol == "tcp":
-            _tolerate(listener, True)
+            _set_reuse_address(listener, True)
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # accepted connections inherit this
             for option, value in _KEEPALIVE:
                 listener.setsockopt(socket.IPPROTO_TCP, option, value)
         listener.bind((address, port))
         if protocol == "tcp":
             listener.listen(0)  # a socket that has listened keeps its port after shutdown
-            closed(listener)
+            stop_listening(listener)
     except OSError as error:
         listener.close()
         if optional and family == socket.AF_INET6 and error.errno == errno.EADDRNOTAVAIL:
@@ -66,24 +66,24 @@ def bound(family: int, protocol: str, address: str, port: int, *, optional: bool
     return listener
 
 
-def opened(listener: socket.socket) -> None:
+def start_listening(listener: socket.socket) -> None:
     """Start listening for TCP clients."""
-    _tolerate(listener, True)
+    _set_reuse_address(listener, True)
     listener.listen(_BACKLOG)
 
 
-def closed(listener: socket.socket) -> None:
+def stop_listening(listener: socket.socket) -> None:
     """Refuse TCP clients but keep the port, even against sockets with SO_REUSEADDR."""
-    _tolerate(listener, False)
+    _set_reuse_address(listener, False)
     listener.shutdown(socket.SHUT_RDWR)
 
 
-def _tolerate(listener: socket.socket, others: bool) -> None:
+def _set_reuse_address(listener: socket.socket, enabled: bool) -> None:
     """Set SO_REUSEADDR, which shares the port with non-listening sockets such as those in TIME_WAIT."""
-    listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(others))
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(enabled))
 
 
-def accepted(listener: socket.socket, loop: Loop) -> Iterator[socket.socket]:
+def accept_clients(listener: socket.socket, loop: EpollLoop) -> Iterator[socket.socket]:
     """Yield queued clients, counting two descriptors for each. Clients beyond the descriptor limit are reset."""
     for _ in range(_ACCEPT_AT_ONCE):
         try:
@@ -103,7 +103,7 @@ def accepted(listener: socket.socket, loop: Loop) -> Iterator[socket.socket]:
         yield client
 
 
-def allowed_files() -> int:
+def raise_file_limit() -> int:
     """Raise the open file limit as far as needed and allowed. Return the number of sockets that the relay may open."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = FILES + _SPARE_FILES

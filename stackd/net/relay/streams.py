@@ -15,7 +15,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from stackd.net.relay.loop import Loop, Target
+    from stackd.net.relay.loop import EpollLoop, Target
 
 _IN, _OUT, _BROKEN = select.EPOLLIN, select.EPOLLOUT, select.EPOLLERR | select.EPOLLHUP
 _UNWATCHED = -1
@@ -25,15 +25,15 @@ RESET = b"\1\0\0\0\0\0\0\0"
 """SO_LINGER value that makes close() reset the connection."""
 
 
-class Stream:
+class TcpStream:
     """A relayed TCP connection. `on_close` is called once when it ends."""
 
-    def __init__(self, loop: Loop, client: socket.socket, ended: Callable[[Stream], None]) -> None:
+    def __init__(self, loop: EpollLoop, client: socket.socket, on_close: Callable[[TcpStream], None]) -> None:
         self._loop = loop
-        self._ended = ended
+        self._on_close = on_close
         self._sides = (client, socket.socket(socket.AF_INET, socket.SOCK_STREAM))
-        self._held = [b"", b""]  # data waiting to be sent to each side
-        self._speaks = [True, True]
+        self._pending = [b"", b""]  # data waiting to be sent to each side
+        self._is_sending = [True, True]
         self._watched = [_UNWATCHED, _UNWATCHED]
 
     def connect(self, target: Target, others: Sequence[Target] = ()) -> None:
@@ -54,41 +54,41 @@ class Stream:
             self._try_another()
             return
         self._watched[_TASK] = _OUT
-        self._loop.watch(task.fileno(), _OUT, self._react_to_answer)
+        self._loop.watch(task.fileno(), _OUT, self._on_connect)
 
-    def _react_to_answer(self, events: int) -> None:
+    def _on_connect(self, events: int) -> None:
         """Handle the result of the connection attempt to the task."""
         task = self._sides[_TASK]
         if task.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             self._try_another()
             return
-        self._loop.forget(task.fileno())
+        self._loop.unwatch(task.fileno())
         self._watched[_TASK] = _UNWATCHED
-        self._react(_TASK, events)
+        self._on_event(_TASK, events)
 
     def _try_another(self) -> None:
         if not self._others:
             self._close(reset=True)
             return
         task = self._sides[_TASK]
-        self._loop.forget(task.fileno())
+        self._loop.unwatch(task.fileno())
         task.close()
         self._sides = (self._sides[_CLIENT], socket.socket(socket.AF_INET, socket.SOCK_STREAM))
         self._try(self._others.pop())
 
     @property
-    def task_speaks(self) -> bool:
+    def has_task_output(self) -> bool:
         """Return True if the client may still receive data from the task."""
-        return self._speaks[_TASK] or bool(self._held[_CLIENT])
+        return self._is_sending[_TASK] or bool(self._pending[_CLIENT])
 
-    def _react(self, side: int, events: int) -> None:
+    def _on_event(self, side: int, events: int) -> None:
         other = 1 - side
         try:
-            if self._held[side] and events & (_OUT | _BROKEN):
-                self._give(side, self._held[side])
-            if self._speaks[side]:
-                if not self._held[other] and events & (_IN | _BROKEN):
-                    self._hear(side)
+            if self._pending[side] and events & (_OUT | _BROKEN):
+                self._send(side, self._pending[side])
+            if self._is_sending[side]:
+                if not self._pending[other] and events & (_IN | _BROKEN):
+                    self._receive(side)
             elif events & _BROKEN:
                 raise ConnectionResetError
         except BlockingIOError:
@@ -96,28 +96,28 @@ class Stream:
         except OSError:
             self._close(reset=True)
             return
-        if any(self._speaks) or any(self._held):
-            self._wait()
+        if any(self._is_sending) or any(self._pending):
+            self._update_events()
         else:
             self._close()
 
-    def _hear(self, side: int) -> None:
-        piece = self._loop.piece
-        size = self._sides[side].recv_into(piece)
+    def _receive(self, side: int) -> None:
+        buffer = self._loop.read_buffer
+        size = self._sides[side].recv_into(buffer)
         if size:
-            self._give(1 - side, piece[:size])
+            self._send(1 - side, buffer[:size])
         else:
-            self._speaks[side] = False
+            self._is_sending[side] = False
             self._sides[1 - side].shutdown(socket.SHUT_WR)
 
-    def _give(self, side: int, data: bytes | memoryview) -> None:
+    def _send(self, side: int, data: bytes | memoryview) -> None:
         try:
             sent = self._sides[side].send(data)
         except BlockingIOError:
             sent = 0
-        self._held[side] = bytes(data[sent:])
+        self._pending[side] = bytes(data[sent:])
 
-    def _wait(self) -> None:
+    def _update_events(self) -> None:
         """Update the epoll registration of each side whose events of interest have changed."""
         for side, one in enumerate(self._sides):
             events = self._events(side)
@@ -126,9 +126,9 @@ class Stream:
                 continue
             self._watched[side] = events
             if events == _UNWATCHED:
-                self._loop.forget(one.fileno())
+                self._loop.unwatch(one.fileno())
             elif before == _UNWATCHED:
-                self._loop.watch(one.fileno(), events, partial(self._react, side))
+                self._loop.watch(one.fileno(), events, partial(self._on_event, side))
             else:
                 self._loop.change(one.fileno(), events)
 
@@ -139,14 +139,14 @@ class Stream:
         would report it forever.
         """
         other = 1 - side
-        events = (_IN if self._speaks[side] and not self._held[other] else 0) | (_OUT if self._held[side] else 0)
-        return events if events or (self._speaks[other] and not self._speaks[side]) else _UNWATCHED
+        events = (_IN if self._is_sending[side] and not self._pending[other] else 0) | (_OUT if self._pending[side] else 0)
+        return events if events or (self._is_sending[other] and not self._is_sending[side]) else _UNWATCHED
 
     def _close(self, *, reset: bool = False) -> None:
         """Close both sockets. After an error, reset them so that neither peer mistakes it for a clean close."""
         for one in self._sides:
-            self._loop.forget(one.fileno())
+            self._loop.unwatch(one.fileno())
             if reset:
                 one.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
             one.close()
-        self._ended(self)
+        self._on_close(self)

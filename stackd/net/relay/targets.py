@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from stackd.net.relay.loop import Target
 
 
-class Targets:
+class RoundRobinTargets:
     """Round-robin selection among the `open` tasks of a port.
 
     `closing` tasks keep their clients. They get new ones only if those were already queued when the last open task closed.
@@ -17,9 +17,9 @@ class Targets:
 
     def __init__(self, open: Sequence[Target] = (), closing: Sequence[Target] = ()) -> None:
         self._next = 0
-        self.lead(open, closing)
+        self.replace(open, closing)
 
-    def lead(self, open: Sequence[Target], closing: Sequence[Target]) -> None:
+    def replace(self, open: Sequence[Target], closing: Sequence[Target]) -> None:
         """Replace the open and closing targets."""
         self.open, self._closing = tuple(open), tuple(closing)
 
@@ -28,8 +28,8 @@ class Targets:
 
     def choose(self) -> Target | None:
         """Return the target for the next client, or None if there is none."""
-        among = self.open or self._closing
-        if not among:
+        candidates = self.open or self._closing
+        if not candidates:
             return None
-        self._next = (self._next + 1) % len(among)
-        return among[self._next]
+        self._next = (self._next + 1) % len(candidates)
+        return candidates[self._next]

@@ -10,26 +10,26 @@ import msgspec
 from stackd.base.records import Record
 
 
-class Share(Record):
+class HostWeight(Record):
     """The number of tasks on one host that accept connections for a mesh port."""
 
     host: str
     tasks: int
 
 
-class Entrance(Record):
+class MeshPort(Record):
     """A port, such as 8080/tcp, that a service publishes on every node. Empty `shares` delete the port."""
 
     protocol: str
     number: int
     service: str
-    shares: tuple[Share, ...] = ()
+    shares: tuple[HostWeight, ...] = ()
 
     def __str__(self) -> str:
         return f"{self.number}/{self.protocol}"
 
 
-class NodeEntrances(Record, tag="node-entrances"):
+class NodeMeshPorts(Record, tag="node-entrances"):
     """The routing mesh state for one node, or an update to it.
 
     `here` is the node's own advertised address, and `hosts` are the addresses of the mesh's nodes. With `complete`, all ports
@@ -39,13 +39,13 @@ class NodeEntrances(Record, tag="node-entrances"):
     here: str
     hosts: tuple[str, ...]
     complete: bool
-    entrances: tuple[Entrance, ...] = ()
+    entrances: tuple[MeshPort, ...] = ()
 
 
-NOWHERE = NodeEntrances(here="", hosts=(), complete=True)
+NO_MESH = NodeMeshPorts(here="", hosts=(), complete=True)
 
 
-def entrances_after(known: NodeEntrances, message: NodeEntrances) -> NodeEntrances:
+def merge_mesh_update(known: NodeMeshPorts, message: NodeMeshPorts) -> NodeMeshPorts:
     """Merge `message` into the node's mesh state. The result is complete and sorted by port."""
     before = {} if message.complete else {str(one): one for one in known.entrances}
     after = {name: one for name, one in (before | {str(one): one for one in message.entrances}).items() if one.shares}

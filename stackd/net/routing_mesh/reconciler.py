@@ -11,56 +11,58 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from pathlib import Path
 
-from stackd.net.kernel import forward_chain as passage
-from stackd.net.kernel.conntrack import forget_flows
-from stackd.net.kernel.nftables import Nft, NftFailed, Vigil, open_nft
-from stackd.net.overlay.path_mtu import Paths
+from stackd.net.kernel import forward_chain
+from stackd.net.kernel.conntrack import delete_flows
+from stackd.net.kernel.nftables import Nft, NftFailed, RulesetWatcher, open_nft
+from stackd.net.overlay.path_mtu import PathMtuCache
 from stackd.net.overlay.tunnel import inner_mtu
 from stackd.net.routing_mesh import rules
-from stackd.net.routing_mesh.desired_state import NOWHERE, Entrance, NodeEntrances, entrances_after
-from stackd.net.routing_mesh.routes import Routes
+from stackd.net.routing_mesh.desired_state import NO_MESH, MeshPort, NodeMeshPorts, merge_mesh_update
+from stackd.net.routing_mesh.routes import MeshRoutes
 from stackd.util.reconciler import ReconcilerThread
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS = 2.0
+CHECK_INTERVAL_SECONDS = 2.0
 """Interval between drift checks of the routing mesh."""
 
 _ALIAS = "stackd "
 _ALIAS_BYTES = 240
-_TRIAL = ("192.0.2.1", "192.0.2.2")
+_PROBE_HOSTS = ("192.0.2.1", "192.0.2.2")
 """Documentation addresses (RFC 5737), used to probe nftables support."""
 
-Holders = Callable[[Collection[tuple[str, int]]], Mapping[tuple[str, int], str]]
+FindPortOwners = Callable[[Collection[tuple[str, int]]], Mapping[tuple[str, int], str]]
 """Returns the host processes that listen on any of the given ports, excluding stackd's own listeners for tasks."""
 
 
-class Mesh:
+class RoutingMeshReconciler:
     """Keeps the routing mesh of the data directory `owner` in its desired state. Thread-safe."""
 
-    def __init__(self, owner: Path, holders: Holders, leads_past: Callable[[str], bool] = lambda _service: False) -> None:
+    def __init__(
+        self, owner: Path, port_owners: FindPortOwners, overrides_host: Callable[[str], bool] = lambda _service: False
+    ) -> None:
         """Create the reconciler. `overrides_host` returns True for services whose ports are forwarded even if a host process
         listens.
         """
-        self.mended = 0
+        self.repairs = 0
         """Number of repairs of external changes so far."""
-        self.clashes: dict[str, str] = {}
+        self.conflicts: dict[str, str] = {}
         """A description of each port conflict with a host process, by port."""
         self._alias = (_ALIAS + str(owner.resolve()))[-_ALIAS_BYTES:]
-        self._holders = holders
-        self._leads_past = leads_past
-        self._known = NOWHERE
-        self._is_expecting = False
-        self._routes = Routes()
-        self._watcher = Vigil()
+        self._find_owners = port_owners
+        self._overrides_host = overrides_host
+        self._desired = NO_MESH
+        self._is_prepared = False
+        self._routes = MeshRoutes()
+        self._watcher = RulesetWatcher()
         self._nft: Nft | None = None
         self._has_zones = True
         self._loaded = self._listing = ""
-        self._entrances: Sequence[Entrance] = ()
+        self._ports: Sequence[MeshPort] = ()
         """The mesh ports in the loaded nftables table."""
         self._generation = -1
-        self._said = ""
-        self._thread = ReconcilerThread[NodeEntrances]("mesh", self._reconcile, lambda: LOOK_SECONDS)
+        self._last_error = ""
+        self._thread = ReconcilerThread[NodeMeshPorts]("mesh", self._reconcile, lambda: CHECK_INTERVAL_SECONDS)
 
     def open(self) -> str:
         """Start the reconciler. Return the reason why this host can't join the routing mesh, or "" on success."""
@@ -71,7 +73,7 @@ class Mesh:
         if device is not None and device.alias != self._alias and Path(device.alias.removeprefix(_ALIAS)).is_dir():
             return f"another daemon on this host owns the device {rules.DEVICE}"
         try:
-            self._nft.run(rules.zone_trial())
+            self._nft.run(rules.render_zone_probe())
         except NftFailed as error:
             self._has_zones = False
             log.info(
@@ -79,24 +81,24 @@ class Mesh:
                 error,
             )
         try:
-            trial = rules.table(_TRIAL[:1], (), _TRIAL[1], has_zones=self._has_zones) + rules.drop_table()
-            self._nft.run(trial if device is None else "list tables")
+            probe = rules.render_table(_PROBE_HOSTS[:1], (), _PROBE_HOSTS[1], has_zones=self._has_zones) + rules.drop_table()
+            self._nft.run(probe if device is None else "list tables")
             self._watcher.generation()
         except (NftFailed, OSError) as error:
             return f"the kernel rejected the routing mesh rules: {error}"
         self._thread.start()
         return ""
 
-    def heed(self, message: NodeEntrances) -> None:
+    def submit(self, message: NodeMeshPorts) -> None:
         """Queue an update of the mesh ports from a manager, without blocking."""
         self._thread.submit(message)
 
-    def expect(self) -> None:
+    def prepare(self) -> None:
         """Set up the mesh device even without ports. During a Swarm migration, other hosts may already forward clients here."""
-        self._is_expecting = True
+        self._is_prepared = True
         self._thread.wake()
 
-    def settled(self) -> Future[None]:
+    def barrier(self) -> Future[None]:
         """Return a future that completes when all updates so far have been applied to the kernel, or have failed."""
         return self._thread.barrier()
 
@@ -116,50 +118,52 @@ class Mesh:
 
     def _reconcile(self, is_requested: bool) -> None:
         for message in self._thread.drain():
-            self._known = entrances_after(self._known, message)
-        if self._known == NOWHERE:
+            self._desired = merge_mesh_update(self._desired, message)
+        if self._desired == NO_MESH:
             return
         try:
-            self._settle(counts=not is_requested)
-            self._said = ""
+            self._apply(count_repairs=not is_requested)
+            self._last_error = ""
         except (OSError, NftFailed) as error:
-            if self._said != str(error):
-                self._said = str(error)
+            if self._last_error != str(error):
+                self._last_error = str(error)
                 log.warning("failed to configure the routing mesh, published ports reach only local tasks: error=%s", error)
 
-    def _settle(self, *, counts: bool) -> None:
+    def _apply(self, *, count_repairs: bool) -> None:
         """Apply the desired mesh state to the kernel."""
-        known = self._known
-        hosts = tuple(host for host in known.hosts if host != known.here)
-        is_there = self._routes.has(rules.DEVICE)
-        if not known.here or not hosts or not (known.entrances or is_there or self._is_expecting):
+        desired = self._desired
+        hosts = tuple(host for host in desired.hosts if host != desired.here)
+        has_device = self._routes.has(rules.DEVICE)
+        if not desired.here or not hosts or not (desired.entrances or has_device or self._is_prepared):
             self._clear()
             return  # an existing device stays after the last port is gone, because stopping tasks still reply
-        if not is_there:
-            was_there = bool(self._loaded)
-            if not was_there:  # other hosts may send clients as soon as the device exists, so marks and zones must be ready
-                self._load(hosts, (), known.here, counts=False)
+        if not has_device:
+            had_device = bool(self._loaded)
+            if not had_device:  # other hosts may send clients as soon as the device exists, so marks and zones must be ready
+                self._load(hosts, (), desired.here, count_repairs=False)
             self._routes.clear()
-            self._routes.add_device(known.here, inner_mtu(Paths().largest(hosts), 4), self._alias)
-            counts = self._count("routing mesh device", counts and was_there)
-        if self._routes.settle(hosts):
-            self._count("routing mesh route to another host", counts)
-        self._load(hosts, self._without_clashes(known), known.here, counts=counts)
+            self._routes.add_device(desired.here, inner_mtu(PathMtuCache().path_mtu(hosts), 4), self._alias)
+            count_repairs = self._count_repair("routing mesh device", count_repairs and had_device)
+        if self._routes.sync(hosts):
+            self._count_repair("routing mesh route to another host", count_repairs)
+        self._load(hosts, self._without_conflicts(desired), desired.here, count_repairs=count_repairs)
 
-    def _load(self, hosts: Sequence[str], entrances: Sequence[Entrance], here: str, *, counts: bool) -> None:
+    def _load(self, hosts: Sequence[str], ports: Sequence[MeshPort], here: str, *, count_repairs: bool) -> None:
         assert self._nft is not None
-        text = rules.table(hosts, entrances, here, has_zones=self._has_zones)
+        text = rules.render_table(hosts, ports, here, has_zones=self._has_zones)
         if text == self._loaded and self._watcher.generation() == self._generation:
             return
         is_intact = bool(self._loaded) and self._list() == self._listing
         if text != self._loaded or not is_intact:
-            has_same_hosts = is_intact and self._loaded == rules.table(hosts, self._entrances, here, has_zones=self._has_zones)
-            self._nft.run(rules.change(hosts, self._entrances, entrances, here) if has_same_hosts else text)
-            passage.grant(self._nft, rules.DEVICE)
+            has_same_hosts = is_intact and self._loaded == rules.render_table(
+                hosts, self._ports, here, has_zones=self._has_zones
+            )
+            self._nft.run(rules.render_update(hosts, self._ports, ports, here) if has_same_hosts else text)
+            forward_chain.allow_forwarding(self._nft, rules.DEVICE)
             if text == self._loaded:
-                self._count("routing mesh rules", counts)
-            self._loaded, self._listing, self._entrances = text, self._list(), entrances
-            self._forget_flows(entrances, here)
+                self._count_repair("routing mesh rules", count_repairs)
+            self._loaded, self._listing, self._ports = text, self._list(), ports
+            self._delete_stale_flows(ports, here)
         self._generation = self._watcher.generation()
 
     def _list(self) -> str:
@@ -172,44 +176,44 @@ class Mesh:
     def _clear(self) -> None:
         if self._nft is not None and (self._loaded or self._routes.has(rules.DEVICE)):
             self._nft.run(rules.drop_table())
-            passage.revoke(self._nft, rules.DEVICE)
+            forward_chain.revoke_forwarding(self._nft, rules.DEVICE)
             self._routes.clear()
         self._loaded = self._listing = ""
-        self.clashes = {}
+        self.conflicts = {}
 
-    def _without_clashes(self, known: NodeEntrances) -> list[Entrance]:
+    def _without_conflicts(self, desired: NodeMeshPorts) -> list[MeshPort]:
         """Return the mesh ports that don't conflict with a host process, and record the conflicts."""
-        elsewhere = [
+        remote = [
             one
-            for one in known.entrances
-            if all(share.host != known.here for share in one.shares) and not self._leads_past(one.service)
+            for one in desired.entrances
+            if all(share.host != desired.here for share in one.shares) and not self._overrides_host(one.service)
         ]
-        holders = self._holders([(one.protocol, one.number) for one in elsewhere])
-        clashes = {
-            str(one): f"port {one} of {one.service} is already in use on this node by {holder}"
-            for one in elsewhere
-            if (holder := holders.get((one.protocol, one.number)))
+        port_owners = self._find_owners([(one.protocol, one.number) for one in remote])
+        conflicts = {
+            str(one): f"port {one} of {one.service} is already in use on this node by {owner_name}"
+            for one in remote
+            if (owner_name := port_owners.get((one.protocol, one.number)))
         }
-        for port in clashes.keys() - self.clashes.keys():
-            log.warning("%s: the routing mesh does not forward it from this node", clashes[port])
-        self.clashes = clashes
-        return [one for one in known.entrances if str(one) not in clashes]
+        for port in conflicts.keys() - self.conflicts.keys():
+            log.warning("%s: the routing mesh does not forward it from this node", conflicts[port])
+        self.conflicts = conflicts
+        return [one for one in desired.entrances if str(one) not in conflicts]
 
-    def _forget_flows(self, entrances: Sequence[Entrance], here: str) -> None:
+    def _delete_stale_flows(self, ports: Sequence[MeshPort], here: str) -> None:
         """Delete the UDP conntrack entries that point to hosts that no longer have a task for the port."""
-        led = {one.number: {share.host for share in one.shares} for one in entrances if one.protocol == "udp"}
-        if not led:
+        hosts_by_port = {one.number: {share.host for share in one.shares} for one in ports if one.protocol == "udp"}
+        if not hosts_by_port:
             return
-        others = set(self._known.hosts) - {here}
+        others = set(self._desired.hosts) - {here}
         try:
-            forget_flows(lambda flow: flow.port in led and flow.answered_by in others - led[flow.port])
+            delete_flows(lambda flow: flow.port in hosts_by_port and flow.reply_source in others - hosts_by_port[flow.port])
         except OSError as error:
             log.info(
                 "failed to delete stale conntrack entries, UDP clients may keep sending to a stopped task: error=%s", error
             )
 
-    def _count(self, what: str, counts: bool) -> bool:
-        if counts:
-            self.mended += 1
+    def _count_repair(self, what: str, count_repairs: bool) -> bool:
+        if count_repairs:
+            self.repairs += 1
             log.warning("repaired an external change to the network: what=%s", what)
         return False

@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, IPv4Interface
 from pathlib import Path
 
 from stackd.net.kernel.netlink import Link
-from stackd.net.kernel.vxlan import Forwarding, Reach
+from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink
 from stackd.net.overlay.tunnel import PORT, hardware_address
 from stackd.net.routing_mesh.rules import DEVICE, mark_of
 
@@ -19,13 +19,13 @@ _VNI = 0
 _PRIORITY = 2000
 """Priority of the policy rules: after the local table (0) and before the main table (32766)."""
 
-_SETTINGS = {"ip_forward": "1", f"conf/{DEVICE}/rp_filter": "2", f"conf/{DEVICE}/route_localnet": "1"}
+_SYSCTLS = {"ip_forward": "1", f"conf/{DEVICE}/rp_filter": "2", f"conf/{DEVICE}/route_localnet": "1"}
 """Required sysctls. Forwarded clients have arbitrary source addresses, and replies to clients on 127.0.0.1 arrive on this
 device.
 """
 
 
-class Routes(Forwarding):
+class MeshRoutes(VxlanNetlink):
     """An rtnetlink socket with the operations on the routing mesh's device and routes."""
 
     def device(self) -> Link | None:
@@ -47,16 +47,16 @@ class Routes(Forwarding):
         self.add_address(index, IPv4Interface(here))
         self.set_up(index)
 
-    def settle(self, hosts: Collection[str]) -> int:
+    def sync(self, hosts: Collection[str]) -> int:
         """Set up forwarding entries, routes and policy rules for exactly these hosts. Return the number that were missing."""
         index = self.index(DEVICE)
-        for name, value in _SETTINGS.items():
+        for name, value in _SYSCTLS.items():
             path = Path("/proc/sys/net/ipv4", name)
             if path.read_text().strip() != value:
                 path.write_text(value)
         known = {host: _hardware(host) for host in hosts}
-        wanted = Reach({hardware: host for host, hardware in known.items()}, known)
-        missing = self.change_reach(index, self.reach(index), wanted)
+        wanted = VxlanEntries({hardware: host for host, hardware in known.items()}, known)
+        missing = self.update_entries(index, self.entries(index), wanted)
         marks = {mark_of(host): host for host in hosts}
         rules, routes = self._marks(), self.route_tables()
         for mark in rules - marks.keys():

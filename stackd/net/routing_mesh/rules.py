@@ -11,13 +11,13 @@ from collections.abc import Collection, Sequence
 from ipaddress import IPv4Address
 
 from stackd.net.overlay.tunnel import hardware_address
-from stackd.net.routing_mesh.desired_state import Entrance, Share
+from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort
 
 DEVICE = "stackd-mesh"
 
 TABLE = "ip stackd_mesh"
 
-MOST_CHOICES = 128
+MAX_CHOICES = 128
 """Maximum number of entries for the random choice of a host. With more tasks, each host gets a proportional share."""
 
 _MARKS = 0x53000000
@@ -38,7 +38,7 @@ def zone_of(host: str) -> int:
     return int(IPv4Address(host)) & 0xFFFF
 
 
-def zone_trial() -> str:
+def render_zone_probe() -> str:
     """Return a ruleset that changes nothing, but fails if the kernel lacks conntrack zones."""
     trial = f"{TABLE}_trial"
     return f"""\
@@ -52,19 +52,19 @@ delete table {trial}
 """
 
 
-def table(hosts: Collection[str], entrances: Sequence[Entrance], here: str, *, has_zones: bool = True) -> str:
+def render_table(hosts: Collection[str], ports: Sequence[MeshPort], here: str, *, has_zones: bool = True) -> str:
     """Return the ruleset that replaces the whole routing mesh table."""
-    led_on = _doors(hosts, entrances, here)
-    ways = "".join(_way(host) for host in hosts)
-    doors = "".join(led_on.values())
-    elements = ", ".join(map(_element, led_on))
+    forwarded = _port_chains(hosts, ports, here)
+    host_chains = "".join(_host_chain(host) for host in hosts)
+    port_chains = "".join(forwarded.values())
+    elements = ", ".join(map(_element, forwarded))
     origins = ", ".join(f"{_hardware(host)} : {mark_of(host):#x}" for host in hosts)
     zones = ", ".join(f"{_hardware(host)} : {zone_of(host)}" for host in hosts)
     return f"""\
 {drop_table()}\
 table {TABLE} {{
-{ways}\
-{doors}\
+{host_chains}\
+{port_chains}\
     map entrances {{
         type inet_proto . inet_service : verdict
 {f"        elements = {{ {elements} }}{chr(10)}" if elements else ""}\
@@ -106,22 +106,22 @@ table {TABLE} {{
 """
 
 
-def change(hosts: Collection[str], before: Sequence[Entrance], after: Sequence[Entrance], here: str) -> str:
+def render_update(hosts: Collection[str], before: Sequence[MeshPort], after: Sequence[MeshPort], here: str) -> str:
     """Return the ruleset that changes the ports of a loaded table with the same hosts.
 
     Replacing the whole table could let a packet miss both the old and the new rules.
     """
-    old, new = _doors(hosts, before, here), _doors(hosts, after, here)
+    old, new = _port_chains(hosts, before, here), _port_chains(hosts, after, here)
     text = ""
     for port in old:
         if port not in new:
             text += f"delete element {TABLE} entrances {{ {port[0]} . {port[1]} }}\n"
             text += f"flush chain {TABLE} {_chain(port)}\ndelete chain {TABLE} {_chain(port)}\n"
-    for port, door in new.items():
+    for port, chain in new.items():
         if port not in old:
-            text += f"table {TABLE} {{\n{door}}}\nadd element {TABLE} entrances {{ {_element(port)} }}\n"
-        elif door != old[port]:
-            text += f"flush chain {TABLE} {_chain(port)}\ntable {TABLE} {{\n{door}}}\n"
+            text += f"table {TABLE} {{\n{chain}}}\nadd element {TABLE} entrances {{ {_element(port)} }}\n"
+        elif chain != old[port]:
+            text += f"flush chain {TABLE} {_chain(port)}\ntable {TABLE} {{\n{chain}}}\n"
     return text
 
 
@@ -130,41 +130,41 @@ def drop_table() -> str:
     return f"add table {TABLE}\ndelete table {TABLE}\n"
 
 
-def _way(host: str) -> str:
+def _host_chain(host: str) -> str:
     mark = f"{mark_of(host):#x}"
-    return f"    chain {_to(host)} {{\n        ct mark set {mark} meta mark set {mark} dnat to {host}\n    }}\n"
+    return f"    chain {_host_chain_name(host)} {{\n        ct mark set {mark} meta mark set {mark} dnat to {host}\n    }}\n"
 
 
-def _doors(hosts: Collection[str], entrances: Sequence[Entrance], here: str) -> dict[_Port, str]:
+def _port_chains(hosts: Collection[str], ports: Sequence[MeshPort], here: str) -> dict[_Port, str]:
     """Return the chains of the ports that have tasks on other hosts."""
-    led_on = (one for one in entrances if any(share.host != here for share in one.shares))
-    return {(one.protocol, one.number): _door(one, here, hosts) for one in led_on}
+    forwarded = (one for one in ports if any(weight.host != here for weight in one.shares))
+    return {(one.protocol, one.number): _port_chain(one, here, hosts) for one in forwarded}
 
 
-def _door(entrance: Entrance, here: str, hosts: Collection[str]) -> str:
+def _port_chain(mesh_port: MeshPort, here: str, hosts: Collection[str]) -> str:
     """Return the chain of a mesh port. Its last rule catches packets that are in the chain while it is replaced."""
     verdicts = [
-        "accept" if share.host == here else f"goto {_to(share.host)}"
-        for share in _scaled([one for one in entrance.shares if one.host == here or one.host in hosts])
-        for _ in range(share.tasks)
+        "accept" if weight.host == here else f"goto {_host_chain_name(weight.host)}"
+        for weight in _scaled([one for one in mesh_port.shares if one.host == here or one.host in hosts])
+        for _ in range(weight.tasks)
     ]
     choices = ", ".join(f"{number} : {verdict}" for number, verdict in enumerate(verdicts))
     choose = f"        numgen random mod {len(verdicts)} vmap {{ {choices} }}\n        {verdicts[0]}\n" if verdicts else ""
-    return f"    chain {_chain((entrance.protocol, entrance.number))} {{\n{choose}    }}\n"
+    return f"    chain {_chain((mesh_port.protocol, mesh_port.number))} {{\n{choose}    }}\n"
 
 
-def _scaled(shares: Sequence[Share]) -> list[Share]:
-    total = sum(share.tasks for share in shares)
-    if total <= MOST_CHOICES:
-        return list(shares)
-    return [Share(host=share.host, tasks=max(1, share.tasks * MOST_CHOICES // total)) for share in shares]
+def _scaled(weights: Sequence[HostWeight]) -> list[HostWeight]:
+    total = sum(weight.tasks for weight in weights)
+    if total <= MAX_CHOICES:
+        return list(weights)
+    return [HostWeight(host=weight.host, tasks=max(1, weight.tasks * MAX_CHOICES // total)) for weight in weights]
 
 
 def _hardware(host: str) -> str:
     return hardware_address(IPv4Address(host).packed).hex(":")
 
 
-def _to(host: str) -> str:
+def _host_chain_name(host: str) -> str:
     return f"to_{IPv4Address(host).packed.hex()}"
 
 

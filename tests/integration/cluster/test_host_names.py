@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from stackd.agent.executor.network.proxy_namespace import PLACE
-from stackd.ingress.dns_check import resolvers
-from stackd.ingress.haproxy_runtime import Runtime
+from stackd.ingress.dns_check import host_resolvers
+from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from tests.support.clients import host_name_clients as name_clients
 from tests.support.clients.browser import Browser
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
@@ -110,8 +110,8 @@ def until_served(cluster: Cluster, number: int) -> None:
     cluster.eventually(lambda: "one" in ask(cluster, number, "http://plain.test/"), f"node{number + 1} serves the name")
 
 
-def proxy_of(node: ClusterNode) -> Runtime:
-    return Runtime(owners()[str((node.data / "process").resolve())])
+def proxy_of(node: ClusterNode) -> HaproxyRuntime:
+    return HaproxyRuntime(owners()[str((node.data / "process").resolve())])
 
 
 def owners() -> dict[str, Path]:
@@ -196,7 +196,7 @@ def test_acme_order_completes_after_the_leader_is_killed_midway(cluster: Cluster
     hook.write_text(HOOK)
     hook.chmod(0o755)
     hold.touch()
-    (resolver, *_) = resolvers()
+    (resolver, *_) = host_resolvers()
     leader.host_of.run("ip", "address", "add", resolver, "dev", "lo")
     leader.host_of.run("ip", "link", "set", "lo", "up")
     with (

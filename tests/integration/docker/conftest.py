@@ -14,7 +14,7 @@ from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.agent.executor.docker.network.overlay import TaskNetworks
 from stackd.agent.executor.docker.secret_files import memory_directory
-from stackd.net.ports.relay_client import Relays
+from stackd.net.ports.relay_client import RelayManager
 from tests.support.builders.docker import IMAGE
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
 from tests.support.images.rootfs import busybox_archive
@@ -77,7 +77,7 @@ def bench(dockerd: PrivateDockerd, tmp_path: Path) -> Iterator[Bench]:
         if bench.containers():
             dockerd.docker("rm", "--force", "--volumes", *bench.containers())
         shutil.rmtree(bench.memory, ignore_errors=True)
-        Relays(tmp_path / "docker/relays").reopen()  # stops the unused relays
+        RelayManager(tmp_path / "docker/relays").reopen()  # stops the unused relays
         asyncio.run(_without_networks(tmp_path / "docker"))
 
 

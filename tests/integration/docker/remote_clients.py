@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 
 from stackd.agent.executor.docker import DockerExecutor
-from stackd.net.ports.relay_client import Relays
+from stackd.net.ports.relay_client import RelayManager
 from stackd.spec.stack import Port
 from tests.integration.process.other_machine import other_machine, run
 from tests.support.builders.docker import IMAGE, a_context, shell
@@ -75,7 +75,7 @@ async def main(state_dir: Path, url: str, inside: tuple[str, ...]) -> None:
             await scenario(executor, inside)
     finally:
         await executor.close()
-        Relays(state_dir / "relays").reopen()  # stops the unused relays
+        RelayManager(state_dir / "relays").reopen()  # stops the unused relays
 
 
 if __name__ == "__main__":

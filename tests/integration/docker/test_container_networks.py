@@ -22,7 +22,7 @@ from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.state.values import Attachment
-from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
 from stackd.spec.stack import NetworkAttachment, NetworkSpec
 from tests.chaos import network_churn
 from tests.support.builders.docker import a_context, shell
@@ -60,12 +60,12 @@ def a_server(name: str, address: str) -> TaskContext:
 
 def intent(*servers: TaskContext) -> NodeNetworks:
     members = tuple(
-        Member(task_id=one.id, node_id=NodeId("node"), slot=1, v4=one.assignment.attachments[0].v4.partition("/")[0])
+        NetworkMember(task_id=one.id, node_id=NodeId("node"), slot=1, v4=one.assignment.attachments[0].v4.partition("/")[0])
         for one in servers
     )
     web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", aliases=("web",), v4="10.9.0.100", members=members)
     return NodeNetworks(
-        generation=1, complete=True, networks=(NetworkIntent(id=NetworkId("front"), name="front", services=(web,)),)
+        generation=1, complete=True, networks=(DesiredNetwork(id=NetworkId("front"), name="front", services=(web,)),)
     )
 
 

@@ -27,7 +27,7 @@ from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.values import Acme
 from stackd.ingress import dns_check as zone
 from stackd.ingress.acme import new_key
-from stackd.ingress.reconciler import Proxy
+from stackd.ingress.reconciler import IngressReconciler
 from stackd.manager.ingress.acme_orders import Claims
 from stackd.manager.ingress.key_labels import ACCOUNT
 from stackd.manager.ingress.routes import Sites
@@ -35,7 +35,7 @@ from stackd.security.keys import RootKey
 from stackd.spec.stack import Route
 from tests.support.builders.engine import TEST_USER, ToyCluster, settings
 from tests.support.builders.network import FRONT, a_spec_on
-from tests.support.fakes.ingress_namespace import Place
+from tests.support.fakes.ingress_namespace import FakeIngressHost
 from tests.support.servers.pebble import PebbleServer, pebble_server
 
 NODE, AUTHORITY, NOWHERE = "192.0.2.1", "192.0.2.9", "192.0.2.77"
@@ -50,7 +50,7 @@ if [ "$1" = present ]; then echo "$2 $3" >> zone; else grep -vF -e "$3" zone > r
 """DNS hook that edits the test server's zone file. It fails until a file named `key` exists."""
 
 
-class Story:
+class AcmeScenario:
     """A one-node cluster with an ingress proxy. The leader fails after `dies_after` more writes to the store."""
 
     def __init__(self, folder: Path, authority: PebbleServer) -> None:
@@ -60,11 +60,11 @@ class Story:
         self.cluster = ToyCluster(1, checked=False)
         self.cluster.join(1, address=NODE)
         self.sites = Sites(self.cluster.view, self.key.open_blob)
-        self.proxy = Proxy(Place(folder))
+        self.proxy = IngressReconciler(FakeIngressHost(folder))
         self.proxy.open()
         self.address = NODE
         self.dies_after = -1
-        self.is_deaf = False
+        self.drops_challenges = False
         """If True, the ingress node never receives the ACME challenge responses."""
         self.account = Acme(
             email="ops@example.com",
@@ -72,33 +72,33 @@ class Story:
             sealed_key=self.key.seal_blob(new_key(), ACCOUNT),
             roots=authority.roots.read_bytes(),
         )
-        self.prove()
+        self.set_challenge()
         self.cluster.submit(UpdateNode(id=NodeId("node1"), labels=pairs({ENTRY_LABEL: "on"}), principal=TEST_USER))
         wanted = settings(routes=tuple(Route(host=host, port=80) for host in HOSTS))
         self.cluster.deploy(("web", a_spec_on("shop_front"), wanted), objects={"networks": (FRONT,)})
-        self.tell()
+        self.sync_proxy()
 
-    def prove(self, **how: str) -> None:
+    def set_challenge(self, **settings_changes: str) -> None:
         """Change the cluster's ACME challenge settings."""
-        self.cluster.submit(UpdateCluster(acme=msgspec.structs.replace(self.account, **how), principal=TEST_USER))
+        self.cluster.submit(UpdateCluster(acme=msgspec.structs.replace(self.account, **settings_changes), principal=TEST_USER))
 
-    def tell(self) -> None:
+    def sync_proxy(self) -> None:
         """Send the current routes and certificates to the ingress proxy, as the dispatcher would."""
         for changes in self.cluster.history:
             self.sites.notice(changes)
         for message in self.sites.told(NodeId("node1")):
-            self.proxy.heed(msgspec.structs.replace(message, answers=()) if self.is_deaf else message)
-        self.proxy.settled().result(20)
+            self.proxy.submit(msgspec.structs.replace(message, answers=()) if self.drops_challenges else message)
+        self.proxy.barrier().result(20)
 
     async def submit(self, given: Input) -> Any:
         if self.dies_after == 0:
             raise Unavailable("manager.no_leader", "the leader is lost")
         self.dies_after -= 1
         reply = self.cluster.submit(given)
-        await asyncio.to_thread(self.tell)
+        await asyncio.to_thread(self.sync_proxy)
         return reply
 
-    def look(self, host: str = HOST) -> dict[str, Any]:
+    def attempt_order(self, host: str = HOST) -> dict[str, Any]:
         """Make one attempt to obtain a certificate, as a newly elected leader, and return the outcome."""
         view, index = (lambda: self.cluster.view), (lambda: self.cluster.store.index)
         claims = Claims(view, self.submit, self.key, self, index, index, lambda _host: [self.address], in_dns)
@@ -117,12 +117,12 @@ class Story:
     def now(self) -> Instant:
         return self.time
 
-    def later(self, seconds: int) -> None:
+    def advance(self, seconds: int) -> None:
         self.time = Instant(self.time + seconds * SECOND)
 
 
 def in_dns(name: str, text: str) -> bool | None:
-    return zone.shows(name, text, [AUTHORITY])
+    return zone.has_txt_record(name, text, [AUTHORITY])
 
 
 def main(folder: str) -> None:
@@ -132,43 +132,43 @@ def main(folder: str) -> None:
     hook.chmod(0o755)
     for address in (f"{NODE}/32", f"{AUTHORITY}/32"):
         subprocess.run(["ip", "address", "add", address, "dev", "lo"], check=True)
-    found: dict[str, Any] = {}
+    results: dict[str, Any] = {}
     with pebble_server(Path(folder), AUTHORITY, NODE) as authority:
-        story = Story(Path(folder), authority)
+        scenario = AcmeScenario(Path(folder), authority)
         try:
-            story.address = NOWHERE
-            found["elsewhere"] = story.look()
-            story.later(31)
-            story.address = NODE
+            scenario.address = NOWHERE
+            results["elsewhere"] = scenario.attempt_order()
+            scenario.advance(31)
+            scenario.address = NODE
             for steps in (1, 2, 3):
-                story.dies_after = steps
-                found[f"died_after_{steps}"] = story.look()
-            found["renewed"] = story.look()
-            found["https"] = served()
-            story.is_deaf = True
-            found["refused"] = story.look(REFUSED)
-            story.is_deaf = False
-            found["too_early"] = story.look(REFUSED)
-            story.later(61)
-            found["again"] = story.look(REFUSED)
-            story.prove(challenge="tls-alpn-01")
-            story.tell()
-            found["https_while_asked_by_tls"] = served()
-            found["by_tls"] = story.look(BY_TLS)
-            story.prove(hook=str(hook))
-            found["hook_fails"] = story.look(STAR)
+                scenario.dies_after = steps
+                results[f"died_after_{steps}"] = scenario.attempt_order()
+            results["renewed"] = scenario.attempt_order()
+            results["https"] = served_certificate()
+            scenario.drops_challenges = True
+            results["refused"] = scenario.attempt_order(REFUSED)
+            scenario.drops_challenges = False
+            results["too_early"] = scenario.attempt_order(REFUSED)
+            scenario.advance(61)
+            results["again"] = scenario.attempt_order(REFUSED)
+            scenario.set_challenge(challenge="tls-alpn-01")
+            scenario.sync_proxy()
+            results["https_while_asked_by_tls"] = served_certificate()
+            results["by_tls"] = scenario.attempt_order(BY_TLS)
+            scenario.set_challenge(hook=str(hook))
+            results["hook_fails"] = scenario.attempt_order(STAR)
             Path("key").touch()
-            story.later(301)
-            found["by_dns"] = story.look(STAR)
-            found["hook"] = Path("calls").read_text().split()
-            found["left_in_dns"] = Path("zone").read_text()
-            found["star"] = served("any.example.com")
+            scenario.advance(301)
+            results["by_dns"] = scenario.attempt_order(STAR)
+            results["hook"] = Path("calls").read_text().split()
+            results["left_in_dns"] = Path("zone").read_text()
+            results["star"] = served_certificate("any.example.com")
         finally:
-            story.proxy.remove()
-    print(json.dumps(found))
+            scenario.proxy.remove()
+    print(json.dumps(results))
 
 
-def served(host: str = HOST) -> str:
+def served_certificate(host: str = HOST) -> str:
     """Return the issuer and names of the certificate that the ingress proxy serves for `host`."""
     shown = f"echo | openssl s_client -connect {NODE}:443 -servername {host} 2>/dev/null"
     command = f"{shown} | openssl x509 -noout -issuer -ext subjectAltName"

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.fakes.ingress_namespace import told_alone
+from tests.support.fakes.ingress_namespace import run_scenario
 
 pytestmark = pytest.mark.needs("root", "net", "haproxy")
 
 
 def test_ingress_proxy_keeps_serving_through_route_changes_daemon_restarts_and_crashes(tmp_path: Path) -> None:
-    found = told_alone(Path(__file__).with_name("proxy_scenario.py"), tmp_path)
+    found = run_scenario(Path(__file__).with_name("proxy_scenario.py"), tmp_path)
     first, second, third = (f"127.0.1.{number}" for number in (1, 2, 3))
     assert found["paths"] == [first, second, second, first, third, "No service h"], "the longest path wins"
     assert found["kept"] == {"are_reused": True, "closed_by": ["proxy"]}, "a task that closes first may lose a request"

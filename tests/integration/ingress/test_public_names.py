@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.fakes.ingress_namespace import told_alone
+from tests.support.fakes.ingress_namespace import run_scenario
 
 pytestmark = pytest.mark.needs("root", "net", "haproxy", "pebble")
 
 
 def test_acme_order_survives_leader_failures_and_counts_failed_validations(tmp_path: Path) -> None:
-    found = told_alone(Path(__file__).with_name("acme_scenario.py"), tmp_path)
+    found = run_scenario(Path(__file__).with_name("acme_scenario.py"), tmp_path)
 
     elsewhere = found["elsewhere"]
     assert "waiting for DNS: the name resolves to 192.0.2.77, but this cluster is at 192.0.2.1" in elsewhere["trouble"]

@@ -68,8 +68,8 @@ def hosts() -> Iterator[list[Host]]:
         yield network.hosts
 
 
-def key_in(words: list[str], prefix: str) -> str:
-    return next((word.removeprefix(prefix) for word in words if word.startswith(prefix)), "")
+def key_in(features: list[str], prefix: str) -> str:
+    return next((word.removeprefix(prefix) for word in features if word.startswith(prefix)), "")
 
 
 def test_encrypted_network_sends_no_plaintext_and_keeps_connections_through_a_key_rotation(
@@ -81,47 +81,47 @@ def test_encrypted_network_sends_no_plaintext_and_keeps_connections_through_a_ke
         running.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
         return running[-1]
 
-    def said(process: subprocess.Popen[str]) -> str:
+    def read_line(process: subprocess.Popen[str]) -> str:
         assert process.stdout is not None
         return process.stdout.readline()
 
-    def tell(keys: list[str], coming: list[str], key_round: int) -> list[list[str]]:
+    def send_keys(keys: list[str], next_keys: list[str], key_round: int) -> list[list[str]]:
         """Send these keys to all hosts, and return the feature flags that each host then reports."""
-        peers = [(host.address, *both) for host, *both in zip(hosts, keys, coming, strict=True)]
-        for process in wired:
+        peers = [(host.address, *both) for host, *both in zip(hosts, keys, next_keys, strict=True)]
+        for process in host_processes:
             assert process.stdin is not None
             process.stdin.write(json.dumps((peers, key_round)) + "\n")
             process.stdin.flush()
-        answers = [said(process).split() for process in wired]
+        answers = [read_line(process).split() for process in host_processes]
         assert [answer[0] for answer in answers] == ["ready", "ready"]
         return answers
 
     try:
-        wired = [
+        host_processes = [
             run(*host.enter, sys.executable, wired_host.__file__, str(tmp_path / host.namespace), str(host.number + 1))
             for host in hosts
         ]
-        first = [said(process).split() for process in wired]
-        tasks, keys = [words[0] for words in first], [key_in(words, KEY) for words in first]
-        tell(keys, ["", ""], 0)
+        first = [read_line(process).split() for process in host_processes]
+        tasks, keys = [features[0] for features in first], [key_in(features, KEY) for features in first]
+        send_keys(keys, ["", ""], 0)
         inside = [("nsenter", "--net", "--target", task, sys.executable, "-c") for task in tasks]
         wire, server = run(*hosts[0].enter, sys.executable, "-c", WIRE), run(*inside[1], SERVER)
-        assert said(wire) == said(server) == "listens\n"
+        assert read_line(wire) == read_line(server) == "listens\n"
         client = run(*inside[0], CLIENT)
-        assert said(client) == "connected\n"
+        assert read_line(client) == "connected\n"
 
         # Request a rotation: each host generates a key, reports that it is ready for the other's, and switches over.
-        coming = [key_in(words, NEXT) for words in tell(keys, ["", ""], 1)]
-        assert all(coming)
-        assert not {*coming} & {*keys}
-        ready = [key_in(words, READY) for words in tell(keys, coming, 1)]
-        assert ready == [coming[1][:8], coming[0][:8]]
+        next_keys = [key_in(features, NEXT) for features in send_keys(keys, ["", ""], 1)]
+        assert all(next_keys)
+        assert not {*next_keys} & {*keys}
+        ready = [key_in(features, READY) for features in send_keys(keys, next_keys, 1)]
+        assert ready == [next_keys[1][:8], next_keys[0][:8]]
         for host in hosts:
             host.run("nft", LOSE_A_HANDSHAKE)
-        changed = tell(coming, ["", ""], 1)
-        assert [key_in(words, KEY) for words in changed] == coming
-        assert [key_in(words, ROUND) for words in changed] == ["1", "1"]
-        assert not any(key_in(words, NEXT) or key_in(words, READY) for words in changed)
+        changed = send_keys(next_keys, ["", ""], 1)
+        assert [key_in(features, KEY) for features in changed] == next_keys
+        assert [key_in(features, ROUND) for features in changed] == ["1", "1"]
+        assert not any(key_in(features, NEXT) or key_in(features, READY) for features in changed)
         # The connection continues with the new keys. The client exits after receiving another 100 kB.
         total, longest = client.communicate("\n", timeout=60)[0].split()
         print(f"{total} bytes, longest silence {float(longest):.3f} s")

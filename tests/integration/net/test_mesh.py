@@ -73,7 +73,7 @@ print(client.recv(99).decode(), end="", flush=True)
 """
 
 
-class Ground:
+class MeshTestbed:
     """Four test hosts. The last one is an external client outside the cluster."""
 
     def __init__(self, network: Network, directory: Path) -> None:
@@ -106,34 +106,34 @@ class Ground:
         ports = {8080: {self.hosts[number].address: count for number, count in tasks.items()}}
         return json.dumps({"here": host.address, "hosts": hosts, "ports": ports})
 
-    def tell(self, number: int, line: str) -> None:
+    def send(self, number: int, line: str) -> None:
         mesh = self.meshes[number]
         assert mesh.stdin is not None
         mesh.stdin.write(f"{line}\n")
         mesh.stdin.flush()
 
-    def ask(self, number: int, question: str) -> str:
-        self.tell(number, question)
+    def query(self, number: int, question: str) -> str:
+        self.send(number, question)
         mesh = self.meshes[number]
         assert mesh.stdout is not None
         return mesh.stdout.readline().strip()
 
-    def answers(self, client: int, address: str, times: int = 1) -> Counter[str]:
+    def responses(self, client: int, address: str, times: int = 1) -> Counter[str]:
         """Connect repeatedly, and count the responses. Each names the server and the client address that it saw."""
         return Counter(self.hosts[client].run("python3", "-c", CLIENT, address, str(times)).splitlines())
 
-    def end(self) -> None:
+    def close(self) -> None:
         for process in self._processes:
             process.kill()
             process.wait()
 
 
 @pytest.fixture
-def ground(tmp_path: Path) -> Iterator[Ground]:
+def testbed(tmp_path: Path) -> Iterator[MeshTestbed]:
     with network_of_hosts(4) as network:
-        made = Ground(network, tmp_path)
+        made = MeshTestbed(network, tmp_path)
         yield made
-        made.end()
+        made.close()
 
 
 def until(true: Callable[[], object], what: str, seconds: float = 60.0) -> None:
@@ -143,55 +143,55 @@ def until(true: Callable[[], object], what: str, seconds: float = 60.0) -> None:
         time.sleep(0.05)
 
 
-def test_routing_mesh_serves_a_port_on_every_host_and_preserves_the_client_address(ground: Ground) -> None:
-    one, two, three, outside = (host.address for host in ground.hosts)
-    ground.serve(ground.hosts[1], "b")
-    ground.serve(ground.hosts[2], "c")
-    ground.mesh({1: 1, 2: 2})
-    for entrance in (one, two, three):
-        found = ground.answers(3, entrance, 200)  # the backend is chosen at random
+def test_routing_mesh_serves_a_port_on_every_host_and_preserves_the_client_address(testbed: MeshTestbed) -> None:
+    one, two, three, outside = (host.address for host in testbed.hosts)
+    testbed.serve(testbed.hosts[1], "b")
+    testbed.serve(testbed.hosts[2], "c")
+    testbed.mesh({1: 1, 2: 2})
+    for address in (one, two, three):
+        found = testbed.responses(3, address, 200)  # the backend is chosen at random
         assert found.keys() == {f"b {outside}", f"c {outside}"}, found
         assert found[f"c {outside}"] > found[f"b {outside}"], found
 
     # A client connects to several hosts from the same source port, and keeps the connections open.
-    found = Counter(ground.hosts[3].run("python3", "-c", FROM_ONE_PORT, one, two, three).splitlines())
+    found = Counter(testbed.hosts[3].run("python3", "-c", FROM_ONE_PORT, one, two, three).splitlines())
     assert found.keys() == {f"b {outside}", f"c {outside}"}, found
 
     # Clients on the cluster's hosts connect locally and through another host.
-    for client, entrance in ((0, "127.0.0.1"), (0, one), (1, one), (2, one), (1, "127.0.0.1")):
-        seen = ground.answers(client, entrance, 60)
-        assert {text.split()[0] for text in seen} == {"b", "c"}, (client, entrance, seen)
+    for client, address in ((0, "127.0.0.1"), (0, one), (1, one), (2, one), (1, "127.0.0.1")):
+        seen = testbed.responses(client, address, 60)
+        assert {text.split()[0] for text in seen} == {"b", "c"}, (client, address, seen)
 
     # Deleted rules are restored, and the repairs are counted.
-    ground.hosts[0].run("nft", "delete", "table", "ip", "stackd_mesh")
-    ground.hosts[0].run("ip", "rule", "delete", "priority", "2000")
-    until(lambda: ground.ask(0, "mended") == "2", "both changes are repaired")
-    assert ground.answers(3, one, 60).keys() == {f"b {outside}", f"c {outside}"}
+    testbed.hosts[0].run("nft", "delete", "table", "ip", "stackd_mesh")
+    testbed.hosts[0].run("ip", "rule", "delete", "priority", "2000")
+    until(lambda: testbed.query(0, "mended") == "2", "both changes are repaired")
+    assert testbed.responses(3, one, 60).keys() == {f"b {outside}", f"c {outside}"}
 
     # A removed task gets no connections. Without any task, the port is closed.
-    ground.tell(0, ground.message(ground.hosts[0], {2: 1}))
-    until(lambda: ground.answers(3, one, 10).keys() == {f"c {outside}"}, "only c answers")
-    ground.tell(0, ground.message(ground.hosts[0], {}))
-    until(lambda: ground.answers(3, one).keys() == {"ConnectionRefusedError"}, "the port is closed")
+    testbed.send(0, testbed.message(testbed.hosts[0], {2: 1}))
+    until(lambda: testbed.responses(3, one, 10).keys() == {f"c {outside}"}, "only c answers")
+    testbed.send(0, testbed.message(testbed.hosts[0], {}))
+    until(lambda: testbed.responses(3, one).keys() == {"ConnectionRefusedError"}, "the port is closed")
 
 
-def test_routing_mesh_does_not_take_over_a_port_that_a_host_process_listens_on(ground: Ground) -> None:
-    outside = ground.hosts[3].address
-    ground.serve(ground.hosts[0], "own")
-    ground.serve(ground.hosts[1], "task")
-    ground.mesh({1: 1})
-    assert ground.answers(3, ground.hosts[0].address, 5).keys() == {f"own {outside}"}
-    assert ground.answers(3, ground.hosts[2].address, 5).keys() == {f"task {outside}"}
-    (told,) = json.loads(ground.ask(0, "clashes")).values()
-    assert told.startswith("port 8080/tcp of shop_web is already in use on this node by python3, process ")
+def test_routing_mesh_does_not_take_over_a_port_that_a_host_process_listens_on(testbed: MeshTestbed) -> None:
+    outside = testbed.hosts[3].address
+    testbed.serve(testbed.hosts[0], "own")
+    testbed.serve(testbed.hosts[1], "task")
+    testbed.mesh({1: 1})
+    assert testbed.responses(3, testbed.hosts[0].address, 5).keys() == {f"own {outside}"}
+    assert testbed.responses(3, testbed.hosts[2].address, 5).keys() == {f"task {outside}"}
+    (conflict,) = json.loads(testbed.query(0, "clashes")).values()
+    assert conflict.startswith("port 8080/tcp of shop_web is already in use on this node by python3, process ")
 
 
-def test_routing_mesh_keeps_an_open_connection_after_its_port_is_removed(ground: Ground) -> None:
-    entrance = ground.hosts[0].address
-    ground.spawn(ground.hosts[1], "python3", "-c", SLOW_SERVER)
-    ground.mesh({1: 1})
-    client = ground.spawn(ground.hosts[3], "python3", "-c", SLOW_CLIENT, entrance)
-    for host in ground.hosts[:3]:
-        ground.tell(host.number, ground.message(host, {}))
-    until(lambda: "tcp . 8080" not in ground.hosts[0].run("nft", "list", "ruleset"), "the port is removed")
+def test_routing_mesh_keeps_an_open_connection_after_its_port_is_removed(testbed: MeshTestbed) -> None:
+    address = testbed.hosts[0].address
+    testbed.spawn(testbed.hosts[1], "python3", "-c", SLOW_SERVER)
+    testbed.mesh({1: 1})
+    client = testbed.spawn(testbed.hosts[3], "python3", "-c", SLOW_CLIENT, address)
+    for host in testbed.hosts[:3]:
+        testbed.send(host.number, testbed.message(host, {}))
+    until(lambda: "tcp . 8080" not in testbed.hosts[0].run("nft", "list", "ruleset"), "the port is removed")
     assert client.communicate("last words\n", timeout=30)[0] == "last words\n"

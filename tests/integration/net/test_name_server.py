@@ -21,17 +21,17 @@ import pytest
 from stackd.base.ids import TaskId
 from stackd.net.bridge.host_network import open_loopback
 from stackd.net.dns import upstream as upstream_module
-from stackd.net.dns.server import Elsewhere, NameServer
-from stackd.net.dns.table import TaskView
-from stackd.net.dns.upstream import Server
+from stackd.net.dns.server import DnsServer, UpstreamConfig
+from stackd.net.dns.table import TaskDnsView
+from stackd.net.dns.upstream import ResolverAddress
 from stackd.net.kernel.namespaces import inside
 from tests.support.builders.dns import a_service, a_table
 
 pytestmark = pytest.mark.needs("root", "net")
 
 TASK = TaskId("task")
-VIEW = TaskView("shop", (a_table(a_service("shop", "web", *(f"10.0.1.{slot}" for slot in range(1, 101)), v4="10.0.0.9")),))
-CLOSED: Server = ("127.0.0.1", 1)
+VIEW = TaskDnsView("shop", (a_table(a_service("shop", "web", *(f"10.0.1.{slot}" for slot in range(1, 101)), v4="10.0.0.9")),))
+CLOSED: ResolverAddress = ("127.0.0.1", 1)
 
 
 @contextmanager
@@ -50,11 +50,11 @@ def a_namespace() -> Iterator[str]:
         holder.wait()
 
 
-class Resolver(asyncio.DatagramProtocol):
+class FakeResolver(asyncio.DatagramProtocol):
     """A fake upstream that resolves every name to 192.0.2.7. With `truncates`, its UDP responses are truncated."""
 
-    def __init__(self, *, cuts: bool = False, code: int = 0) -> None:
-        self.cuts, self.code, self.asked = cuts, code, 0
+    def __init__(self, *, truncates: bool = False, code: int = 0) -> None:
+        self.truncates, self.code, self.queries = truncates, code, 0
         self.clients: set[tuple[str, int]] = set()
         self.ids: set[int] = set()
 
@@ -62,10 +62,10 @@ class Resolver(asyncio.DatagramProtocol):
         self.transport = transport
 
     def datagram_received(self, data: bytes, client: tuple[str, int]) -> None:
-        self.asked += 1
+        self.queries += 1
         self.clients.add(client)
         self.ids.add(int.from_bytes(data[:2], "big"))
-        self.transport.sendto(self.answer(data, whole=not self.cuts), client)
+        self.transport.sendto(self.answer(data, whole=not self.truncates), client)
 
     def answer(self, data: bytes, *, whole: bool) -> bytes:
         message = dns.message.make_response(dns.message.from_wire(data))
@@ -76,7 +76,7 @@ class Resolver(asyncio.DatagramProtocol):
             message.flags |= dns.flags.TC
         return message.to_wire()
 
-    async def converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def serve_tcp(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         question = await reader.readexactly(int.from_bytes(await reader.readexactly(2), "big"))
         answer = self.answer(question, whole=True)
         writer.write(len(answer).to_bytes(2, "big") + answer)
@@ -84,8 +84,8 @@ class Resolver(asyncio.DatagramProtocol):
 
 
 @asynccontextmanager
-async def resolving(resolver: Resolver) -> AsyncIterator[Server]:
-    server = await asyncio.start_server(resolver.converse, "127.0.0.1", 0)
+async def running_resolver(resolver: FakeResolver) -> AsyncIterator[ResolverAddress]:
+    server = await asyncio.start_server(resolver.serve_tcp, "127.0.0.1", 0)
     address = server.sockets[0].getsockname()
     transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(lambda: resolver, local_addr=address)
     async with server:
@@ -96,13 +96,13 @@ async def resolving(resolver: Resolver) -> AsyncIterator[Server]:
 Ask = Callable[..., Awaitable[dns.message.Message]]
 
 
-def serving(script: Callable[[Ask], Awaitable[None]], *servers: Server, alone: bool = False) -> None:
+def run_with_dns_server(script: Callable[[Ask], Awaitable[None]], *servers: ResolverAddress, no_upstream: bool = False) -> None:
     """Run `script` with a DNS server for a new namespace. The script gets a function that sends queries as the task would."""
 
     async def main() -> None:
         with a_namespace() as namespace:
-            names = NameServer(lambda: servers)
-            await names.serve(TASK, namespace, VIEW, Elsewhere(reaches_out=not alone))
+            names = DnsServer(lambda: servers)
+            await names.serve(TASK, namespace, VIEW, UpstreamConfig(use_host_resolvers=not no_upstream))
 
             async def ask(name: str, kind: str = "A", *, tcp: bool = False) -> dns.message.Message:
                 query = dns.message.make_query(name, kind)
@@ -128,16 +128,16 @@ def test_dns_server_responds_over_udp_and_tcp() -> None:
         assert (await ask("tasks.web")).flags & dns.flags.TC
         assert len(addresses(await ask("tasks.web", tcp=True))) == 100
 
-    serving(script)
+    run_with_dns_server(script)
 
 
 def test_dns_server_replaces_the_sockets_when_a_task_is_served_again() -> None:
     async def main() -> None:
         with a_namespace() as namespace:
-            names = NameServer(lambda: ())
+            names = DnsServer(lambda: ())
             query = dns.message.make_query("web", "A")
             for address in ("10.0.0.2", "10.0.0.3"):
-                await names.serve(TASK, namespace, TaskView("shop", (a_table(a_service("shop", "web", address)),)))
+                await names.serve(TASK, namespace, TaskDnsView("shop", (a_table(a_service("shop", "web", address)),)))
                 answer = await asyncio.to_thread(inside, namespace, lambda: dns.query.udp(query, "127.0.0.11", timeout=20))
                 assert addresses(answer) == [address]
             names.close()
@@ -150,21 +150,21 @@ def test_dns_server_still_works_when_the_task_listens_on_port_53() -> None:
         with inside(ask.namespace, lambda: socket.create_server(("0.0.0.0", 53))):
             assert addresses(await ask("web", tcp=True)) == ["10.0.0.9"]
 
-    serving(script)
+    run_with_dns_server(script)
 
 
 def test_dns_server_forwards_each_query_with_a_new_source_port_and_id() -> None:
     async def main() -> None:
-        resolver = Resolver()
+        resolver = FakeResolver()
 
         async def script(ask: Ask) -> None:
             for _ in range(4):
                 assert addresses(await ask("a.example")) == ["192.0.2.7"]
             assert addresses(await ask("a.example", tcp=True)) == ["192.0.2.7"]
 
-        async with resolving(resolver) as server:
-            await asyncio.to_thread(serving, script, server)
-        assert resolver.asked == len(resolver.clients) == len(resolver.ids) >= 5  # a busy machine may cause retries
+        async with running_resolver(resolver) as server:
+            await asyncio.to_thread(run_with_dns_server, script, server)
+        assert resolver.queries == len(resolver.clients) == len(resolver.ids) >= 5  # a busy machine may cause retries
 
     asyncio.run(main())
 
@@ -175,8 +175,8 @@ def test_dns_server_retries_a_truncated_upstream_response_over_tcp_for_tcp_clien
             assert (await ask("a.example")).flags & dns.flags.TC
             assert addresses(await ask("a.example", tcp=True)) == ["192.0.2.7"]
 
-        async with resolving(Resolver(cuts=True)) as server:
-            await asyncio.to_thread(serving, script, server)
+        async with running_resolver(FakeResolver(truncates=True)) as server:
+            await asyncio.to_thread(run_with_dns_server, script, server)
 
     asyncio.run(main())
 
@@ -186,8 +186,11 @@ def test_dns_server_tries_the_next_upstream_when_one_is_down_or_refuses() -> Non
         async def script(ask: Ask) -> None:
             assert addresses(await ask("a.example")) == ["192.0.2.7"]
 
-        async with resolving(Resolver(code=dns.rcode.REFUSED)) as refusing, resolving(Resolver()) as server:
-            await asyncio.to_thread(serving, script, CLOSED, refusing, server)
+        async with (
+            running_resolver(FakeResolver(code=dns.rcode.REFUSED)) as refusing,
+            running_resolver(FakeResolver()) as server,
+        ):
+            await asyncio.to_thread(run_with_dns_server, script, CLOSED, refusing, server)
 
     asyncio.run(main())
 
@@ -201,7 +204,7 @@ def test_dns_server_returns_servfail_when_the_upstream_times_out(monkeypatch: py
             assert (await ask("a.example")).rcode() == dns.rcode.SERVFAIL
             assert addresses(await ask("web")) == ["10.0.0.9"]
 
-        serving(script, silent.getsockname())
+        run_with_dns_server(script, silent.getsockname())
 
 
 def test_dns_server_returns_servfail_for_external_names_when_forwarding_is_disabled() -> None:
@@ -210,4 +213,4 @@ def test_dns_server_returns_servfail_for_external_names_when_forwarding_is_disab
         assert (await ask("a.example", tcp=True)).rcode() == dns.rcode.SERVFAIL
         assert addresses(await ask("web")) == ["10.0.0.9"]
 
-    serving(script, alone=True)
+    run_with_dns_server(script, no_upstream=True)

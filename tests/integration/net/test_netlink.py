@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 from stackd.net.kernel import masquerade, namespaces
-from stackd.net.kernel.conntrack import Flow, forget_flows
+from stackd.net.kernel.conntrack import UdpFlow, delete_flows
 from stackd.net.kernel.netlink import Link, Netlink
 from stackd.net.kernel.nftables import OwnedTable
-from stackd.net.kernel.vxlan import Forwarding, Reach
+from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -65,19 +65,19 @@ def test_netlink_adds_routes_to_the_main_table(namespace: str) -> None:
 
 @pytest.mark.parametrize("host", ["192.0.2.1", "2001:db8::1"])
 def test_vxlan_entries_are_read_back_as_written(namespace: str, host: str) -> None:
-    entries = Reach({MAC: host}, {"10.9.0.3": MAC, "fd00:9::3": MAC})
-    with Forwarding.inside(namespace) as netlink, open(namespace) as file:
+    entries = VxlanEntries({MAC: host}, {"10.9.0.3": MAC, "fd00:9::3": MAC})
+    with VxlanNetlink.inside(namespace) as netlink, open(namespace) as file:
         netlink.add_tunnel("vxlan0", 4096, 2377, file.fileno(), mtu=1400, is_v6=":" in host)
         index = netlink.index("vxlan0")
-        assert netlink.change_reach(index, Reach(), entries) == 3
-        assert netlink.reach(index) == entries
+        assert netlink.update_entries(index, VxlanEntries(), entries) == 3
+        assert netlink.entries(index) == entries
         for _ in range(2):  # deleting a missing entry is no error
-            netlink.change_reach(index, entries, Reach())
-        assert netlink.reach(index) == Reach()
+            netlink.update_entries(index, entries, VxlanEntries())
+        assert netlink.entries(index) == VxlanEntries()
 
 
 def test_masquerade_over_netlink_creates_the_expected_nftables_rule(namespace: str) -> None:
-    assert namespaces.inside(namespace, masquerade.works)
+    assert namespaces.inside(namespace, masquerade.is_supported)
     namespaces.inside(namespace, lambda: masquerade.load("stackd0", IPv4Network("10.213.0.0/20")))
     assert 'ip saddr 10.213.0.0/20 oifname != "stackd0" masquerade' in run(namespace, "nft list ruleset")
     namespaces.inside(namespace, lambda: masquerade.drop("stackd0"))
@@ -100,7 +100,7 @@ def test_conntrack_cleanup_deletes_only_the_selected_udp_entries(namespace: str)
             client.sendto(b"", ("127.0.0.1", port))
 
     def delete() -> int:
-        return forget_flows(lambda flow: flow == Flow("127.0.0.1", 9, "127.0.0.1"))
+        return delete_flows(lambda flow: flow == UdpFlow("127.0.0.1", 9, "127.0.0.1"))
 
     assert [namespaces.inside(namespace, delete) for _ in range(2)] == [1, 0]
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from stackd.net.overlay.path_mtu import _Echo, _listen, tried
+from stackd.net.overlay.path_mtu import _EchoProbe, _wait_for_replies, probe_path_mtus
 from tests.support.hosts import overlay_host as wired_host
 from tests.support.hosts.namespaces import Network, network_of_hosts
 
@@ -47,7 +47,7 @@ def test_overlay_mtu_adapts_to_a_smaller_path_mtu_and_to_later_changes(network: 
         running.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
         return running[-1]
 
-    def said(process: subprocess.Popen[str]) -> str:
+    def read_line(process: subprocess.Popen[str]) -> str:
         assert process.stdout is not None
         return process.stdout.readline()
 
@@ -60,19 +60,19 @@ def test_overlay_mtu_adapts_to_a_smaller_path_mtu_and_to_later_changes(network: 
     for host in network.hosts:
         host.run("ip", "link", "set", "eth0", "gso_max_segs", "1")  # disable segmentation offload, as on a physical link
     try:
-        wired = [
+        host_processes = [
             run(*host.enter, sys.executable, wired_host.__file__, str(tmp_path / host.namespace), str(host.number + 1))
             for host in network.hosts
         ]
-        inside = [("nsenter", "--net", "--target", said(process).split()[0]) for process in wired]
-        for process in wired:
+        inside = [("nsenter", "--net", "--target", read_line(process).split()[0]) for process in host_processes]
+        for process in host_processes:
             assert process.stdin is not None
             process.stdin.write(json.dumps(([(host.address, "", "") for host in network.hosts], 0)) + "\n")
             process.stdin.flush()
-        assert [said(process).split()[0] for process in wired] == ["ready", "ready"]
+        assert [read_line(process).split()[0] for process in host_processes] == ["ready", "ready"]
         assert sizes() == [1350, 1350]
         server = run(*inside[1], sys.executable, "-c", SERVER)
-        assert said(server) == "listens\n"
+        assert read_line(server) == "listens\n"
         ask = [*inside[0], sys.executable, "-c", CLIENT]
         assert subprocess.run(ask, capture_output=True, text=True, check=True).stdout == "300000\n"
 
@@ -83,7 +83,7 @@ def test_overlay_mtu_adapts_to_a_smaller_path_mtu_and_to_later_changes(network: 
             assert time.monotonic() < deadline, sizes()
             time.sleep(0.1)
         assert subprocess.run(ask, capture_output=True, text=True, check=True).stdout == "300000\n"
-        for process in wired:
+        for process in host_processes:
             process.communicate(timeout=20)
     finally:
         for process in running:
@@ -92,15 +92,15 @@ def test_overlay_mtu_adapts_to_a_smaller_path_mtu_and_to_later_changes(network: 
 
 
 def test_path_mtu_probe_works_over_ipv4_and_ipv6() -> None:
-    assert tried({"127.0.0.1": 1500, "::1": 1400}) == {"127.0.0.1": 1500, "::1": 1400}
+    assert probe_path_mtus({"127.0.0.1": 1500, "::1": 1400}) == {"127.0.0.1": 1500, "::1": 1400}
 
 
 def test_path_mtu_probe_counts_a_queued_reply_after_its_deadline() -> None:
     """Otherwise a busy host would overestimate the path MTU until the kernel's own value changes."""
-    echo = _Echo("127.0.0.1", 1500)
+    echo = _EchoProbe("127.0.0.1", 1500)
     echo.send([1400])
     deadline = time.monotonic() + 10
     while not echo.answered and time.monotonic() < deadline:
-        _listen([echo], seconds=0)
+        _wait_for_replies([echo], seconds=0)
     assert echo.answered == 1400
     echo.close()

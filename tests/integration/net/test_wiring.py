@@ -13,15 +13,15 @@ import pytest
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
 from stackd.net import desired_state as intent
-from stackd.net.desired_state import NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.desired_state import DesiredNetwork, NetworkService, NodeNetworks
 from stackd.net.kernel import namespaces
-from stackd.net.kernel.nftables import Vigil
+from stackd.net.kernel.nftables import RulesetWatcher
 from stackd.net.overlay import apply as kernel
-from stackd.net.overlay.endpoint import Endpoint
-from stackd.net.overlay.load_balancer import Balance
-from stackd.net.overlay.load_balancer_netlink import moves
-from stackd.net.overlay.plan import plugs_of
-from stackd.net.overlay.reconciler import Member, Wiring
+from stackd.net.overlay.endpoint import OverlayEndpoint
+from stackd.net.overlay.load_balancer import VipBackends
+from stackd.net.overlay.load_balancer_netlink import encode_backend_update
+from stackd.net.overlay.plan import veths_of
+from stackd.net.overlay.reconciler import OverlayMember, OverlayReconciler
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -47,40 +47,42 @@ for _ in range(int(sys.argv[2])):
 """
 
 
-class Ground:
+class OverlayTestbed:
     """Creates overlay reconcilers in separate data directories, and processes in new network namespaces as tasks."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._processes: list[subprocess.Popen[str]] = []
-        self._wirings: list[Wiring] = []
+        self._reconcilers: list[OverlayReconciler] = []
         self.tasks: dict[TaskId, subprocess.Popen[str]] = {}
 
-    def wiring(self, name: str = "one") -> Wiring:
+    def reconciler(self, name: str = "one") -> OverlayReconciler:
         owner = self._directory / name
         owner.mkdir(exist_ok=True)
-        made = Wiring(owner)
-        self._wirings.append(made)
+        made = OverlayReconciler(owner)
+        self._reconcilers.append(made)
         return made
 
-    def place(self, name: str = "one") -> Path:
+    def directory(self, name: str = "one") -> Path:
         """Return the directory that holds a reconciler's network namespaces."""
-        return kernel.Kernel(self._directory / name).place
+        return kernel.OverlayKernel(self._directory / name).directory
 
     def spawn(self, *command: str) -> subprocess.Popen[str]:
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self._processes.append(process)
         return process
 
-    def member(self, name: str, **addresses: str) -> tuple[Member, str]:
+    def member(self, name: str, **addresses: str) -> tuple[OverlayMember, str]:
         """Start a task with the given address on each network. Return it with the path of its namespace."""
         process = self.spawn("unshare", "--net", "sh", "-c", "ip link set lo up; echo ready; exec sleep 600")
         assert process.stdout is not None
         process.stdout.readline()
         self.tasks[TaskId(name)] = process
         attachments = [Attachment(network=NetworkId(key), v4=f"{v4}/24", v6=v6_of(v4) + "/64") for key, v4 in addresses.items()]
-        plugs = plugs_of(f"sd{name}", attachments)
-        return Member(TaskId(name), f"sd{name}", plugs, "", lambda: process.poll() is None), f"/proc/{process.pid}/ns/net"
+        veths = veths_of(f"sd{name}", attachments)
+        return OverlayMember(
+            TaskId(name), f"sd{name}", veths, "", lambda: process.poll() is None
+        ), f"/proc/{process.pid}/ns/net"
 
     def inside(self, task: str, *command: str) -> str:
         entered = ("nsenter", "--net", "--target", str(self.tasks[TaskId(task)].pid), *command)
@@ -98,26 +100,26 @@ class Ground:
     def serve(self, task: str, address: str) -> None:
         self.run(task, SERVER, address, task)
 
-    def ask(self, task: str, address: str, times: int = 1) -> list[str]:
+    def connect(self, task: str, address: str, times: int = 1) -> list[str]:
         """Connect from a task to `address`, and return the name of the server, or the error, for each attempt."""
         return self.inside(task, "python3", "-c", CLIENT, address, str(times)).split()
 
-    def end(self) -> None:
-        for wiring in self._wirings:
+    def close(self) -> None:
+        for reconciler in self._reconcilers:
             for task in self.tasks:
-                wiring.detach(task)
-            wiring.close()
+                reconciler.detach(task)
+            reconciler.close()
         for process in self._processes:
             process.kill()
             process.wait()
 
 
 @pytest.fixture
-def ground(tmp_path: Path) -> Iterator[Ground]:
-    made = Ground(tmp_path)
+def testbed(tmp_path: Path) -> Iterator[OverlayTestbed]:
+    made = OverlayTestbed(tmp_path)
     yield made
-    made.end()
-    assert not [name for name in ("one", "two") if made.place(name).exists()]
+    made.close()
+    assert not [name for name in ("one", "two") if made.directory(name).exists()]
 
 
 def v6_of(v4: str) -> str:
@@ -128,10 +130,11 @@ def v6_of(v4: str) -> str:
 def a_service(virtual: str, **members: str) -> NodeNetworks:
     """Return an update with the service "web" on the network "front"."""
     tasks = tuple(
-        intent.Member(task_id=TaskId(name), node_id=NodeId("node"), slot=1, v4=v4, v6=v6_of(v4)) for name, v4 in members.items()
+        intent.NetworkMember(task_id=TaskId(name), node_id=NodeId("node"), slot=1, v4=v4, v6=v6_of(v4))
+        for name, v4 in members.items()
     )
     web = NetworkService(id=ServiceId("web"), name="web", stack="", v4=virtual, v6=v6_of(virtual), members=tasks)
-    return NodeNetworks(generation=1, complete=True, networks=(NetworkIntent(id=FRONT, name="front", services=(web,)),))
+    return NodeNetworks(generation=1, complete=True, networks=(DesiredNetwork(id=FRONT, name="front", services=(web,)),))
 
 
 def until(true: Callable[[], object], what: str, seconds: float = 60.0) -> None:
@@ -141,82 +144,82 @@ def until(true: Callable[[], object], what: str, seconds: float = 60.0) -> None:
         time.sleep(0.02)
 
 
-def test_overlay_connects_only_tasks_that_share_a_network(ground: Ground) -> None:
-    wiring = ground.wiring()
-    wiring.open([])
-    wiring.attach(*ground.member("a", front="10.9.0.2"))
-    wiring.attach(*ground.member("b", front="10.9.0.3", back="10.8.0.3"))
-    wiring.attach(*ground.member("c", back="10.8.0.4"))
-    ground.serve("b", "0.0.0.0")
-    ground.serve("c", "::")
-    assert ground.ask("a", "10.9.0.3") == ["b"]
-    assert ground.ask("c", "10.8.0.3") == ["b"]
-    assert ground.ask("b", "fd00:8::4") == ["c"]
-    assert ground.ask("a", "10.8.0.4") == ["OSError"]  # no route
+def test_overlay_connects_only_tasks_that_share_a_network(testbed: OverlayTestbed) -> None:
+    reconciler = testbed.reconciler()
+    reconciler.open([])
+    reconciler.attach(*testbed.member("a", front="10.9.0.2"))
+    reconciler.attach(*testbed.member("b", front="10.9.0.3", back="10.8.0.3"))
+    reconciler.attach(*testbed.member("c", back="10.8.0.4"))
+    testbed.serve("b", "0.0.0.0")
+    testbed.serve("c", "::")
+    assert testbed.connect("a", "10.9.0.3") == ["b"]
+    assert testbed.connect("c", "10.8.0.3") == ["b"]
+    assert testbed.connect("b", "fd00:8::4") == ["c"]
+    assert testbed.connect("a", "10.8.0.4") == ["OSError"]  # no route
 
 
-def test_overlay_networks_of_two_daemons_can_use_the_same_subnet(ground: Ground) -> None:
+def test_overlay_networks_of_two_daemons_can_use_the_same_subnet(testbed: OverlayTestbed) -> None:
     for name in ("one", "two"):
-        wiring = ground.wiring(name)
-        wiring.open([])
-        wiring.attach(*ground.member(f"{name}1", front="10.9.0.2"))
-        wiring.attach(*ground.member(f"{name}2", front="10.9.0.3"))
-        ground.serve(f"{name}2", "0.0.0.0")
-    assert ground.ask("one1", "10.9.0.3") == ["one2"]
-    assert ground.ask("two1", "10.9.0.3") == ["two2"]
+        reconciler = testbed.reconciler(name)
+        reconciler.open([])
+        reconciler.attach(*testbed.member(f"{name}1", front="10.9.0.2"))
+        reconciler.attach(*testbed.member(f"{name}2", front="10.9.0.3"))
+        testbed.serve(f"{name}2", "0.0.0.0")
+    assert testbed.connect("one1", "10.9.0.3") == ["one2"]
+    assert testbed.connect("two1", "10.9.0.3") == ["two2"]
 
 
-def test_virtual_ip_balances_connections_evenly_across_serving_tasks(ground: Ground) -> None:
-    wiring = ground.wiring()
-    wiring.open([])
-    wiring.heed(a_service("10.9.0.100", a="10.9.0.2", b="10.9.0.3", c="10.9.0.5"))
+def test_virtual_ip_balances_connections_evenly_across_serving_tasks(testbed: OverlayTestbed) -> None:
+    reconciler = testbed.reconciler()
+    reconciler.open([])
+    reconciler.submit(a_service("10.9.0.100", a="10.9.0.2", b="10.9.0.3", c="10.9.0.5"))
     for name, address in (("a", "10.9.0.2"), ("b", "10.9.0.3"), ("c", "10.9.0.5"), ("client", "10.9.0.4")):
-        wiring.attach(*ground.member(name, front=address))
-    assert ground.ask("client", "10.9.0.100", 3) == ["ConnectionRefusedError"] * 3
-    assert ground.ask("client", "fd00:9::100") == ["ConnectionRefusedError"]
+        reconciler.attach(*testbed.member(name, front=address))
+    assert testbed.connect("client", "10.9.0.100", 3) == ["ConnectionRefusedError"] * 3
+    assert testbed.connect("client", "fd00:9::100") == ["ConnectionRefusedError"]
     for name in "abc":
-        ground.serve(name, "0.0.0.0")
-        ground.serve(name, "::")
-        wiring.serve(TaskId(name), serves=True)
-    assert set(ground.ask("client", "fd00:9::100", 40)) == {"a", "b", "c"}
-    answers = ground.ask("client", "10.9.0.100", 300)
+        testbed.serve(name, "0.0.0.0")
+        testbed.serve(name, "::")
+        reconciler.set_serving(TaskId(name), serves=True)
+    assert set(testbed.connect("client", "fd00:9::100", 40)) == {"a", "b", "c"}
+    answers = testbed.connect("client", "10.9.0.100", 300)
     counts = [answers.count(name) for name in "abc"]
     assert sum(counts) == 300
     assert sum((count - 100) ** 2 / 100 for count in counts) < 27.6, (
         counts
     )  # chi-square test with a one-in-a-million chance of a false failure
-    assert set(ground.ask("a", "10.9.0.100", 40)) == {"a", "b", "c"}  # a task can also reach itself
-    wiring.serve(TaskId("a"), serves=False)
-    assert set(ground.ask("client", "10.9.0.100", 40)) == {"b", "c"}
+    assert set(testbed.connect("a", "10.9.0.100", 40)) == {"a", "b", "c"}  # a task can also reach itself
+    reconciler.set_serving(TaskId("a"), serves=False)
+    assert set(testbed.connect("client", "10.9.0.100", 40)) == {"b", "c"}
 
 
-def test_load_balancer_netlink_batch_creates_the_same_rules_as_the_text_form(ground: Ground) -> None:
-    _, namespace = ground.member("a")
-    endpoint, vigil = Endpoint(namespace), namespaces.inside(namespace, Vigil)
+def test_load_balancer_netlink_batch_creates_the_same_rules_as_the_text_form(testbed: OverlayTestbed) -> None:
+    _, namespace = testbed.member("a")
+    endpoint, watcher = OverlayEndpoint(namespace), namespaces.inside(namespace, RulesetWatcher)
 
-    def behind(tasks: int) -> Balance:
+    def behind(tasks: int) -> VipBackends:
         return {
             prefix + "100": tuple(f"{prefix}{number}" for number in range(1, tasks + 1)) for prefix in ("10.9.0.", "fd00::")
         }
 
     def rules() -> str:
-        return ground.inside("a", "nft", "list", "table", "inet", "stackd")
+        return testbed.inside("a", "nft", "list", "table", "inet", "stackd")
 
-    def loaded(balance: Balance) -> str:
-        endpoint.balance({})
-        endpoint.balance(balance)
+    def loaded(balance: VipBackends) -> str:
+        endpoint.load_rules({})
+        endpoint.load_rules(balance)
         return rules()
 
     for tasks in (1, 2, 40):
         wanted = loaded(behind(tasks))
         assert loaded(behind(3)) != wanted
-        vigil.load(moves(behind(3), behind(tasks)))
+        watcher.load(encode_backend_update(behind(3), behind(tasks)))
         assert rules() == wanted
-    endpoint.balance({})
+    endpoint.load_rules({})
     with pytest.raises(FileNotFoundError):
-        vigil.load(moves(behind(3), behind(2)))
-    vigil.settle()  # reads the next response, which shows that no earlier one is left
-    vigil.close()
+        watcher.load(encode_backend_update(behind(3), behind(2)))
+    watcher.accept()  # reads the next response, which shows that no earlier one is left
+    watcher.close()
     endpoint.close()
 
 
@@ -241,38 +244,38 @@ for _ in sys.stdin:
 """
 
 
-def test_virtual_ip_moves_a_udp_client_to_another_task_when_its_backend_is_removed(ground: Ground) -> None:
-    wiring = ground.wiring()
-    wiring.open([])
-    wiring.heed(a_service("10.9.0.100", a="10.9.0.2", b="10.9.0.3"))
+def test_virtual_ip_moves_a_udp_client_to_another_task_when_its_backend_is_removed(testbed: OverlayTestbed) -> None:
+    reconciler = testbed.reconciler()
+    reconciler.open([])
+    reconciler.submit(a_service("10.9.0.100", a="10.9.0.2", b="10.9.0.3"))
     for name, address in (("a", "10.9.0.2"), ("b", "10.9.0.3"), ("client", "10.9.0.4")):
-        wiring.attach(*ground.member(name, front=address))
+        reconciler.attach(*testbed.member(name, front=address))
     for name in "ab":
-        ground.run(name, UDP_SERVER, name)
-        wiring.serve(TaskId(name), serves=True)
-    client = ground.run("client", UDP_CLIENT, "10.9.0.100", wait=False)
+        testbed.run(name, UDP_SERVER, name)
+        reconciler.set_serving(TaskId(name), serves=True)
+    client = testbed.run("client", UDP_CLIENT, "10.9.0.100", wait=False)
     assert client.stdin is not None
     assert client.stdout is not None
     answers = []
     for _ in range(2):
         print("again", file=client.stdin, flush=True)
         answers.append(client.stdout.readline().strip())
-        wiring.serve(TaskId(answers[0]), serves=False)
+        reconciler.set_serving(TaskId(answers[0]), serves=False)
     assert sorted(answers) == ["a", "b"]
 
 
-def test_overlay_reconciler_repairs_and_counts_external_changes(ground: Ground) -> None:
-    wiring = ground.wiring()
-    wiring.heed(a_service("10.9.0.100", b="10.9.0.3"))
-    wiring.open([])
-    wiring.attach(*ground.member("a", front="10.9.0.2"))
-    wiring.attach(*ground.member("b", front="10.9.0.3"))
-    ground.serve("b", "0.0.0.0")
-    wiring.serve(TaskId("b"), serves=True)
-    place = ground.place()
-    assert wiring.differences() == []
-    assert wiring.mended == 0
-    for number, harm in enumerate(
+def test_overlay_reconciler_repairs_and_counts_external_changes(testbed: OverlayTestbed) -> None:
+    reconciler = testbed.reconciler()
+    reconciler.submit(a_service("10.9.0.100", b="10.9.0.3"))
+    reconciler.open([])
+    reconciler.attach(*testbed.member("a", front="10.9.0.2"))
+    reconciler.attach(*testbed.member("b", front="10.9.0.3"))
+    testbed.serve("b", "0.0.0.0")
+    reconciler.set_serving(TaskId("b"), serves=True)
+    directory = testbed.directory()
+    assert reconciler.differences() == []
+    assert reconciler.repairs == 0
+    for number, command in enumerate(
         (
             ("ip", "address", "flush", "dev", "eth1"),
             ("ip", "link", "delete", "eth1"),
@@ -280,37 +283,37 @@ def test_overlay_reconciler_repairs_and_counts_external_changes(ground: Ground) 
             ("ip", "link", "set", "eth1", "down"),
             ("nft", "delete", "table", "inet", "stackd"),
             ("nft", "flush", "chain", "inet", "stackd", "output"),
-            ("nsenter", f"--net={place}/front", "ip", "link", "delete", "bridge"),
-            ("umount", f"{place}/front"),
+            ("nsenter", f"--net={directory}/front", "ip", "link", "delete", "bridge"),
+            ("umount", f"{directory}/front"),
         )
     ):
-        before = wiring.mended
-        ground.inside("a", *harm)
-        until(lambda: wiring.mended > before, f"{' '.join(harm)} is noticed")  # noqa: B023
-        until(lambda: ground.ask("a", "10.9.0.100") == ["b"], f"{' '.join(harm)} is repaired")
-        assert wiring.mended > number
+        before = reconciler.repairs
+        testbed.inside("a", *command)
+        until(lambda: reconciler.repairs > before, f"{' '.join(command)} is noticed")  # noqa: B023
+        until(lambda: testbed.connect("a", "10.9.0.100") == ["b"], f"{' '.join(command)} is repaired")
+        assert reconciler.repairs > number
 
 
-def test_overlay_reconciler_repairs_drift_while_updates_keep_arriving(ground: Ground) -> None:
-    wiring, news = ground.wiring(), a_service("10.9.0.100", b="10.9.0.3")
-    wiring.open([])
-    wiring.attach(*ground.member("a", front="10.9.0.2"))
+def test_overlay_reconciler_repairs_drift_while_updates_keep_arriving(testbed: OverlayTestbed) -> None:
+    reconciler, update = testbed.reconciler(), a_service("10.9.0.100", b="10.9.0.3")
+    reconciler.open([])
+    reconciler.attach(*testbed.member("a", front="10.9.0.2"))
     over = threading.Event()
 
-    def say() -> None:
+    def send_updates() -> None:
         while not over.wait(0.2):
-            wiring.heed(news)
+            reconciler.submit(update)
 
-    speaker = threading.Thread(target=say)
-    speaker.start()
+    sender = threading.Thread(target=send_updates)
+    sender.start()
     try:
-        with wiring._lock:  # keeps the reconciler from repairing it before the assertion
-            ground.inside("a", "ip", "link", "delete", "eth1")
-            assert wiring.differences() != []
-        until(lambda: wiring.differences() == [], "the interface is back")
+        with reconciler._lock:  # keeps the reconciler from repairing it before the assertion
+            testbed.inside("a", "ip", "link", "delete", "eth1")
+            assert reconciler.differences() != []
+        until(lambda: reconciler.differences() == [], "the interface is back")
     finally:
         over.set()
-        speaker.join()
+        sender.join()
 
 
 def test_two_daemons_can_remove_the_same_orphaned_networks_concurrently(
@@ -334,42 +337,42 @@ def test_two_daemons_can_remove_the_same_orphaned_networks_concurrently(
 
 def test_overlay_drift_check_interval_ignores_time_spent_waiting(tmp_path: Path) -> None:
     """Otherwise drift checks would become rare on a busy host."""
-    looks: list[float] = []
+    checks: list[float] = []
 
     def wait() -> tuple[str, ...]:
-        looks.append(time.monotonic())
+        checks.append(time.monotonic())
         time.sleep(1)
         return ()
 
-    wiring = Wiring(tmp_path, mend_others=wait)
-    wiring.open([])
+    reconciler = OverlayReconciler(tmp_path, repair_others=wait)
+    reconciler.open([])
     try:
-        until(lambda: len(looks) == 3, "the next drift check runs", 30)
+        until(lambda: len(checks) == 3, "the next drift check runs", 30)
     finally:
-        wiring.close()
+        reconciler.close()
 
 
-def test_restarted_overlay_reconciler_adopts_running_tasks_and_removes_unused_networks(ground: Ground) -> None:
-    first = ground.wiring()
-    first.heed(a_service("10.9.0.100", b="10.9.0.3"))
+def test_restarted_overlay_reconciler_adopts_running_tasks_and_removes_unused_networks(testbed: OverlayTestbed) -> None:
+    first = testbed.reconciler()
+    first.submit(a_service("10.9.0.100", b="10.9.0.3"))
     first.open([])
-    members = {name: ground.member(name, **{net: address}) for name, net, address in TASKS}
+    members = {name: testbed.member(name, **{net: address}) for name, net, address in TASKS}
     for member, namespace in members.values():
         first.attach(member, namespace)
-    ground.serve("b", "0.0.0.0")
-    first.serve(TaskId("b"), serves=True)
+    testbed.serve("b", "0.0.0.0")
+    first.set_serving(TaskId("b"), serves=True)
     first.close()  # leaves the kernel state as a killed daemon would
-    ground.tasks[TaskId("c")].kill()
-    ground.tasks[TaskId("c")].wait()
-    second = ground.wiring()
-    assert ground.ask("a", "10.9.0.100") == ["b"]
+    testbed.tasks[TaskId("c")].kill()
+    testbed.tasks[TaskId("c")].wait()
+    second = testbed.reconciler()
+    assert testbed.connect("a", "10.9.0.100") == ["b"]
     living = [members[name] for name in "ab"]
     second.open([(member, namespace) for member, namespace in living])
-    second.serve(TaskId("b"), serves=True)
-    assert ground.ask("a", "10.9.0.100") == ["b"]
-    assert second.mended == 0
-    place = ground.place()
-    assert sorted(path.name for path in place.iterdir()) == ["front", "owner"]
+    second.set_serving(TaskId("b"), serves=True)
+    assert testbed.connect("a", "10.9.0.100") == ["b"]
+    assert second.repairs == 0
+    directory = testbed.directory()
+    assert sorted(path.name for path in directory.iterdir()) == ["front", "owner"]
 
 
 TASKS = (("a", "front", "10.9.0.2"), ("b", "front", "10.9.0.3"), ("c", "back", "10.8.0.4"))

@@ -22,7 +22,7 @@ from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
-from stackd.net.desired_state import Member, NodeNetworks
+from stackd.net.desired_state import NetworkMember, NodeNetworks
 from stackd.net.kernel.namespaces import inside
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, TaskSpec
 from tests.support.builders.dns import a_network, a_service
@@ -183,7 +183,7 @@ def test_dns_keeps_working_during_and_after_a_daemon_restart(tmp_path: Path) -> 
 def test_service_name_resolves_to_its_virtual_ip_on_an_overlay_network(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         web, client = on_cluster("10.0.0.2"), on_cluster("10.0.0.3")
-        member = Member(task_id=web.id, node_id=NodeId("node"), slot=1, v4="10.0.0.2")
+        member = NetworkMember(task_id=web.id, node_id=NodeId("node"), slot=1, v4="10.0.0.2")
         front = a_network(a_service("shop", "web", member, v4="10.0.0.9"))
         bench.executor.networks.heed(NodeNetworks(generation=1, complete=True, networks=(front,)))
         asking = await bench.running(client)

@@ -15,7 +15,7 @@ from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.api.agent.messages import KNOWS_NETWORKS
 from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
-from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
 from tests.chaos import network_churn
 from tests.support.hosts.process_host import Bench, a_task, drive, joined, no_traces, output_of, until_logged
 
@@ -53,11 +53,11 @@ def on_front(context: TaskContext, address: str) -> TaskContext:
 
 def intent(**members: TaskContext) -> NodeNetworks:
     tasks = tuple(
-        Member(task_id=one.id, node_id=NodeId("node"), slot=1, v4=one.assignment.attachments[0].v4.partition("/")[0])
+        NetworkMember(task_id=one.id, node_id=NodeId("node"), slot=1, v4=one.assignment.attachments[0].v4.partition("/")[0])
         for one in members.values()
     )
     web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", aliases=("web",), v4=VIRTUAL, members=tasks)
-    return NodeNetworks(generation=1, complete=True, networks=(NetworkIntent(id=FRONT, name="front", services=(web,)),))
+    return NodeNetworks(generation=1, complete=True, networks=(DesiredNetwork(id=FRONT, name="front", services=(web,)),))
 
 
 def test_overlay_interface_exists_before_the_task_command_starts(tmp_path: Path) -> None:

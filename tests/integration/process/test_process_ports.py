@@ -15,7 +15,7 @@ import pytest
 
 from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
-from stackd.net.bridge.host_network import HostNetwork
+from stackd.net.bridge.host_network import BridgeNetwork
 from stackd.net.ports import backend as publishing
 from stackd.spec.stack import Port, PublishMode
 from tests.support.hosts.node import free_port
@@ -298,14 +298,14 @@ def test_daemon_leaves_alone_the_bridge_of_another_daemon_that_reused_its_bridge
     owners = [tmp_path / "one", tmp_path / "two"]
     for owner in owners:
         owner.mkdir()
-    one, two = map(HostNetwork, owners)
+    one, two = map(BridgeNetwork, owners)
     try:
         one.allocate("sdone")
         (bridge,) = traces(owners[0])["links"]
         subprocess.run(("ip", "link", "delete", bridge), check=True)
         two.allocate("sdtwo")  # reuses the name of the deleted bridge
         theirs = traces(owners[1])
-        assert one.mend()
+        assert one.repair()
         assert traces(owners[1]) == theirs
         one.release("sdone")
         assert traces(owners[1]) == theirs

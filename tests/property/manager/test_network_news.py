@@ -18,7 +18,7 @@ from stackd.engine.state.taskstate import DESIRED, TaskState
 from stackd.engine.state.values import Attachment, NodeDescription, NodeState
 from stackd.engine.state.view import TABLE_OF
 from stackd.manager.networks.node_updates import Directory, NodeNews
-from stackd.net.desired_state import known_after
+from stackd.net.desired_state import merge_update
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool, ServiceSettings, TaskSpec
 from tests.support.builders.manager import NODE, NOW, a_spec, a_spec_row
@@ -139,7 +139,7 @@ def test_incremental_network_updates_add_up_to_a_fresh_snapshot(seed: int, steps
         state.happen(dice)
     directory = Directory(state.store.view)
     news = NodeNews(state.store.view, NODE, directory)
-    known = known_after({}, news.complete())
+    known = merge_update({}, news.complete())
     for count in steps:
         touched: set[TaskId] = set()
         for _ in range(count):
@@ -149,6 +149,6 @@ def test_incremental_network_updates_add_up_to_a_fresh_snapshot(seed: int, steps
             touched |= {TaskId(key) for table, key in changes.deletes if table == "guests"}
         message = news.changes(touched)
         if message is not None:
-            known = known_after(known, message)
-        assert known == known_after({}, NodeNews(state.store.view, NODE, Directory(state.store.view)).complete())
+            known = merge_update(known, message)
+        assert known == merge_update({}, NodeNews(state.store.view, NODE, Directory(state.store.view)).complete())
     assert news.changes(TASKS) is None

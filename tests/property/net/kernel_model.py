@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 from stackd.base.ids import NetworkId
 from stackd.net.overlay.plan import (
     AddNetwork,
-    Bridge,
-    Configure,
-    Connect,
-    Found,
-    Interface,
-    Join,
+    AddVeth,
+    BridgeState,
+    ConfigureInterface,
+    InterfaceState,
+    JoinBridge,
+    ObservedState,
     Operation,
     RemoveNetwork,
     RemovePort,
@@ -24,7 +24,7 @@ from stackd.net.overlay.plan import (
 
 
 @dataclass
-class Pair:
+class VethPair:
     """A veth pair: a bridge port of a network, and an interface inside an endpoint."""
 
     network: NetworkId
@@ -39,16 +39,18 @@ class Pair:
 class KernelModel:
     def __init__(self) -> None:
         self.bridges: dict[NetworkId, str] = {}  # "" (namespace without a bridge), "down" or "up"
-        self.pairs: list[Pair] = []
+        self.pairs: list[VethPair] = []
 
-    def found(self) -> Found:
-        return Found(
+    def observe(self) -> ObservedState:
+        return ObservedState(
             networks={
-                network: Bridge(state == "up", {pair.endpoint: pair.joined for pair in self.pairs if pair.network == network})
+                network: BridgeState(
+                    state == "up", {pair.endpoint: pair.joined for pair in self.pairs if pair.network == network}
+                )
                 for network, state in self.bridges.items()
             },
             interfaces={
-                (pair.endpoint, pair.interface): Interface(pair.up, frozenset(pair.addresses), frozenset(pair.subnets))
+                (pair.endpoint, pair.interface): InterfaceState(pair.up, frozenset(pair.addresses), frozenset(pair.subnets))
                 for pair in self.pairs
             },
         )
@@ -62,19 +64,19 @@ class KernelModel:
                 yield lambda: self.remove_network(network)
             case RemovePort(network=network, port=port):
                 yield lambda: self.remove(lambda pair: (pair.network, pair.endpoint) == (network, port))
-            case Join(network=network, port=port):
+            case JoinBridge(network=network, port=port):
                 self._need_bridge(network)
                 yield lambda: [
                     setattr(pair, "joined", True) for pair in self.pairs if (pair.network, pair.endpoint) == (network, port)
                 ]
-            case Connect(plug=plug):
-                self._need_bridge(plug.network)
-                yield lambda: self.remove(lambda pair: (pair.network, pair.endpoint) == (plug.network, plug.endpoint))
-                yield lambda: self.remove(lambda pair: (pair.endpoint, pair.interface) == (plug.endpoint, plug.interface))
-                yield lambda: self.pairs.append(Pair(plug.network, plug.endpoint, plug.interface))
-            case Configure(plug=plug, addresses=addresses, subnets=subnets):
+            case AddVeth(veth=veth):
+                self._need_bridge(veth.network)
+                yield lambda: self.remove(lambda pair: (pair.network, pair.endpoint) == (veth.network, veth.endpoint))
+                yield lambda: self.remove(lambda pair: (pair.endpoint, pair.interface) == (veth.endpoint, veth.interface))
+                yield lambda: self.pairs.append(VethPair(veth.network, veth.endpoint, veth.interface))
+            case ConfigureInterface(veth=veth, addresses=addresses, subnets=subnets):
                 ends = {(pair.endpoint, pair.interface): pair for pair in self.pairs}
-                pair = ends[plug.endpoint, plug.interface]
+                pair = ends[veth.endpoint, veth.interface]
                 yield lambda: setattr(pair, "up", True)
                 for address in addresses:
                     assert address not in pair.addresses
@@ -86,7 +88,7 @@ class KernelModel:
         if not self.bridges.get(network):
             raise LookupError(network)
 
-    def remove(self, which: Callable[[Pair], bool]) -> None:
+    def remove(self, which: Callable[[VethPair], bool]) -> None:
         self.pairs = [pair for pair in self.pairs if not which(pair)]
 
     def remove_network(self, network: NetworkId) -> None:

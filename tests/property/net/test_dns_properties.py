@@ -14,12 +14,12 @@ import dns.rdataclass
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from stackd.net.dns.message import read_query
-from stackd.net.dns.resolver import answer, failure
-from stackd.net.dns.table import NetworkTable, TaskView
-from tests.support.builders.dns import a_member, a_network, a_question, a_service, a_table
+from stackd.net.dns.message import parse_query
+from stackd.net.dns.resolver import error_response, resolve_query
+from stackd.net.dns.table import DnsTable, TaskDnsView
+from tests.support.builders.dns import a_member, a_network, a_query, a_service, a_table
 
-VIEW = TaskView(
+VIEW = TaskDnsView(
     "shop",
     (
         a_table(
@@ -54,23 +54,23 @@ def damaged(draw: st.DrawFn) -> bytes:
 
 @given(st.one_of(st.binary(max_size=80), damaged()), st.booleans())
 @example(b"", False)
-@example(a_question("web")[:12], False)
-@example(a_question("web").replace(b"\x03web", b"\xc0\x0c\x03w"), False)
-@example(a_question("_x._tcp"), False)
+@example(a_query("web")[:12], False)
+@example(a_query("web").replace(b"\x03web", b"\xc0\x0c\x03w"), False)
+@example(a_query("_x._tcp"), False)
 def test_dns_resolver_returns_a_valid_response_or_none_for_any_input(data: bytes, stream: bool) -> None:
-    said = answer(data, VIEW, stream=stream)
-    if said is None:
-        said = failure(data)
-    if not said:
+    response = resolve_query(data, VIEW, stream=stream)
+    if response is None:
+        response = error_response(data)
+    if not response:
         return
-    message = dns.message.from_wire(said)
-    assert said[:2] == data[:2]
+    message = dns.message.from_wire(response)
+    assert response[:2] == data[:2]
     assert message.flags & dns.flags.QR
     if not stream:
-        assert len(said) <= max(512, _room(data))
+        assert len(response) <= max(512, _max_udp_bytes(data))
 
 
-def _room(data: bytes) -> int:
+def _max_udp_bytes(data: bytes) -> int:
     try:
         return dns.message.from_wire(data).payload
     except (dns.exception.DNSException, ValueError):
@@ -86,9 +86,9 @@ def test_dns_query_parser_agrees_with_dnspython(data: bytes) -> None:
     usual = theirs.opcode() == dns.opcode.QUERY and not theirs.flags & dns.flags.QR and len(theirs.question) == 1
     if not usual or theirs.question[0].rdclass != dns.rdataclass.IN:
         return
-    ours = read_query(data)
+    ours = parse_query(data)
     assert ours.name == theirs.question[0].name.canonicalize().to_wire()
-    assert (ours.kind, ours.extended) == (theirs.question[0].rdtype, theirs.edns >= 0)
+    assert (ours.kind, ours.has_edns) == (theirs.question[0].rdtype, theirs.edns >= 0)
 
 
 @given(
@@ -99,7 +99,7 @@ def test_dns_query_parser_agrees_with_dnspython(data: bytes) -> None:
     )
 )
 def test_dns_table_after_incremental_updates_equals_a_freshly_built_one(history: list[tuple[str, list[int], str]]) -> None:
-    table, now = NetworkTable(), {}
+    table, now = DnsTable(), {}
     table.apply(a_network())
     for name, members, v4 in history:
         service = a_service(
@@ -114,11 +114,13 @@ def test_dns_table_after_incremental_updates_equals_a_freshly_built_one(history:
     fresh = a_table(*now.values())
     for name in ("web", "db", "tasks.api", "2.0.0.10.in-addr.arpa", "5.2.0.10.in-addr.arpa", "1.0.0.10.in-addr.arpa"):
         for kind in (1, 12):
-            answers = [answer(a_question(name, kind), TaskView("shop", (which,)), stream=True) for which in (table, fresh)]
-            assert _said(answers[0]) == _said(answers[1])
+            answers = [
+                resolve_query(a_query(name, kind), TaskDnsView("shop", (which,)), stream=True) for which in (table, fresh)
+            ]
+            assert _summary(answers[0]) == _summary(answers[1])
 
 
-def _said(data: bytes | None) -> object:
+def _summary(data: bytes | None) -> object:
     if data is None:
         return None
     message = dns.message.from_wire(data)

@@ -7,7 +7,7 @@ from ipaddress import IPv4Network
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stackd.net.overlay.isolation import Gate, let_in
+from stackd.net.overlay.isolation import IsolationFilter, allowed_peers
 
 OWN = IPv4Network("10.213.0.0/20")
 NETWORKS = st.frozensets(st.sampled_from(("back", "front", "third")))
@@ -17,12 +17,12 @@ NETWORKS = st.frozensets(st.sampled_from(("back", "front", "third")))
 def test_isolation_filter_allows_a_peer_only_if_their_shared_network_lacks_an_address(
     tasks: list[tuple[frozenset[str], frozenset[str]]],
 ) -> None:
-    gates = {
-        number: Gate(f"10.213.0.{number}", OWN, addressed | bare, bare)
+    filters = {
+        number: IsolationFilter(f"10.213.0.{number}", OWN, addressed | bare, bare)
         for number, (addressed, bare) in enumerate(tasks, start=2)
     }
-    found = let_in(gates)
-    for one, gate in gates.items():
-        for other, its in gates.items():
-            wayless = gate.networks & its.networks & (gate.bare | its.bare)
-            assert (its.address in found[one]) == (one != other and bool(wayless))
+    found = allowed_peers(filters)
+    for one, isolation in filters.items():
+        for other, its in filters.items():
+            unaddressed_shared = isolation.networks & its.networks & (isolation.unaddressed | its.unaddressed)
+            assert (its.address in found[one]) == (one != other and bool(unaddressed_shared))

@@ -12,10 +12,10 @@ from typing import Any
 
 from stackd.engine.state.values import Attachment
 
-ALONE = ("unshare", "--net", "sh", "-c", 'ip link set lo up; exec "$@"', "sh")
+IN_NEW_NAMESPACE = ("unshare", "--net", "sh", "-c", 'ip link set lo up; exec "$@"', "sh")
 
 
-class Place:
+class FakeIngressHost:
     """A fake `IngressHost` that runs HAProxy in the current network namespace."""
 
     def __init__(self, folder: Path) -> None:
@@ -24,24 +24,24 @@ class Place:
     def connect(self, attachments: Sequence[Attachment]) -> Path:
         return self._folder / "namespace"
 
-    def forget(self, folder: Path) -> None:
+    def remove(self, folder: Path) -> None:
         """Do nothing, because the test owns the directory."""
 
     def inside(self, namespace: Path, function: Any) -> Any:
         return function()
 
-    def sweep(self, end: Any) -> None:
+    def remove_orphans(self, end: Any) -> None:
         """Do nothing, because there are no other nodes."""
 
-    def holder(self, port: int) -> str:
+    def port_owner(self, port: int) -> str:
         return ""
 
 
-def told_alone(story: Path, folder: Path) -> Any:
+def run_scenario(script: Path, folder: Path) -> Any:
     """Run a scenario script in a new network namespace, and return its parsed JSON output."""
     paths = os.pathsep.join(filter(None, sys.path))
     done = subprocess.run(
-        [*ALONE, sys.executable, story, folder],
+        [*IN_NEW_NAMESPACE, sys.executable, script, folder],
         capture_output=True,
         text=True,
         timeout=90,

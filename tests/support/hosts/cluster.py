@@ -26,7 +26,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import NodeView, TaskView
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
-from stackd.ingress.reconciler import end_proxy
+from stackd.ingress.reconciler import stop_proxy
 from stackd.net.overlay.wireguard import WireGuard
 from tests.support.hosts.dockerd import NAMED, PrivateDockerd
 from tests.support.hosts.namespaces import Host, Network, network_of_hosts
@@ -169,7 +169,7 @@ class ClusterNode(RunningNode):
         """Stop the ingress proxy. It is not the daemon's child, and its command line doesn't name the data directory."""
         for path in PLACE.glob(f"*/{OWNER}"):
             if path.read_text() == str((self.data / self.executor).resolve()):
-                end_proxy(path.parent)
+                stop_proxy(path.parent)
                 forget(path.parent)
 
     def _end_encryption(self) -> None:

@@ -12,42 +12,42 @@ from pathlib import Path
 import msgspec
 
 from stackd.agent.routing_mesh import holders
-from stackd.net.routing_mesh.desired_state import Entrance, NodeEntrances, Share
-from stackd.net.routing_mesh.reconciler import Mesh
+from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts
+from stackd.net.routing_mesh.reconciler import RoutingMeshReconciler
 
 
-def entrances_of(text: str) -> NodeEntrances:
+def parse_update(text: str) -> NodeMeshPorts:
     """Parse a mesh update of the form `{"here": HOST, "hosts": [...], "ports": {"8080": {HOST: TASKS}}}`."""
-    said = msgspec.json.decode(text)
-    return NodeEntrances(
-        here=said["here"],
-        hosts=tuple(said["hosts"]),
+    fields = msgspec.json.decode(text)
+    return NodeMeshPorts(
+        here=fields["here"],
+        hosts=tuple(fields["hosts"]),
         complete=True,
         entrances=tuple(
-            Entrance(
+            MeshPort(
                 protocol="tcp",
                 number=int(number),
                 service="shop_web",
-                shares=tuple(Share(host=host, tasks=tasks) for host, tasks in shares.items()),
+                shares=tuple(HostWeight(host=host, tasks=tasks) for host, tasks in shares.items()),
             )
-            for number, shares in said["ports"].items()
+            for number, shares in fields["ports"].items()
         ),
     )
 
 
 if __name__ == "__main__":
-    mesh = Mesh(Path(sys.argv[1]), holders)
+    mesh = RoutingMeshReconciler(Path(sys.argv[1]), holders)
     why = mesh.open()
     assert not why, why
-    mesh.heed(entrances_of(sys.argv[2]))
+    mesh.submit(parse_update(sys.argv[2]))
     while not mesh._loaded:
         time.sleep(0.01)
     print("ready", flush=True)
     for line in sys.stdin:
         if line.strip() == "clashes":
-            print(msgspec.json.encode(mesh.clashes).decode(), flush=True)
+            print(msgspec.json.encode(mesh.conflicts).decode(), flush=True)
         elif line.strip() == "mended":
-            print(mesh.mended, flush=True)
+            print(mesh.repairs, flush=True)
         else:
-            mesh.heed(entrances_of(line))
+            mesh.submit(parse_update(line))
     mesh.close()

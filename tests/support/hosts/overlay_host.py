@@ -14,31 +14,31 @@ from pathlib import Path
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
-from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks, Peer
-from stackd.net.overlay import reconciler as wiring
-from stackd.net.overlay.plan import plugs_of
-from stackd.net.overlay.reconciler import Wiring
-from stackd.net.overlay.wireguard import inner_address
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks, WireGuardPeer
+from stackd.net.overlay import reconciler
+from stackd.net.overlay.plan import veths_of
+from stackd.net.overlay.reconciler import OverlayReconciler
+from stackd.net.overlay.wireguard import tunnel_address
 
 FRONT = NetworkId("front")
 
 
-def told(number: int, hosts: list[tuple[str, str, str]], key_round: int) -> NodeNetworks:
+def build_update(number: int, hosts: list[tuple[str, str, str]], key_round: int) -> NodeNetworks:
     """Build the network update for host `number`. Task N runs on host N."""
     members = tuple(
-        Member(
+        NetworkMember(
             task_id=TaskId(f"t{at}"),
             node_id=NodeId(f"n{at}"),
             slot=at,
             v4=f"10.9.0.{at}",
-            host="" if at == number else inner_address(host) if key else host,
+            host="" if at == number else tunnel_address(host) if key else host,
         )
         for at, (host, key, _) in enumerate(hosts, 1)
     )
     keys = [key for _, key, _ in hosts]
     web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", members=members)
-    network = NetworkIntent(id=FRONT, name="front", services=(web,), vni=4096, encrypted=any(keys))
-    peers = tuple(Peer(host=host, key=key, next=coming) for host, key, coming in hosts if key)
+    network = DesiredNetwork(id=FRONT, name="front", services=(web,), vni=4096, encrypted=any(keys))
+    peers = tuple(WireGuardPeer(host=host, key=key, next=next_key) for host, key, next_key in hosts if key)
     return NodeNetworks(generation=1, complete=True, networks=(network,), peers=peers, key_round=key_round)
 
 
@@ -49,25 +49,25 @@ def main(directory: Path, number: int) -> None:
         try:
             assert task.stdout is not None
             task.stdout.readline()
-            wire(directory, number, task.pid)
+            run_overlay(directory, number, task.pid)
         finally:
             task.kill()
 
 
-def wire(directory: Path, number: int, task: int) -> None:
+def run_overlay(directory: Path, number: int, task: int) -> None:
     """Apply updates from stdin until it closes. `task` is the PID of a process in the task's network namespace."""
-    networks = Wiring(directory)
+    networks = OverlayReconciler(directory)
     networks.open([])
-    print(task, *networks.key_words, flush=True)
-    plugs = plugs_of(f"sdt{number}", [Attachment(network=FRONT, v4=f"10.9.0.{number}/24")])
-    member = wiring.Member(TaskId(f"t{number}"), f"sdt{number}", plugs, "", lambda: True)
+    print(task, *networks.key_features, flush=True)
+    veths = veths_of(f"sdt{number}", [Attachment(network=FRONT, v4=f"10.9.0.{number}/24")])
+    member = reconciler.OverlayMember(TaskId(f"t{number}"), f"sdt{number}", veths, "", lambda: True)
     for line in sys.stdin:
         hosts, key_round = json.loads(line)
-        networks.heed(told(number, hosts, key_round))
-        if not networks.sights():
+        networks.submit(build_update(number, hosts, key_round))
+        if not networks.observations():
             networks.attach(member, f"/proc/{task}/ns/net")
-        networks.settled().result()
-        print("ready", *networks.key_words, flush=True)
+        networks.barrier().result()
+        print("ready", *networks.key_features, flush=True)
     networks.detach(member.id)
     networks.close()
 

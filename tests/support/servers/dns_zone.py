@@ -13,7 +13,7 @@ import struct
 import sys
 from pathlib import Path
 
-from stackd.net.dns.message import Unanswerable, read_query, reply, wire_name
+from stackd.net.dns.message import InvalidQuery, build_response, parse_query, wire_name
 
 A, NS, TXT = 1, 2, 16
 ZONE, SERVER = wire_name("example.com"), wire_name("ns.example.com")
@@ -35,8 +35,8 @@ def main(address: str, file: str, default_address: str) -> None:
         while True:
             question, client = server.recvfrom(4096)
             try:
-                query = read_query(question)
-            except Unanswerable as refusal:
+                query = parse_query(question)
+            except InvalidQuery as refusal:
                 server.sendto(refusal.reply, client)
                 continue
             found: list[bytes] = []
@@ -46,7 +46,7 @@ def main(address: str, file: str, default_address: str) -> None:
                 found = [record(NS, SERVER)]
             elif query.kind == TXT:
                 found = [record(TXT, bytes((len(text),)) + text.encode()) for text in txt_values(Path(file), query.name)]
-            server.sendto(reply(question, query, found), client)
+            server.sendto(build_response(question, query, found), client)
 
 
 if __name__ == "__main__":

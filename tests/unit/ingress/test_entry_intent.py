@@ -3,36 +3,47 @@
 from __future__ import annotations
 
 from stackd.base.ids import TaskId
-from stackd.ingress.desired_state import NOTHING, Chain, NodeEntry, Server, Site, known_after
-from stackd.ingress.haproxy_config import BACKENDS, configuration, mark_of
+from stackd.ingress.desired_state import (
+    NO_INGRESS,
+    HostCertificate,
+    IngressRoute,
+    NodeIngress,
+    RouteBackend,
+    merge_ingress_update,
+)
+from stackd.ingress.haproxy_config import BACKENDS, config_description, render_config
 
 PORTS = (80, 443)
 
 
-def a_site(host: str, *tasks: str, path: str = "/") -> Site:
-    servers = tuple(Server(task=TaskId(task), address="10.0.0.5") for task in tasks)
-    return Site(host=host, path=path, service="shop_web", port=80, servers=servers)
+def a_route(host: str, *tasks: str, path: str = "/") -> IngressRoute:
+    servers = tuple(RouteBackend(task=TaskId(task), address="10.0.0.5") for task in tasks)
+    return IngressRoute(host=host, path=path, service="shop_web", port=80, servers=servers)
 
 
 def test_partial_ingress_update_is_merged_into_the_known_state() -> None:
-    first = NodeEntry(ports=PORTS, sites=(a_site("b.test", "1"), a_site("a.test")), chains=(Chain(host="a.test", pem=b"x"),))
-    known = known_after(NOTHING, first)
+    first = NodeIngress(
+        ports=PORTS, sites=(a_route("b.test", "1"), a_route("a.test")), chains=(HostCertificate(host="a.test", pem=b"x"),)
+    )
+    known = merge_ingress_update(NO_INGRESS, first)
     assert [site.host for site in known.sites] == ["a.test", "b.test"]
-    gone = Site(host="a.test", path="/")
-    news = NodeEntry(ports=PORTS, complete=False, sites=(gone, a_site("b.test", "2")), chains=(Chain(host="a.test", pem=b""),))
-    known = known_after(known, news)
-    assert (known.sites, known.chains) == ((a_site("b.test", "2"),), ())
-    assert known_after(known, NodeEntry(ports=None)).sites == ()
+    gone = IngressRoute(host="a.test", path="/")
+    update = NodeIngress(
+        ports=PORTS, complete=False, sites=(gone, a_route("b.test", "2")), chains=(HostCertificate(host="a.test", pem=b""),)
+    )
+    known = merge_ingress_update(known, update)
+    assert (known.sites, known.chains) == ((a_route("b.test", "2"),), ())
+    assert merge_ingress_update(known, NodeIngress(ports=None)).sites == ()
 
 
 def test_ingress_state_repr_hides_private_keys() -> None:
-    assert "secret" not in repr(NodeEntry(ports=PORTS, chains=(Chain(host="a.test", pem=b"secret"),)))
+    assert "secret" not in repr(NodeIngress(ports=PORTS, chains=(HostCertificate(host="a.test", pem=b"secret"),)))
 
 
 def test_haproxy_config_has_the_given_sockets_and_a_description_that_depends_on_the_ports() -> None:
-    text = configuration("/run/p", (3, 4), (5,), (8080, 8443))
-    assert f"description {mark_of((8080, 8443))}\n" in text
-    assert mark_of((8080, 8443)) != mark_of(PORTS)
+    text = render_config("/run/p", (3, 4), (5,), (8080, 8443))
+    assert f"description {config_description((8080, 8443))}\n" in text
+    assert config_description((8080, 8443)) != config_description(PORTS)
     assert "location https://%[var(txn.host)]:8443%[pathq]" in text
     assert text.count("\nbackend ") == BACKENDS
     assert [line.split()[1] for line in text.splitlines() if line.startswith("  bind")] == ["fd@3", "fd@4", "fd@5"]

@@ -23,23 +23,23 @@ from stackd.security import names
 BEGIN = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-def a_chain(serial: int, signer: str) -> bytes:
-    key, nobody = ec.generate_private_key(ec.SECP256R1()), x509.Name([])
-    builder = x509.CertificateBuilder(nobody, nobody, key.public_key(), serial, BEGIN, BEGIN + timedelta(days=90))
+def a_certificate(serial: int, signer: str) -> bytes:
+    key, empty_name = ec.generate_private_key(ec.SECP256R1()), x509.Name([])
+    builder = x509.CertificateBuilder(empty_name, empty_name, key.public_key(), serial, BEGIN, BEGIN + timedelta(days=90))
     found = builder.add_extension(x509.AuthorityKeyIdentifier(bytes.fromhex(signer), None, None), critical=False)
     return found.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
-CHAIN = a_chain(0x87654321, "69885B6B87464041E1B37B847BA0AE2CDE01C8D4")
+CHAIN = a_certificate(0x87654321, "69885B6B87464041E1B37B847BA0AE2CDE01C8D4")
 NAME = "aYhba4dGQEHhs3uEe6CuLN4ByNQ.AIdlQyE"
 """The certificate identifier from the example in RFC 9773, section 4.1."""
 
 
-class Authority(BaseHTTPRequestHandler):
+class FakeAcmeHandler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         window = {"start": "2026-01-30T00:00:00Z", "end": "2026-02-01T00:00:00Z"}
-        place = f"https://localhost:{self.server.server_address[1]}/renewal"
-        answers = {"/dir": {"renewalInfo": place}, "/plain": {}, f"/renewal/{NAME}": {"suggestedWindow": window}}
+        url = f"https://localhost:{self.server.server_address[1]}/renewal"
+        answers = {"/dir": {"renewalInfo": url}, "/plain": {}, f"/renewal/{NAME}": {"suggestedWindow": window}}
         self.send_response(200 if self.path in answers else 404)
         self.end_headers()
         self.wfile.write(json.dumps(answers.get(self.path)).encode())
@@ -57,7 +57,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, b
     file.write_bytes(b"".join(names.issue(root, key, "localhost", now)))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(file)
-    with ThreadingHTTPServer(("127.0.0.1", 0), Authority) as server:
+    with ThreadingHTTPServer(("127.0.0.1", 0), FakeAcmeHandler) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield f"https://localhost:{server.server_address[1]}", root
@@ -65,13 +65,13 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, b
 
 
 def test_acme_client_requests_the_renewal_window_by_certificate_identifier(authority: tuple[str, bytes]) -> None:
-    place, root = authority
+    url, root = authority
     assert ari_certificate_id(CHAIN) == NAME
-    begin, end = AcmeClient(f"{place}/dir", new_key(), roots=root).fetch_renewal_window(CHAIN) or (0, 0)
+    begin, end = AcmeClient(f"{url}/dir", new_key(), roots=root).fetch_renewal_window(CHAIN) or (0, 0)
     assert [datetime.fromtimestamp(one / SECOND, UTC).day for one in (begin, end)] == [30, 1]
-    assert AcmeClient(f"{place}/plain", new_key(), roots=root).fetch_renewal_window(CHAIN) is None
+    assert AcmeClient(f"{url}/plain", new_key(), roots=root).fetch_renewal_window(CHAIN) is None
     with pytest.raises(AcmeError, match="404"):
-        AcmeClient(f"{place}/dir", new_key(), roots=root).fetch_renewal_window(a_chain(5, "69"))
+        AcmeClient(f"{url}/dir", new_key(), roots=root).fetch_renewal_window(a_certificate(5, "69"))
 
 
 @pytest.mark.parametrize(("days", "after"), [(90, 60), (45, 30), (6, 3)])

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from stackd.base.ids import NetworkId, ServiceId
-from stackd.net.desired_state import NetworkIntent, NetworkService, NodeNetworks, known_after
+from stackd.net.desired_state import DesiredNetwork, NetworkService, NodeNetworks, merge_update
 
 FRONT, BACK = NetworkId("front"), NetworkId("back")
 
 
-def a_network(id: NetworkId, *services: NetworkService, complete: bool = True, gone: str = "") -> NetworkIntent:
+def a_network(id: NetworkId, *services: NetworkService, complete: bool = True, gone: str = "") -> DesiredNetwork:
     left = (ServiceId(gone),) if gone else ()
-    return NetworkIntent(id=id, name=f"shop_{id}", services=services, complete=complete, gone=left)
+    return DesiredNetwork(id=id, name=f"shop_{id}", services=services, complete=complete, gone=left)
 
 
 def a_service(name: str, v4: str = "") -> NetworkService:
@@ -19,12 +19,12 @@ def a_service(name: str, v4: str = "") -> NetworkService:
 
 def test_complete_network_update_replaces_the_known_state() -> None:
     known = {BACK: a_network(BACK)}
-    after = known_after(known, NodeNetworks(generation=2, complete=True, networks=(a_network(FRONT),)))
+    after = merge_update(known, NodeNetworks(generation=2, complete=True, networks=(a_network(FRONT),)))
     assert after == {FRONT: a_network(FRONT)}
 
 
 def test_partial_network_update_changes_only_the_listed_services() -> None:
     known = {FRONT: a_network(FRONT, a_service("api"), a_service("db"), a_service("web")), BACK: a_network(BACK)}
-    news = a_network(FRONT, a_service("web", "10.0.0.9"), a_service("cache"), complete=False, gone="db")
-    after = known_after(known, NodeNetworks(generation=2, complete=False, networks=(news,), dropped=(BACK,)))
+    update = a_network(FRONT, a_service("web", "10.0.0.9"), a_service("cache"), complete=False, gone="db")
+    after = merge_update(known, NodeNetworks(generation=2, complete=False, networks=(update,), dropped=(BACK,)))
     assert after == {FRONT: a_network(FRONT, a_service("api"), a_service("cache"), a_service("web", "10.0.0.9"))}

@@ -9,7 +9,7 @@ from stackd.agent.executor.docker.attached_containers import Guests
 from stackd.agent.executor.docker.network.overlay import TaskNetworks
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment
-from stackd.net.desired_state import NetworkSight, NodeNetworks
+from stackd.net.desired_state import NetworkObservation, NodeNetworks
 
 
 class DockerNetworkBackend:
@@ -30,7 +30,7 @@ class DockerNetworkBackend:
     async def settle(self) -> None:
         await self._containers.overlay.settle()
 
-    async def sights(self) -> tuple[NetworkSight, ...]:
+    async def sights(self) -> tuple[NetworkObservation, ...]:
         return await self._containers.overlay.sights()
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:

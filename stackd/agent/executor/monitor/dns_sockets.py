@@ -35,9 +35,9 @@ class Names:
 
     def lend(self, daemon: socket.socket, sockets: list[socket.socket], resolvers: Sequence[str]) -> None:
         """Keep the sockets passed by the daemon, and close any earlier ones."""
-        from stackd.net.dns.fallback import StandIn  # import now: the package may be gone once the daemon exits
+        from stackd.net.dns.fallback import FallbackDnsServer  # import now: the package may be gone once the daemon exits
 
-        self._make_stand_in = StandIn
+        self._make_stand_in = FallbackDnsServer
         self._leave_to(daemon)
         for old in self._sockets:
             old.close()
@@ -75,9 +75,9 @@ class Names:
             return
         questions, _, *way_out = self._sockets
         answering = self._make_stand_in(questions, NAMES_FILE, way_out[0] if way_out else None, self._resolvers)
-        self._watch(questions.fileno(), answering.hear)
+        self._watch(questions.fileno(), answering.handle_query)
         if way_out:
-            self._watch(way_out[0].fileno(), answering.hear_back)
+            self._watch(way_out[0].fileno(), answering.handle_response)
 
 
 def _tell(daemon: socket.socket, data: bytes, sockets: Sequence[socket.socket]) -> None:

@@ -20,11 +20,11 @@ from stackd.agent.executor.network.hosts_files import Member as Neighbour
 from stackd.agent.executor.network.hosts_files import Neighbours
 from stackd.agent.executor.task_dir import HOSTS_FILE, NetworkRecord, TaskDirectory, TaskRecord
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
-from stackd.net.desired_state import Known, Member, NetworkService, NodeNetworks
-from stackd.net.dns.server import Elsewhere, NameServer
-from stackd.net.dns.sockets import Sockets, socket_beside
-from stackd.net.dns.table import NodeTables, TaskView
-from stackd.net.dns.table_files import Notes
+from stackd.net.desired_state import DesiredNetworks, NetworkMember, NetworkService, NodeNetworks
+from stackd.net.dns.server import DnsServer, UpstreamConfig
+from stackd.net.dns.sockets import DnsSockets, socket_in_same_namespace
+from stackd.net.dns.table import NodeDnsTables, TaskDnsView
+from stackd.net.dns.table_files import DnsTableFiles
 
 log = logging.getLogger(__name__)
 
@@ -35,9 +35,9 @@ class Resolving:
     def __init__(self, tables_dir: Path) -> None:
         """Create the resolver. `tables_dir` is the directory for the on-disk DNS tables."""
         self._files = Neighbours()
-        self._cluster, self._node = NodeTables(), NodeTables()
-        self._cluster_notes, self._node_notes = Notes(tables_dir / "cluster"), Notes(tables_dir / "node")
-        self._server = NameServer()
+        self._cluster, self._node = NodeDnsTables(), NodeDnsTables()
+        self._cluster_notes, self._node_notes = DnsTableFiles(tables_dir / "cluster"), DnsTableFiles(tables_dir / "node")
+        self._server = DnsServer()
         self._records: dict[TaskId, TaskRecord] = {}
         self._lent: dict[TaskId, socket.socket] = {}
         self._lock = threading.Lock()
@@ -59,12 +59,12 @@ class Resolving:
             self._records[task_id] = record
         self._show(task_id, present=False)
 
-    def heed(self, known: Known) -> None:
+    def heed(self, known: DesiredNetworks) -> None:
         """Replace the DNS tables of the overlay networks."""
         with self._lock:
             self._cluster.apply(NodeNetworks(generation=0, complete=True, networks=tuple(known.values())))
             for id, table in self._cluster.items():
-                self._cluster_notes.take(id, table)
+                self._cluster_notes.save(id, table)
 
     def announce(self, task_id: TaskId) -> None:
         """Add a running task to DNS and to the hosts files."""
@@ -90,7 +90,7 @@ class Resolving:
             for network in record.networks if record else ():
                 id = NetworkId(network.network)
                 self._node.table(id).remove(ServiceId(task_id))
-                self._node_notes.take(id, self._node.table(id))
+                self._node_notes.save(id, self._node.table(id))
         self._files.leave(task_id)
 
     async def serve(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory, namespace: str) -> None:
@@ -119,7 +119,7 @@ class Resolving:
             return False
         for other in others:
             other.close()
-        await self._server.resume(task_id, Sockets(datagrams, stream), self.view(record), _elsewhere(record))
+        await self._server.resume(task_id, DnsSockets(datagrams, stream), self.view(record), _elsewhere(record))
         return True
 
     def close(self) -> None:
@@ -134,10 +134,10 @@ class Resolving:
         if connection := self._lent.pop(task_id, None):
             connection.close()
 
-    def view(self, record: TaskRecord) -> TaskView:
+    def view(self, record: TaskRecord) -> TaskDnsView:
         """Return the DNS names that a task can resolve."""
         tables = self._cluster if record.attachments else self._node
-        return TaskView(record.stack, tuple(map(tables.table, _networks(record))))
+        return TaskDnsView(record.stack, tuple(map(tables.table, _networks(record))))
 
     def _show(self, task_id: TaskId, *, present: bool) -> None:
         with self._lock:
@@ -146,7 +146,7 @@ class Resolving:
                 assert record is not None
                 id = NetworkId(network.network)
                 self._node.table(id).put(_entry(task_id, record, network, present=present))
-                self._node_notes.take(id, self._node.table(id))
+                self._node_notes.save(id, self._node.table(id))
 
 
 def _networks(record: TaskRecord) -> list[NetworkId]:
@@ -157,24 +157,24 @@ def _networks(record: TaskRecord) -> list[NetworkId]:
 def _entry(task_id: TaskId, record: TaskRecord, network: NetworkRecord, *, present: bool) -> NetworkService:
     """Return a DNS entry that treats one task as a whole service. The slot is taken from the task's name."""
     place = record.name.removeprefix(f"{record.service}.").removesuffix(f".{task_id}")
-    member = Member(
+    member = NetworkMember(
         task_id=task_id, node_id=NodeId(place), slot=0, v4=record.address, balanced=present, hostname=record.hostname
     )
     aliases = tuple(name for name in network.names if not name.startswith("tasks."))
     return NetworkService(id=ServiceId(task_id), name=record.service, stack=record.stack, aliases=aliases, members=(member,))
 
 
-def _elsewhere(record: TaskRecord) -> Elsewhere:
+def _elsewhere(record: TaskRecord) -> UpstreamConfig:
     resolver = record.resolver
-    return Elsewhere(resolver.reaches_out, resolver.servers) if resolver else Elsewhere()
+    return UpstreamConfig(resolver.reaches_out, resolver.servers) if resolver else UpstreamConfig()
 
 
-def _way_out(sockets: Sockets, elsewhere: Elsewhere) -> socket.socket | None:
+def _way_out(sockets: DnsSockets, elsewhere: UpstreamConfig) -> socket.socket | None:
     """Return the socket from which a monitor queries upstream DNS servers, or None if the task has no outbound access."""
     if elsewhere.servers:
         family = socket.AF_INET6 if ":" in elsewhere.servers[0] else socket.AF_INET
-        made = socket_beside(sockets.datagrams, family, socket.SOCK_DGRAM)
-    elif elsewhere.reaches_out:
+        made = socket_in_same_namespace(sockets.datagrams, family, socket.SOCK_DGRAM)
+    elif elsewhere.use_host_resolvers:
         made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     else:
         return None

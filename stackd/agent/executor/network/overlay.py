@@ -23,15 +23,15 @@ from stackd.engine.allocate.networks import has_managed_addresses
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment
 from stackd.net.bridge.ipam import DEFAULT_POOLS, prefix_length
-from stackd.net.desired_state import Known, NetworkSight, NodeNetworks
+from stackd.net.desired_state import DesiredNetworks, NetworkObservation, NodeNetworks
 from stackd.net.kernel.nftables import NftFailed
-from stackd.net.overlay.apply import Kernel
-from stackd.net.overlay.endpoint import Endpoint
-from stackd.net.overlay.isolation import Gate
-from stackd.net.overlay.peers import Spans
-from stackd.net.overlay.plan import Plug, in_words, plan, plugs_of
-from stackd.net.overlay.reconciler import Member, Wiring
-from stackd.net.overlay.state_file import KnownFile
+from stackd.net.overlay.apply import OverlayKernel
+from stackd.net.overlay.endpoint import OverlayEndpoint
+from stackd.net.overlay.isolation import IsolationFilter
+from stackd.net.overlay.peers import VxlanPeers
+from stackd.net.overlay.plan import Veth, describe_drift, plan, veths_of
+from stackd.net.overlay.reconciler import OverlayMember, OverlayReconciler
+from stackd.net.overlay.state_file import NetworkStateFile
 
 log = logging.getLogger(__name__)
 
@@ -39,12 +39,14 @@ log = logging.getLogger(__name__)
 class ClusterNetworks:
     """The overlay networks of one executor. Implements `NetworkBackend`. Thread-safe."""
 
-    def __init__(self, state_dir: Path, changed: Callable[[Known], None], mend_others: Callable[[], Iterable[str]]) -> None:
+    def __init__(
+        self, state_dir: Path, changed: Callable[[DesiredNetworks], None], mend_others: Callable[[], Iterable[str]]
+    ) -> None:
         """Create the networks without opening them. The arguments are passed to the overlay reconciler."""
         self._state_dir = state_dir
         self._changed = changed
         self._mend_others = mend_others
-        self._wiring: Wiring | None = None
+        self._wiring: OverlayReconciler | None = None
         self._proxy = ProxyNetwork(state_dir)
         self._former_ports = FormerPorts(state_dir)
 
@@ -56,19 +58,19 @@ class ClusterNetworks:
         return (
             KNOWS_NETWORKS,
             *([SPANS_NETWORKS] if self._wiring.has_tunnels else []),
-            *([ENCRYPTS, *words] if (words := self._wiring.key_words) else []),
+            *([ENCRYPTS, *words] if (words := self._wiring.key_features) else []),
         )
 
     @property
     def mended(self) -> int:
         """Return how many times network state was repaired after another program changed it."""
-        return self._wiring.mended if self._wiring is not None else 0
+        return self._wiring.repairs if self._wiring is not None else 0
 
     def open(self, living: Iterable[tuple[TaskId, TaskRecord, bool]]) -> None:
         """Start the overlay reconciler with the tasks that are still running, each with a flag that says if it receives
         traffic.
         """
-        wiring = Wiring(self._state_dir, self._changed, self._mend_others)
+        wiring = OverlayReconciler(self._state_dir, self._changed, self._mend_others)
         try:
             members = [(_member(id, record, serves=serves), _namespace(record)) for id, record, serves in living]
             wiring.open([*members, *self._proxy.members()])
@@ -87,20 +89,20 @@ class ClusterNetworks:
     def heed(self, message: NodeNetworks) -> None:
         """Apply a network update from the manager."""
         if self._wiring is not None:
-            self._wiring.heed(message)
+            self._wiring.submit(message)
 
     async def settle(self) -> None:
         """Wait until every network update received so far is in the kernel."""
         if self._wiring is not None:
-            await asyncio.wrap_future(self._wiring.settled())
+            await asyncio.wrap_future(self._wiring.barrier())
 
     def has_company(self, task_id: TaskId) -> bool:
         """Return True if another task of the same service accepts connections, on any node."""
-        return self._wiring is not None and self._wiring.has_company(task_id)
+        return self._wiring is not None and self._wiring.has_serving_sibling(task_id)
 
-    async def sights(self) -> tuple[NetworkSight, ...]:
+    async def sights(self) -> tuple[NetworkObservation, ...]:
         """Return the observed state of each network that has tasks on this node."""
-        return await asyncio.to_thread(self._wiring.sights) if self._wiring is not None else ()
+        return await asyncio.to_thread(self._wiring.observations) if self._wiring is not None else ()
 
     def join(self, task_id: TaskId, record: TaskRecord) -> None:
         """Connect a prepared task to its networks. Raises TaskFault."""
@@ -123,11 +125,11 @@ class ClusterNetworks:
     def serve(self, task_id: TaskId, *, serves: bool) -> None:
         """Start or stop routing new connections to a task."""
         if self._wiring is not None:
-            self._wiring.serve(task_id, serves=serves)
+            self._wiring.set_serving(task_id, serves=serves)
 
     def stand_ins(self, task_id: TaskId) -> set[TaskId]:
         """Return the other local tasks that receive new connections for this task's service."""
-        return self._wiring.stand_ins(task_id) if self._wiring is not None else set()
+        return self._wiring.serving_siblings(task_id) if self._wiring is not None else set()
 
     def release(self, task_id: TaskId) -> None:
         """Disconnect a container from its overlay networks while it keeps running."""
@@ -161,26 +163,26 @@ def look_at_networks(state_dir: Path) -> tuple[int, list[str]]:
 
     This is read-only, works with or without a daemon, and requires root.
     """
-    plugs: list[Plug] = []
-    endpoints: dict[str, Endpoint] = {}
+    plugs: list[Veth] = []
+    endpoints: dict[str, OverlayEndpoint] = {}
     tasks: dict[str, str] = {}
-    kernel = Kernel(state_dir.resolve())
+    kernel = OverlayKernel(state_dir.resolve())
     try:
         for path in (state_dir / "tasks").glob("*"):
             record = TaskDirectory(path).record()
             if record is not None and record.attachments and _is_alive(record):
                 name = endpoint_name(TaskId(path.name))
-                endpoints[name] = Endpoint(_namespace(record))
+                endpoints[name] = OverlayEndpoint(_namespace(record))
                 tasks[name] = record.name
                 plugs += _plugs(name, record)
         for member, namespace in ProxyNetwork(state_dir).members():
-            endpoints[member.name] = Endpoint(namespace)
+            endpoints[member.name] = OverlayEndpoint(namespace)
             tasks[member.name] = "the proxy"
-            plugs += member.plugs
-        spans, used = Spans(kernel), {plug.network for plug in plugs}
-        spans.heed(KnownFile(state_dir).read())
-        missing = plan(plugs, kernel.look(endpoints), spans.wanted(used))
-        return len(plugs), [*(in_words(operation, tasks) for operation in missing), *spans.faults(used)]
+            plugs += member.veths
+        spans, used = VxlanPeers(kernel), {plug.network for plug in plugs}
+        spans.set_desired(NetworkStateFile(state_dir).read())
+        missing = plan(plugs, kernel.observe(endpoints), spans.wanted(used))
+        return len(plugs), [*(describe_drift(operation, tasks) for operation in missing), *spans.faults(used)]
     except OSError as error:
         return len(plugs), [f"cannot inspect the networks: {error.strerror}"]
     finally:
@@ -208,27 +210,27 @@ def _check_subnets(record: TaskRecord) -> None:
             raise TaskFault("net.subnet.overlap", text, hint="create the network under a new name, with a different subnet")
 
 
-def _member(task_id: TaskId, record: TaskRecord, *, serves: bool = False) -> Member:
+def _member(task_id: TaskId, record: TaskRecord, *, serves: bool = False) -> OverlayMember:
     name = endpoint_name(task_id)
     hostname = record.hostname if record.engine is not None else ""
-    return Member(
+    return OverlayMember(
         task_id, name, _plugs(name, record), record.address, lambda: _is_alive(record), serves, _gate(record), hostname
     )
 
 
-def _plugs(name: str, record: TaskRecord) -> tuple[Plug, ...]:
-    return plugs_of(name, record.attachments, record.engine.interfaces if record.engine is not None else 1)
+def _plugs(name: str, record: TaskRecord) -> tuple[Veth, ...]:
+    return veths_of(name, record.attachments, record.engine.interfaces if record.engine is not None else 1)
 
 
-def _gate(record: TaskRecord) -> Gate | None:
+def _gate(record: TaskRecord) -> IsolationFilter | None:
     """Return the inbound filter for the task's eth0, or None if eth0 is on a Docker network where peers must reach it."""
     if record.engine is not None and not record.engine.subnet:
         return None
-    return Gate(
+    return IsolationFilter(
         address=record.address,
         subnet=_own_subnet(record),
         networks=frozenset(network.network for network in record.networks),
-        bare=frozenset(network.network for network in record.networks if not network.address),
+        unaddressed=frozenset(network.network for network in record.networks if not network.address),
         gateway=record.engine.gateway if record.engine is not None else "",
     )
 

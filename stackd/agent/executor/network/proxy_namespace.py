@@ -17,8 +17,8 @@ from stackd.base.ids import TaskId
 from stackd.base.records import decoder, encode
 from stackd.engine.state.values import Attachment
 from stackd.net.kernel import namespaces
-from stackd.net.overlay.plan import Plug, plugs_of
-from stackd.net.overlay.reconciler import Member, Wiring
+from stackd.net.overlay.plan import Veth, veths_of
+from stackd.net.overlay.reconciler import OverlayMember, OverlayReconciler
 
 PLACE = Path("/run/stackd/proxies")
 
@@ -60,12 +60,12 @@ class ProxyNetwork:
         self._file = self._folder / "networks"
         self._present: tuple[Attachment, ...] | None = None
 
-    def members(self) -> Iterator[tuple[Member, str]]:
+    def members(self) -> Iterator[tuple[OverlayMember, str]]:
         """Yield the proxy's overlay membership and namespace path, if a previous daemon created them."""
         if namespaces.is_namespace(self._namespace) and (known := self._known()):
             yield self._member(known), str(self._namespace)
 
-    def connect(self, wiring: Wiring, attachments: Sequence[Attachment]) -> Path | None:
+    def connect(self, wiring: OverlayReconciler, attachments: Sequence[Attachment]) -> Path | None:
         """Attach the namespace to exactly these networks, and return its path. Raises OSError.
 
         Return None if there are no networks and the namespace was never created.
@@ -78,7 +78,7 @@ class ProxyNetwork:
             (self._folder / OWNER).write_text(str(self._owner))
             namespaces.make(self._namespace)
             self._file.write_bytes(encode(wanted))
-            wiring.plug(self._member(wanted), str(self._namespace))
+            wiring.set_networks(self._member(wanted), str(self._namespace))
             self._present = wanted
         return self._namespace
 
@@ -89,12 +89,12 @@ class ProxyNetwork:
             return ()
         return known
 
-    def _member(self, attachments: Sequence[Attachment]) -> Member:
+    def _member(self, attachments: Sequence[Attachment]) -> OverlayMember:
         """Return the proxy's overlay membership. Interfaces are named after their network, so names stay stable as the set
         changes.
         """
         plugs = tuple(
-            Plug(plug.endpoint, plug.network, f"net{hashlib.sha256(plug.network.encode()).hexdigest()[:10]}", plug.addresses)
-            for plug in plugs_of(_NAME, attachments)
+            Veth(plug.endpoint, plug.network, f"net{hashlib.sha256(plug.network.encode()).hexdigest()[:10]}", plug.addresses)
+            for plug in veths_of(_NAME, attachments)
         )
-        return Member(_ID, _NAME, plugs, "", lambda: namespaces.is_namespace(self._namespace), asks=False)
+        return OverlayMember(_ID, _NAME, plugs, "", lambda: namespaces.is_namespace(self._namespace), uses_vips=False)

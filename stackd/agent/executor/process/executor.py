@@ -21,7 +21,7 @@ from stackd.agent.executor.process.orphans import end_ghosts
 from stackd.agent.executor.process.plan.rootless import may_isolate, trouble_with_images
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import NodeCondition, NodeDescription
-from stackd.net.ports.backend import find_publishing
+from stackd.net.ports.backend import detect_port_backend
 
 log = logging.getLogger(__name__)
 
@@ -108,7 +108,7 @@ def way_of_ports() -> tuple[str, str]:
     """
     if not may_isolate():
         return "direct", "without root, tasks have no network namespace and listen directly on the host's ports"
-    found = find_publishing()
+    found = detect_port_backend()
     if found.nft is None:
-        return "relay", f"{found.reason}; {found.cost}"
+        return "relay", f"{found.reason}; {found.limitations}"
     return "rules", "forwarded by nftables"

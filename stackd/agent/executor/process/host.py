@@ -35,8 +35,8 @@ from stackd.base.time import SECOND
 from stackd.engine.schedule.filters import SHARES_ASSIGNED_PORTS, SHARES_PORTS
 from stackd.engine.state.policy import is_within
 from stackd.engine.state.values import NodeDescription
-from stackd.net.bridge.host_network import HostNetwork
-from stackd.net.ports.relay_client import PortUnusable, Relays
+from stackd.net.bridge.host_network import BridgeNetwork
+from stackd.net.ports.relay_client import PortUnusable, RelayManager
 from stackd.net.ports.rules import PublishedPort
 from stackd.spec.stack import CONTAINER, Mount, MountType, Port, Resources
 
@@ -63,9 +63,9 @@ class ProcessHost:
         self.hidden = hidden.resolve()
         self.isolated = isolated
         self._groups = groups
-        self._network: HostNetwork | None = None
+        self._network: BridgeNetwork | None = None
         self.neighbours = Resolving(state_dir / "names")
-        self._relays = Relays(state_dir / "relays")
+        self._relays = RelayManager(state_dir / "relays")
         self.port_turn = asyncio.Lock()
         """Lock that makes checking and then binding a task's ports atomic."""
         self.networks = ClusterNetworks(state_dir, self.neighbours.heed, self._mend_network)
@@ -136,7 +136,7 @@ class ProcessHost:
                 self.neighbours.announce(id)
         self._reopen_relays()
         try:
-            self._network = HostNetwork(self._owner)
+            self._network = BridgeNetwork(self._owner)
             self._network.reopen(addresses, published, closed)
         except (OSError, TaskFault) as error:
             # Running tasks continue. Each new task will be rejected with this error.
@@ -145,7 +145,7 @@ class ProcessHost:
             return
         if self._network.publishing.nft is None:
             found = self._network.publishing
-            log.info("published ports use a userspace relay: %s: reason=%s", found.cost, found.reason)
+            log.info("published ports use a userspace relay: %s: reason=%s", found.limitations, found.reason)
             return
         self.networks.open((id, record, self.directory(id).started()) for id, record in self._living())
 
@@ -169,7 +169,7 @@ class ProcessHost:
     def _mend_network(self) -> list[str]:
         """Repair the node's bridge network and return the problems found."""
         try:
-            return self._network.mend() if self._network is not None else []
+            return self._network.repair() if self._network is not None else []
         except (OSError, StackdError) as error:
             log.warning("failed to repair the node's bridge network: error=%s", error)
             return []
@@ -236,10 +236,10 @@ class ProcessHost:
         if doomed.exists():
             shutil.rmtree(doomed)
 
-    def network(self) -> HostNetwork:
+    def network(self) -> BridgeNetwork:
         """Return the node's bridge network, creating it on first use. Raises TaskFault if the host doesn't support it."""
         if self._network is None:
-            self._network = HostNetwork(self._owner)
+            self._network = BridgeNetwork(self._owner)
         return self._network
 
     def reserve_ports(self, task_id: TaskId) -> frozenset[str]:
@@ -259,12 +259,12 @@ class ProcessHost:
             for port in alone:
                 check_port_free(_port(port))
         except PortUnusable as unusable:
-            taken = next(port for port in _published(record, record.relayed or ()) if str(port.place) == unusable.place)
+            taken = next(port for port in _published(record, record.relayed or ()) if str(port.host_port) == unusable.host_port)
             raise port_fault(_port(taken), unusable.number) from unusable
         except TaskFault:
             self._vacate(name)
             raise
-        return frozenset(str(port.place) for port in published if port not in alone)
+        return frozenset(str(port.host_port) for port in published if port not in alone)
 
     def free_port(self) -> int:
         """Return a free host port for a task without a network namespace. Raises TaskFault if there is none."""
@@ -291,7 +291,7 @@ class ProcessHost:
     def has_company(self, task_id: TaskId) -> bool:
         """Return True if another task, on any node, shares one of this task's published ports."""
         name = endpoint_name(task_id)
-        here = self._relays.has_company(name) or (self._network is not None and self._network.has_company(name))
+        here = self._relays.shares_port(name) or (self._network is not None and self._network.shares_port(name))
         return here or self.networks.has_company(task_id)
 
     def stand_ins(self, task_id: TaskId) -> list[int]:
@@ -314,15 +314,15 @@ class ProcessHost:
         self._vacate(endpoint_name(task_id))
 
     def _vacate(self, name: str) -> None:
-        self._relays.vacate(name)
+        self._relays.release_ports(name)
         if self._network is not None:
-            self._network.vacate(name)
+            self._network.release_ports(name)
 
     def release_endpoint(self, task_id: TaskId) -> None:
         """Release a task's network interface, address, DNS names and published ports."""
         self.neighbours.leave(task_id)
         self.networks.leave(task_id)
-        self._relays.vacate(endpoint_name(task_id))
+        self._relays.release_ports(endpoint_name(task_id))
         if self._network is not None:
             self._network.release(endpoint_name(task_id))
 

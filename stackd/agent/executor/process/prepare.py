@@ -26,9 +26,9 @@ from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.values import NodeDescription
 from stackd.images.model import Image
 from stackd.net.bridge.host_network import open_loopback
-from stackd.net.bridge.ipam import Endpoint
+from stackd.net.bridge.ipam import BridgeEndpoint
 from stackd.net.kernel.nftables import NftFailed
-from stackd.net.ports.backend import Publishing
+from stackd.net.ports.backend import PortBackend
 from stackd.spec.stack import NetworkAttachment, PublishMode, TaskSpec
 
 T = TypeVar("T")
@@ -66,7 +66,7 @@ async def lay_out(
         rootless=not host.isolated,
         address=str(endpoint.address) if endpoint else "",
         gateway=str(host.network().gateway) if endpoint else "",
-        publishing=host.network().publishing if endpoint else Publishing(None),
+        publishing=host.network().publishing if endpoint else PortBackend(None),
         limit_groups=group.join_files,
         oom_counter=group.oom_counter,
         asks_us=resolver is not None,
@@ -75,7 +75,7 @@ async def lay_out(
     if place.isolated and not host.isolated:
         (directory.path / HOSTS_FILE).write_text(record.hosts)
     if told:
-        relayed = tuple(msgspec.structs.replace(port, target=told) for port in _ports(spec, Publishing(None), relayed=True))
+        relayed = tuple(msgspec.structs.replace(port, target=told) for port in _ports(spec, PortBackend(None), relayed=True))
         record = msgspec.structs.replace(record, address=_LOOPBACK, relayed=relayed)
     if host.isolated:
         host.enter(context.id, record)
@@ -90,7 +90,7 @@ async def lay_out(
     return monitor
 
 
-async def _address(host: ProcessHost, context: TaskContext) -> Endpoint | None:
+async def _address(host: ProcessHost, context: TaskContext) -> BridgeEndpoint | None:
     """Allocate an address on the node's bridge. Return None if the task needs no address."""
     networks = {attachment.network for attachment in context.spec.networks}
     if not host.isolated or "host" in networks or networks == {"none"}:
@@ -116,7 +116,7 @@ async def _spawn(
     return monitor, rest
 
 
-def _join(host: ProcessHost, context: TaskContext, endpoint: Endpoint | None, namespace: str) -> None:
+def _join(host: ProcessHost, context: TaskContext, endpoint: BridgeEndpoint | None, namespace: str) -> None:
     """Attach the task's network namespace to the bridge, or bring up only loopback. Do nothing for host networking."""
     if endpoint is not None:
         host.network().attach(endpoint, namespace, routed=_reaches_out(context))
@@ -184,7 +184,7 @@ def _record(context: TaskContext, node: NodeDescription, place: Place, resolver:
     )
 
 
-def _ports(spec: TaskSpec, publishing: Publishing, *, relayed: bool) -> tuple[PortRecord, ...]:
+def _ports(spec: TaskSpec, publishing: PortBackend, *, relayed: bool) -> tuple[PortRecord, ...]:
     return tuple(
         PortRecord(
             published=port.published,
@@ -194,7 +194,7 @@ def _ports(spec: TaskSpec, publishing: Publishing, *, relayed: bool) -> tuple[Po
             alone=port.mode is PublishMode.HOST,
         )
         for port in spec.ports
-        if publishing.relays(port.host_ip) is relayed
+        if publishing.needs_relay(port.host_ip) is relayed
     )
 
 

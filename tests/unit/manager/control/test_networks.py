@@ -18,7 +18,7 @@ from stackd.engine.state.values import SYSTEM, NodeDescription, NodeState
 from stackd.manager.control import networks as networkdesk
 from stackd.manager.control.networks import NetworkDesk
 from stackd.manager.dispatcher.session import AgentSession
-from stackd.net.desired_state import Known, NetworkIntent, NetworkSight
+from stackd.net.desired_state import DesiredNetwork, DesiredNetworks, NetworkObservation
 from tests.support.builders.manager import NOW
 
 FRONT = NetworkId("front")
@@ -27,10 +27,10 @@ FRONT = NetworkId("front")
 class Nodes:
     """Fake agent session whose node should have one network but reports none."""
 
-    def desired_networks(self) -> Known:
-        return {FRONT: NetworkIntent(id=FRONT, name="shop_front")}
+    def desired_networks(self) -> DesiredNetworks:
+        return {FRONT: DesiredNetwork(id=FRONT, name="shop_front")}
 
-    async def ask_networks(self) -> tuple[NetworkSight, ...]:
+    async def ask_networks(self) -> tuple[NetworkObservation, ...]:
         return ()
 
 

@@ -14,7 +14,7 @@ from stackd.engine.state.model import Network
 from stackd.engine.state.status import Endpoint, NetworkStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Attachment, NodeDescription
-from stackd.net.desired_state import NodeNetworks, known_after
+from stackd.net.desired_state import NodeNetworks, merge_update
 from stackd.simulation.loop import run
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
@@ -74,7 +74,7 @@ def test_agent_receives_a_network_before_tasks_on_it() -> None:
     known, after = [], {}
     for message in messages:
         if isinstance(message, NodeNetworks):
-            after = known_after(after, message)
+            after = merge_update(after, message)
             known.append(after[FRONT])
     (service,) = known[0].services
     assert (service.name, service.aliases, service.v4) == ("shop_web", ("web",), "10.0.0.2")

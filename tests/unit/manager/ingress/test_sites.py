@@ -12,7 +12,7 @@ from stackd.engine.admit.inputs import PutCertificates, RegisterNode, UpdateClus
 from stackd.engine.state.model import ENTRY_LABEL, Blob, Certificate, CertificateOrder, Secret
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
-from stackd.ingress.desired_state import NOTHING, NodeEntry, known_after
+from stackd.ingress.desired_state import NO_INGRESS, NodeIngress, merge_ingress_update
 from stackd.manager.ingress.routes import ALL, Sites
 from stackd.manager.views.ingress import name_problems, name_views
 from stackd.security import names
@@ -36,7 +36,7 @@ class Told:
             self.cluster.submit(RegisterNode(id=NodeId(f"node{number}"), description=described, address=f"192.0.2.{number}"))
         self.sites = Sites(self.cluster.view, opened)
         self.seen = len(self.cluster.history)
-        self.known: dict[NodeId, NodeEntry] = {NODE1: NOTHING, NODE2: NOTHING}
+        self.known: dict[NodeId, NodeIngress] = {NODE1: NO_INGRESS, NODE2: NO_INGRESS}
 
     @property
     def view(self) -> View:
@@ -57,10 +57,10 @@ class Told:
         self.seen = len(self.cluster.history)
         for one in self.known:
             for message in self.sites.told(one, changed or ()) if changed else ():
-                self.known[one] = known_after(self.known[one], message)
-            complete = NOTHING
+                self.known[one] = merge_ingress_update(self.known[one], message)
+            complete = NO_INGRESS
             for message in self.sites.told(one, (ALL,)):
-                complete = known_after(complete, message)
+                complete = merge_ingress_update(complete, message)
             assert self.known[one] == complete, "news and the whole are the same"
         return {server.task for site in self.known[node].sites if site.host == host for server in site.servers}
 

@@ -16,7 +16,7 @@ from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.manager.networks.routing_mesh import Entrances
-from stackd.net.routing_mesh.desired_state import NOWHERE, entrances_after
+from stackd.net.routing_mesh.desired_state import NO_MESH, merge_mesh_update
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Port, PublishMode
 from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
@@ -47,7 +47,7 @@ class Told:
             *rows,
         )
         self._entrances = Entrances(self._store.view)
-        self._known = entrances_after(NOWHERE, self._entrances.told(HERE))
+        self._known = merge_mesh_update(NO_MESH, self._entrances.told(HERE))
 
     def _write(self, *rows: Row) -> Any:
         return self._store.apply(self._store.index + 1, encode(Transaction(now=NOW, puts=rows, deletes=())))
@@ -55,7 +55,7 @@ class Told:
     def after(self, *rows: Row) -> dict[str, dict[str, int]]:
         """Apply an entry and return each port's task count by host."""
         if rows and (doors := self._entrances.notice(self._write(*rows))):
-            self._known = entrances_after(self._known, self._entrances.told(HERE, doors))
+            self._known = merge_mesh_update(self._known, self._entrances.told(HERE, doors))
         return {str(one): {share.host: share.tasks for share in one.shares} for one in self._known.entrances}
 
 

@@ -17,7 +17,7 @@ from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Attachment, NodeDescription, NodeState
 from stackd.manager.networks.node_updates import Directory, NodeNews
-from stackd.net.desired_state import NodeNetworks, Peer, known_after
+from stackd.net.desired_state import NodeNetworks, WireGuardPeer, merge_update
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
 from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
@@ -59,7 +59,7 @@ class Told:
         self._directory = Directory(self._store.view)
         self._news = NodeNews(self._store.view, NodeId(HERE), self._directory)
         opening = self._news.complete()
-        self.known, self.peers, self.guests = known_after({}, opening), opening.peers, opening.guests
+        self.known, self.peers, self.guests = merge_update({}, opening), opening.peers, opening.guests
 
     def _write(self, *rows: Row) -> Any:
         return self._store.apply(self._store.index + 1, encode(Transaction(now=NOW, puts=rows, deletes=())))
@@ -70,7 +70,7 @@ class Told:
             self._news.mark(self._directory.notice(self._write(*rows)))
             message: NodeNetworks | None = self._news.changes([row.id for row in rows if isinstance(row, Task)])
             if message is not None:
-                self.known, self.peers = known_after(self.known, message), message.peers or self.peers
+                self.known, self.peers = merge_update(self.known, message), message.peers or self.peers
         return [(one.host, one.balanced) for one in self.known[FRONT].services[-1].members if one.node_id != HERE]
 
 
@@ -106,9 +106,9 @@ def test_encrypted_network_routes_through_wireguard_between_nodes_with_keys() ->
     with_keys = [a_node(node, features=(*words, f"{KEY}{node}")) for node in (HERE, THERE)]
     told = Told(*with_keys, options=(("encrypted", ""),))
     assert told.after() == [("fd53:7461:636b:6400::c000:202", False)]
-    assert told.peers == (Peer(host="192.0.2.1", key="n1"), Peer(host="192.0.2.2", key="n2"))
+    assert told.peers == (WireGuardPeer(host="192.0.2.1", key="n1"), WireGuardPeer(host="192.0.2.2", key="n2"))
     assert told.after(a_node(THERE)) == []
-    assert told.peers == (Peer(host="192.0.2.1", key="n1"),)
+    assert told.peers == (WireGuardPeer(host="192.0.2.1", key="n1"),)
 
 
 def test_attached_container_is_resolvable_by_name_while_it_runs() -> None:

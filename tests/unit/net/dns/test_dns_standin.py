@@ -14,9 +14,9 @@ import pytest
 
 import stackd
 from stackd.base.ids import NetworkId
-from stackd.net.dns.fallback import StandIn
-from stackd.net.dns.table_files import Notes
-from tests.support.builders.dns import AAAA, A, a_question, a_service, a_table
+from stackd.net.dns.fallback import FallbackDnsServer
+from stackd.net.dns.table_files import DnsTableFiles
+from tests.support.builders.dns import AAAA, A, a_query, a_service, a_table
 
 NETWORKS = {
     "front": (a_service("shop", "web", "10.0.0.2", "10.0.0.3", v4="10.0.0.9"), a_service("blog", "db", "10.0.0.4")),
@@ -33,22 +33,22 @@ def client() -> Iterator[socket.socket]:
 
 
 @pytest.fixture
-def stand_in(tmp_path: Path, client: socket.socket) -> Iterator[StandIn]:
+def fallback(tmp_path: Path, client: socket.socket) -> Iterator[FallbackDnsServer]:
     """Yield a fallback DNS server for a task of the stack `shop`, without upstream resolvers."""
-    notes = Notes(tmp_path / "notes")
+    files = DnsTableFiles(tmp_path / "notes")
     for name, services in NETWORKS.items():
-        notes.take(NetworkId(name), a_table(*services, name=name))
-    paths = "".join(f"{notes.path(NetworkId(name))}\n" for name in NETWORKS)
+        files.save(NetworkId(name), a_table(*services, name=name))
+    paths = "".join(f"{files.path(NetworkId(name))}\n" for name in NETWORKS)
     (tmp_path / "names").write_text(f".shop\n{paths}")
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as questions:
         questions.bind(("127.0.0.1", 0))
         client.connect(questions.getsockname())
-        yield StandIn(questions, str(tmp_path / "names"), None, ())
+        yield FallbackDnsServer(questions, str(tmp_path / "names"), None, ())
 
 
-def asked(stand_in: StandIn, client: socket.socket, question: bytes) -> dns.message.Message:
+def response_to(fallback: FallbackDnsServer, client: socket.socket, question: bytes) -> dns.message.Message:
     client.send(question)
-    stand_in.hear()
+    fallback.handle_query()
     return dns.message.from_wire(client.recv(512))
 
 
@@ -64,41 +64,43 @@ def asked(stand_in: StandIn, client: socket.socket, question: bytes) -> dns.mess
     ],
 )
 def test_dns_fallback_resolves_the_names_that_the_daemon_last_saved(
-    stand_in: StandIn, client: socket.socket, name: str, addresses: list[str]
+    fallback: FallbackDnsServer, client: socket.socket, name: str, addresses: list[str]
 ) -> None:
-    answer = asked(stand_in, client, a_question(name, A))
+    answer = response_to(fallback, client, a_query(name, A))
     assert answer.rcode() == dns.rcode.NOERROR
     assert sorted(str(item) for group in answer.answer for item in group) == addresses
 
 
 def test_dns_fallback_returns_an_empty_response_to_aaaa_queries_for_known_names(
-    stand_in: StandIn, client: socket.socket
+    fallback: FallbackDnsServer, client: socket.socket
 ) -> None:
-    answer = asked(stand_in, client, a_question("web", AAAA))
+    answer = response_to(fallback, client, a_query("web", AAAA))
     assert (answer.rcode(), answer.answer) == (dns.rcode.NOERROR, [])
 
 
-def test_dns_fallback_returns_servfail_for_external_names_without_an_upstream(stand_in: StandIn, client: socket.socket) -> None:
-    assert asked(stand_in, client, a_question("a.example")).rcode() == dns.rcode.SERVFAIL
+def test_dns_fallback_returns_servfail_for_external_names_without_an_upstream(
+    fallback: FallbackDnsServer, client: socket.socket
+) -> None:
+    assert response_to(fallback, client, a_query("a.example")).rcode() == dns.rcode.SERVFAIL
 
 
-@pytest.mark.parametrize("garbage", [b"", b"x", bytes(12), a_question("web")[:-5], b"\0\0\x80" + a_question("web")[3:]])
-def test_dns_fallback_ignores_malformed_queries(stand_in: StandIn, client: socket.socket, garbage: bytes) -> None:
+@pytest.mark.parametrize("garbage", [b"", b"x", bytes(12), a_query("web")[:-5], b"\0\0\x80" + a_query("web")[3:]])
+def test_dns_fallback_ignores_malformed_queries(fallback: FallbackDnsServer, client: socket.socket, garbage: bytes) -> None:
     client.send(garbage)
-    stand_in.hear()
-    assert asked(stand_in, client, a_question("db", id=9)).id == 9
+    fallback.handle_query()
+    assert response_to(fallback, client, a_query("db", id=9)).id == 9
 
 
 def test_dns_fallback_keeps_running_after_reading_a_corrupt_table_file(
-    stand_in: StandIn, client: socket.socket, tmp_path: Path
+    fallback: FallbackDnsServer, client: socket.socket, tmp_path: Path
 ) -> None:
     whole = (tmp_path / "names").read_text()
     (tmp_path / "damaged").write_text(".shop x web\n.shop\n")
     (tmp_path / "names").write_text(f".shop\n{tmp_path}/damaged\n")
-    client.send(a_question("web"))
-    stand_in.hear()
+    client.send(a_query("web"))
+    fallback.handle_query()
     (tmp_path / "names").write_text(whole)
-    assert asked(stand_in, client, a_question("db", id=9)).id == 9
+    assert response_to(fallback, client, a_query("db", id=9)).id == 9
 
 
 def test_dns_fallback_imports_no_additional_modules() -> None:
@@ -111,15 +113,19 @@ def test_dns_fallback_imports_no_additional_modules() -> None:
 
 
 def test_dns_table_file_is_rewritten_only_on_changes_and_deleted_with_the_last_service(tmp_path: Path) -> None:
-    notes, front, table = Notes(tmp_path / "notes"), NetworkId("../front"), a_table(a_service("shop", "web", "10.0.0.2"))
-    notes.take(front, table)
+    files, front, table = (
+        DnsTableFiles(tmp_path / "notes"),
+        NetworkId("../front"),
+        a_table(a_service("shop", "web", "10.0.0.2")),
+    )
+    files.save(front, table)
     (file,) = (tmp_path / "notes").iterdir()
     file.write_text("")
-    notes.take(front, table)
+    files.save(front, table)
     assert file.read_text() == ""
     table.put(a_service("shop", "web", "10.0.0.3"))
-    notes.take(front, table)
+    files.save(front, table)
     assert file.read_text().startswith(".shop 10.0.0.3 web shop_web\n")
     table.remove(a_service("shop", "web").id)
-    notes.take(front, table)
+    files.save(front, table)
     assert not file.exists()

@@ -5,46 +5,57 @@ from __future__ import annotations
 from pathlib import Path
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
-from stackd.net.desired_state import Member, NetworkIntent, NetworkService
-from stackd.net.overlay.load_balancer import Presence, as_found, balance_of, change, change_gate, load
-from stackd.net.overlay.load_balancer_netlink import MOST_TASKS, moves
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService
+from stackd.net.overlay.load_balancer import (
+    LocalTaskStatus,
+    render_isolation_update,
+    render_table,
+    render_update,
+    vip_backends,
+    with_local_status,
+)
+from stackd.net.overlay.load_balancer_netlink import MAX_BACKENDS, encode_backend_update
 
 FRONT = NetworkId("front")
-ON_IT = Presence(serves=True, networks=frozenset({FRONT}), address="10.213.0.9")
+ATTACHED = LocalTaskStatus(serves=True, networks=frozenset({FRONT}), address="10.213.0.9")
 
 
-def a_member(number: int, *, balanced: bool = True) -> Member:
+def a_member(number: int, *, balanced: bool = True) -> NetworkMember:
     v4, v6 = f"10.0.0.{number}", f"fd00::{number}"
-    return Member(task_id=TaskId(f"t{number}"), node_id=NodeId("n"), slot=number, v4=v4, v6=v6, balanced=balanced)
+    return NetworkMember(task_id=TaskId(f"t{number}"), node_id=NodeId("n"), slot=number, v4=v4, v6=v6, balanced=balanced)
 
 
-def a_network(*members: Member) -> NetworkIntent:
+def a_network(*members: NetworkMember) -> DesiredNetwork:
     web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", v4="10.0.0.100", v6="fd00::100", members=members)
     direct = NetworkService(id=ServiceId("db"), name="shop_db", stack="shop", members=members)
-    return NetworkIntent(id=FRONT, name="shop_front", services=(web, direct))
+    return DesiredNetwork(id=FRONT, name="shop_front", services=(web, direct))
 
 
 def test_virtual_ip_backends_exclude_stopping_and_unhealthy_tasks() -> None:
     members = a_member(2), a_member(3, balanced=False), a_member(4), a_member(5)
-    own = {TaskId("t2"): ON_IT, TaskId("t3"): ON_IT, TaskId("t4"): Presence(serves=False, networks=frozenset({FRONT}))}
-    assert balance_of(as_found(a_network(*members), own)) == {"10.0.0.100": ("10.0.0.2",), "fd00::100": ("fd00::2",)}
+    own = {
+        TaskId("t2"): ATTACHED,
+        TaskId("t3"): ATTACHED,
+        TaskId("t4"): LocalTaskStatus(serves=False, networks=frozenset({FRONT})),
+    }
+    assert vip_backends(with_local_status(a_network(*members), own)) == {"10.0.0.100": ("10.0.0.2",), "fd00::100": ("fd00::2",)}
 
 
 def test_virtual_ip_uses_the_bridge_address_of_a_task_without_an_overlay_interface() -> None:
-    own = {TaskId("t2"): ON_IT, TaskId("t3"): Presence(serves=True, networks=frozenset(), address="10.213.0.3")}
-    balance = balance_of(as_found(a_network(a_member(2), a_member(3)), own))
+    own = {TaskId("t2"): ATTACHED, TaskId("t3"): LocalTaskStatus(serves=True, networks=frozenset(), address="10.213.0.3")}
+    balance = vip_backends(with_local_status(a_network(a_member(2), a_member(3)), own))
     assert balance == {"10.0.0.100": ("10.0.0.2", "10.213.0.3"), "fd00::100": ("fd00::2",)}
 
 
 def test_load_balancer_rules_match_the_golden_file() -> None:
     balance = {"10.0.0.100": ("10.0.0.2", "10.0.0.3"), "10.0.0.101": (), "fd00::100": ("fd00::2",)}
-    assert load(balance, "eth0") == Path(__file__).with_name("balance.nft").read_text()
+    assert render_table(balance, "eth0") == Path(__file__).with_name("balance.nft").read_text()
 
 
 def test_load_balancer_update_touches_only_the_changed_virtual_ips() -> None:
     before = {"10.0.0.100": ("10.0.0.2",), "10.0.0.101": ("10.0.0.3",), "10.0.0.102": ("10.0.0.4",)}
     after = {"10.0.0.100": ("10.0.0.2",), "10.0.0.101": (), "10.0.0.103": ("10.0.0.5",)}
-    text = change(before, after)
+    text = render_update(before, after)
     assert "10.0.0.100" not in text
     assert "to_0a000064" not in text
     assert text.splitlines()[:3] == [
@@ -54,21 +65,26 @@ def test_load_balancer_update_touches_only_the_changed_virtual_ips() -> None:
     ]
     assert text.count("flush chain inet stackd to_0a000065") == 1
     assert "add element inet stackd services4 { 10.0.0.103 : goto to_0a000067 }" in text
-    assert change(after, after) == ""
+    assert render_update(after, after) == ""
 
 
 def test_load_balancer_fast_path_applies_only_to_backend_changes_of_existing_virtual_ips() -> None:
     before = {"10.0.0.100": ("10.0.0.2",), "10.0.0.101": ()}
-    assert moves(before, before | {"10.0.0.101": ("10.0.0.3",)})
-    assert not moves(before, before)
-    assert not moves(before, before | {"10.0.0.100": ()})
-    assert not moves(before, before | {"10.0.0.102": ("10.0.0.3",)})
-    assert not moves(before, before | {"10.0.0.101": ("10.0.0.3",) * (MOST_TASKS + 1)})
-    assert moves(before, before | {"10.0.0.101": ("fd00::3",) * MOST_TASKS})
+    assert encode_backend_update(before, before | {"10.0.0.101": ("10.0.0.3",)})
+    assert not encode_backend_update(before, before)
+    assert not encode_backend_update(before, before | {"10.0.0.100": ()})
+    assert not encode_backend_update(before, before | {"10.0.0.102": ("10.0.0.3",)})
+    assert not encode_backend_update(before, before | {"10.0.0.101": ("10.0.0.3",) * (MAX_BACKENDS + 1)})
+    assert encode_backend_update(before, before | {"10.0.0.101": ("fd00::3",) * MAX_BACKENDS})
 
 
 def test_isolation_chain_is_part_of_the_load_balancer_table() -> None:
-    gate = "    chain gate {\n        drop\n    }\n"
-    assert load({}, "eth0", gate) == f"add table inet stackd\ndelete table inet stackd\ntable inet stackd {{\n{gate}}}\n"
-    assert gate in load({"10.0.0.100": ()}, "eth0", gate)
-    assert change_gate(gate) == f"flush chain inet stackd gate\ntable inet stackd {{\n{gate}}}\n"
+    isolation_chain = "    chain gate {\n        drop\n    }\n"
+    assert (
+        render_table({}, "eth0", isolation_chain)
+        == f"add table inet stackd\ndelete table inet stackd\ntable inet stackd {{\n{isolation_chain}}}\n"
+    )
+    assert isolation_chain in render_table({"10.0.0.100": ()}, "eth0", isolation_chain)
+    assert (
+        render_isolation_update(isolation_chain) == f"flush chain inet stackd gate\ntable inet stackd {{\n{isolation_chain}}}\n"
+    )

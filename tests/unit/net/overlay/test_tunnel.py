@@ -5,30 +5,30 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
-from stackd.net.desired_state import Member, NetworkIntent, NetworkService
-from stackd.net.kernel.vxlan import Reach
-from stackd.net.overlay.plan import TUNNEL, AddTunnel, Bridge, Found, Interface, Plug, RemovePort, plan
-from stackd.net.overlay.tunnel import Tunnel, inner_mtu, reach_of, tunnel_of
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService
+from stackd.net.kernel.vxlan import VxlanEntries
+from stackd.net.overlay.plan import TUNNEL, AddTunnel, BridgeState, InterfaceState, ObservedState, RemovePort, Veth, plan
+from stackd.net.overlay.tunnel import Tunnel, inner_mtu, tunnel_of, vxlan_entries_of
 
 FRONT = NetworkId("front")
-PLUG = Plug("sdt1", FRONT, "eth1", ("10.0.0.2/24",))
-AS_WANTED = {("sdt1", "eth1"): Interface(True, frozenset({"10.0.0.2/24"}), frozenset({"10.0.0.0/24"}))}
+VETH = Veth("sdt1", FRONT, "eth1", ("10.0.0.2/24",))
+AS_WANTED = {("sdt1", "eth1"): InterfaceState(True, frozenset({"10.0.0.2/24"}), frozenset({"10.0.0.0/24"}))}
 
 
-def a_network(*members: tuple[int, str], vni: int = 4096) -> NetworkIntent:
+def a_network(*members: tuple[int, str], vni: int = 4096) -> DesiredNetwork:
     """Build a network from (last address byte, host) pairs, one per task."""
     tasks = tuple(
-        Member(task_id=TaskId(f"t{at}"), node_id=NodeId("n"), slot=at, v4=f"10.0.0.{at}", v6=f"fd00::0:{at}", host=host)
+        NetworkMember(task_id=TaskId(f"t{at}"), node_id=NodeId("n"), slot=at, v4=f"10.0.0.{at}", v6=f"fd00::0:{at}", host=host)
         for at, host in members
     )
     web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", members=tasks)
-    return NetworkIntent(id=FRONT, name="shop_front", services=(web,), vni=vni)
+    return DesiredNetwork(id=FRONT, name="shop_front", services=(web,), vni=vni)
 
 
 def test_vxlan_entries_cover_only_tasks_on_other_hosts() -> None:
     network = a_network((2, ""), (3, "192.0.2.3"))
     hardware = bytes([2, 0x42, 10, 0, 0, 3])
-    assert reach_of(network, 4) == Reach({hardware: "192.0.2.3"}, {"10.0.0.3": hardware, "fd00::3": hardware})
+    assert vxlan_entries_of(network, 4) == VxlanEntries({hardware: "192.0.2.3"}, {"10.0.0.3": hardware, "fd00::3": hardware})
     assert tunnel_of(network) == Tunnel(4096, 4)
 
 
@@ -36,11 +36,11 @@ def test_vxlan_uses_ipv6_only_when_all_remote_hosts_have_ipv6_addresses() -> Non
     assert tunnel_of(a_network((3, "2001:db8::3"))) == Tunnel(4096, 6)
     mixed = a_network((3, "2001:db8::3"), (4, "192.0.2.4"))
     assert tunnel_of(mixed) == Tunnel(4096, 4)
-    assert list(reach_of(mixed, 4).hosts.values()) == ["192.0.2.4"]
+    assert list(vxlan_entries_of(mixed, 4).hosts.values()) == ["192.0.2.4"]
 
 
 @pytest.mark.parametrize("network", [a_network((2, "")), a_network((3, "192.0.2.3"), vni=0)])
-def test_network_without_remote_tasks_or_a_vni_needs_no_vxlan_device(network: NetworkIntent) -> None:
+def test_network_without_remote_tasks_or_a_vni_needs_no_vxlan_device(network: DesiredNetwork) -> None:
     assert tunnel_of(network) is None
 
 
@@ -57,5 +57,5 @@ def test_overlay_plan_adds_a_needed_vxlan_device_and_removes_an_unneeded_one() -
         ({TUNNEL: True}, tunnels, []),
         ({TUNNEL: True}, {}, [RemovePort(FRONT, TUNNEL)]),
     ):
-        found = Found({FRONT: Bridge(is_up=True, ports={"sdt1": True, **ports})}, AS_WANTED)
-        assert plan([PLUG], found, wanted) == steps
+        found = ObservedState({FRONT: BridgeState(is_up=True, ports={"sdt1": True, **ports})}, AS_WANTED)
+        assert plan([VETH], found, wanted) == steps

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from stackd.net.ports.rules import Place
-from stackd.net.ports.swarm_redirect import Detour, table
+from stackd.net.ports.rules import HostPort
+from stackd.net.ports.swarm_redirect import PortRedirect, table
 
 
 def test_swarm_redirect_rules_send_new_connections_to_another_port_before_dockers_rules() -> None:
     text = table(
         "moves",
         [
-            Detour(Place("tcp", 80), 40001),
-            Detour(Place("udp", 53, "0.0.0.0"), 40002),
-            Detour(Place("tcp", 443, "192.0.2.1"), 40003),
+            PortRedirect(HostPort("tcp", 80), 40001),
+            PortRedirect(HostPort("udp", 53, "0.0.0.0"), 40002),
+            PortRedirect(HostPort("tcp", 443, "192.0.2.1"), 40003),
         ],
     )
     assert text.startswith("table inet moves {")

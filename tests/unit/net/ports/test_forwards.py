@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from stackd.net.ports.docker_dnat import Forward, table
-from stackd.net.ports.rules import Place
+from stackd.net.ports.docker_dnat import DnatTarget, table
+from stackd.net.ports.rules import HostPort
 
 
 def test_docker_dnat_forwards_a_port_to_containers_except_from_their_own_subnet() -> None:
-    forwards = [Forward(Place("tcp", 8080), f"172.17.0.{number}", 80, "172.17.0.0/16") for number in (2, 3)]
+    forwards = [DnatTarget(HostPort("tcp", 8080), f"172.17.0.{number}", 80, "172.17.0.0/16") for number in (2, 3)]
     text = table("stackd-docker-1", forwards)
     assert text.startswith("table ip stackd-docker-1 {\n")
     assert text.endswith(

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from stackd.net.ports.relay_client import PortUnusable, Relays
+from stackd.net.ports.relay_client import PortUnusable, RelayManager
 from stackd.net.ports.rules import PublishedPort
 
-PATIENCE = 10.0
+TIMEOUT_SECONDS = 10.0
 
 
 class Greeter:
@@ -59,11 +59,11 @@ def greeters() -> Iterator[list[Greeter]]:
 
 
 @pytest.fixture
-def relays(tmp_path: Path) -> Iterator[Relays]:
-    made = Relays(tmp_path / "relays")
+def relays(tmp_path: Path) -> Iterator[RelayManager]:
+    made = RelayManager(tmp_path / "relays")
     yield made
     made.close()
-    Relays(tmp_path / "relays").reopen()  # a manager without tasks stops all relays
+    RelayManager(tmp_path / "relays").reopen()  # a manager without tasks stops all relays
     until(lambda: not running(tmp_path), "the relays have ended")
 
 
@@ -81,7 +81,7 @@ def running(directory: Path) -> list[int]:
 
 
 def until(true: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while not true():
         assert time.monotonic() < deadline, what
         time.sleep(0.02)
@@ -93,18 +93,18 @@ def a_free_port(kind: int = socket.SOCK_STREAM) -> int:
         return int(probe.getsockname()[1])
 
 
-def join(relays: Relays, greeter: Greeter, port: int, protocol: str = "tcp") -> None:
-    relays.reserve(greeter.name, greeter.address, [PublishedPort(port, greeter.port, protocol, sharers="shop_web")])
+def join(relays: RelayManager, greeter: Greeter, port: int, protocol: str = "tcp") -> None:
+    relays.reserve(greeter.name, greeter.address, [PublishedPort(port, greeter.port, protocol, group="shop_web")])
     relays.publish(greeter.name)
 
 
 def greeting(port: int) -> str:
-    with socket.create_connection(("127.0.0.1", port), PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS) as client:
         return client.recv(99).decode()
 
 
 def test_relay_distributes_clients_round_robin_across_open_tasks(
-    relays: Relays, greeters: list[Greeter], tmp_path: Path
+    relays: RelayManager, greeters: list[Greeter], tmp_path: Path
 ) -> None:
     port = a_free_port()
     for greeter in greeters:
@@ -115,7 +115,7 @@ def test_relay_distributes_clients_round_robin_across_open_tasks(
     assert len(running(tmp_path)) == 1
 
 
-def test_relay_keeps_its_port_but_refuses_clients_when_no_task_is_open(relays: Relays, greeters: list[Greeter]) -> None:
+def test_relay_keeps_its_port_but_refuses_clients_when_no_task_is_open(relays: RelayManager, greeters: list[Greeter]) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
     assert greeting(port) == "t1"  # leaves a connection in TIME_WAIT
@@ -130,7 +130,7 @@ def test_relay_keeps_its_port_but_refuses_clients_when_no_task_is_open(relays: R
     assert greeting(port) == "t1"
 
 
-def test_relay_tries_another_task_when_one_refuses_the_connection(relays: Relays, greeters: list[Greeter]) -> None:
+def test_relay_tries_another_task_when_one_refuses_the_connection(relays: RelayManager, greeters: list[Greeter]) -> None:
     port = a_free_port()
     for greeter in greeters:
         join(relays, greeter, port)
@@ -139,7 +139,7 @@ def test_relay_tries_another_task_when_one_refuses_the_connection(relays: Relays
     assert {greeting(port) for _ in range(6)} == {"t3"}
 
 
-def test_relay_drops_no_client_while_tasks_are_added_and_removed(relays: Relays, greeters: list[Greeter]) -> None:
+def test_relay_drops_no_client_while_tasks_are_added_and_removed(relays: RelayManager, greeters: list[Greeter]) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
     over, heard = threading.Event(), []
@@ -153,20 +153,22 @@ def test_relay_drops_no_client_while_tasks_are_added_and_removed(relays: Relays,
     for _ in range(50):
         join(relays, greeters[1], port)
         relays.withdraw("t1")
-        relays.vacate("t1")
+        relays.release_ports("t1")
         join(relays, greeters[0], port)
         relays.withdraw("t2")
-        relays.vacate("t2")
+        relays.release_ports("t2")
     over.set()
     asking.join()
     assert len(heard) > 50
     assert set(heard) <= {"t1", "t2"}
 
 
-def test_relay_keeps_a_tasks_existing_port_when_an_additional_port_is_in_use(relays: Relays, greeters: list[Greeter]) -> None:
+def test_relay_keeps_a_tasks_existing_port_when_an_additional_port_is_in_use(
+    relays: RelayManager, greeters: list[Greeter]
+) -> None:
     port, further = a_free_port(), socket.create_server(("", 0))
     join(relays, greeters[0], port)
-    both = [PublishedPort(number, greeters[0].port, sharers="shop_web") for number in (port, further.getsockname()[1])]
+    both = [PublishedPort(number, greeters[0].port, group="shop_web") for number in (port, further.getsockname()[1])]
     with further, pytest.raises(PortUnusable):
         relays.reserve("t1", greeters[0].address, both)
     assert greeting(port) == "t1"
@@ -178,34 +180,34 @@ def test_relay_keeps_a_tasks_existing_port_when_an_additional_port_is_in_use(rel
         greeting(port)
 
 
-def test_relay_reports_a_port_in_use_and_keeps_serving_other_tasks(relays: Relays, greeters: list[Greeter]) -> None:
+def test_relay_reports_a_port_in_use_and_keeps_serving_other_tasks(relays: RelayManager, greeters: list[Greeter]) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
     with socket.create_server(("", 0)) as other:
         taken = other.getsockname()[1]
-        ports = [PublishedPort(number, greeters[1].port, sharers="shop_web") for number in (port, taken)]
+        ports = [PublishedPort(number, greeters[1].port, group="shop_web") for number in (port, taken)]
         with pytest.raises(PortUnusable, match=f"{taken}/tcp: Address already in use"):
             relays.reserve("t2", greeters[1].address, ports)
     assert {greeting(port) for _ in range(4)} == {"t1"}
 
 
 def test_restarted_daemon_adopts_a_running_relay_and_updates_its_targets(
-    relays: Relays, greeters: list[Greeter], tmp_path: Path
+    relays: RelayManager, greeters: list[Greeter], tmp_path: Path
 ) -> None:
     port = a_free_port()
     for greeter in greeters[:2]:
         join(relays, greeter, port)
     before = running(tmp_path)
     relays.close()
-    later = Relays(tmp_path / "relays")
-    later.restore("t2", greeters[1].address, [PublishedPort(port, greeters[1].port, sharers="shop_web")], is_open=True)
+    later = RelayManager(tmp_path / "relays")
+    later.restore("t2", greeters[1].address, [PublishedPort(port, greeters[1].port, group="shop_web")], is_open=True)
     later.reopen()
     assert {greeting(port) for _ in range(4)} == {"t2"}
     assert running(tmp_path) == before
     later.close()
 
 
-def test_relay_is_restarted_after_it_is_killed(relays: Relays, greeters: list[Greeter], tmp_path: Path) -> None:
+def test_relay_is_restarted_after_it_is_killed(relays: RelayManager, greeters: list[Greeter], tmp_path: Path) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
     (process,) = running(tmp_path)
@@ -221,14 +223,14 @@ def _answers(port: int) -> bool:
         return False
 
 
-def test_relay_keeps_a_udp_client_on_the_same_task_until_the_task_is_removed(relays: Relays) -> None:
+def test_relay_keeps_a_udp_client_on_the_same_task_until_the_task_is_removed(relays: RelayManager) -> None:
     first = Greeter(1, kind=socket.SOCK_DGRAM)
     tasks = [first, Greeter(2, first.port, socket.SOCK_DGRAM)]
     port = a_free_port(socket.SOCK_DGRAM)
     for task in tasks:
         join(relays, task, port, "udp")
     with socket.socket(type=socket.SOCK_DGRAM) as client:
-        client.settimeout(PATIENCE)
+        client.settimeout(TIMEOUT_SECONDS)
         client.connect(("127.0.0.1", port))
 
         def heard() -> str:
@@ -238,13 +240,13 @@ def test_relay_keeps_a_udp_client_on_the_same_task_until_the_task_is_removed(rel
         own = heard()
         relays.withdraw(own)
         assert {heard() for _ in range(5)} == {own}
-        relays.vacate(own)
+        relays.release_ports(own)
         assert heard() == ({"t1", "t2"} - {own}).pop()
     for task in tasks:
         task.socket.close()
 
 
-def test_relay_exits_when_its_directory_is_deleted(relays: Relays, greeters: list[Greeter], tmp_path: Path) -> None:
+def test_relay_exits_when_its_directory_is_deleted(relays: RelayManager, greeters: list[Greeter], tmp_path: Path) -> None:
     join(relays, greeters[0], a_free_port())
     relays.close()
     (tmp_path / "relays").rename(tmp_path / "gone")

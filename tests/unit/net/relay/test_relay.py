@@ -15,10 +15,10 @@ from contextlib import contextmanager
 import pytest
 
 from stackd.net.relay import sockets
-from stackd.net.relay.datagrams import SILENT_SECONDS
-from stackd.net.relay.server import Server
+from stackd.net.relay.datagrams import IDLE_TIMEOUT_SECONDS
+from stackd.net.relay.server import RelayServer
 
-PATIENCE = 10.0
+TIMEOUT_SECONDS = 10.0
 MEGABYTES = 20
 
 
@@ -37,7 +37,7 @@ class Task:
                 client, _ = self.listener.accept()
             except OSError:
                 return
-            client.settimeout(PATIENCE)
+            client.settimeout(TIMEOUT_SECONDS)
             threading.Thread(target=self._serve, args=(client,), daemon=True).start()
 
 
@@ -64,18 +64,18 @@ class Relay:
         self._control = socket.socket(socket.AF_UNIX)
         self._control.bind("")  # an unused abstract address
         self._control.listen()
-        self.server = Server(self._control)
+        self.server = RelayServer(self._control)
         self._thread = threading.Thread(target=self._serve, daemon=True)
 
     def configure(self, ports: str) -> str:
         """Send the server its complete list of ports, and return its response."""
         with socket.socket(socket.AF_UNIX) as client:
-            client.settimeout(PATIENCE)
+            client.settimeout(TIMEOUT_SECONDS)
             client.connect(self._control.getsockname())
             client.sendall(f"{ports}\n".encode())
             client.shutdown(socket.SHUT_WR)
             if not self._thread.is_alive():
-                self.server.turn()
+                self.server.run_once()
             return client.recv(256).decode()
 
     def start(self) -> None:
@@ -86,12 +86,12 @@ class Relay:
         if self._control.fileno() >= 0:
             self.configure("")
             if self._thread.is_alive():
-                self._thread.join(PATIENCE)
+                self._thread.join(TIMEOUT_SECONDS)
             self._control.close()
 
     def _serve(self) -> None:
         while self.server.is_needed:
-            self.server.turn()
+            self.server.run_once()
 
 
 @contextmanager
@@ -107,10 +107,10 @@ def relayed(target: tuple[str, int], protocol: str = "tcp", host_ip: str = "") -
 
 
 def connect(port: int, host: str = "127.0.0.1") -> socket.socket:
-    return socket.create_connection((host, port), PATIENCE)
+    return socket.create_connection((host, port), TIMEOUT_SECONDS)
 
 
-def everything(client: socket.socket) -> bytes:
+def read_all(client: socket.socket) -> bytes:
     with client:
         return b"".join(iter(lambda: client.recv(1 << 20), b""))
 
@@ -121,7 +121,7 @@ def test_relay_delivers_the_response_after_the_client_half_closes(host: str) -> 
         client = connect(port, host)
         client.sendall(b"x" * (MEGABYTES << 20))
         client.shutdown(socket.SHUT_WR)
-        assert everything(client) == str(MEGABYTES << 20).encode()
+        assert read_all(client) == str(MEGABYTES << 20).encode()
 
 
 def test_relay_delivers_a_server_greeting_to_a_client_that_sends_nothing() -> None:
@@ -133,20 +133,20 @@ def test_relay_delivers_a_server_greeting_to_a_client_that_sends_nothing() -> No
     with relayed(Task(greet).address) as (_, port):
         client = connect(port)
         client.shutdown(socket.SHUT_WR)
-        assert everything(client) == b"220 ready"
+        assert read_all(client) == b"220 ready"
 
 
 def test_relay_delivers_all_data_to_a_slow_reader() -> None:
     text = os.urandom(1 << 20) * MEGABYTES
 
-    def tell(client: socket.socket) -> None:
+    def send_all(client: socket.socket) -> None:
         with client:
             client.sendall(text)
 
-    with relayed(Task(tell).address) as (_, port):
+    with relayed(Task(send_all).address) as (_, port):
         client = connect(port)
         time.sleep(0.3)  # let all buffers on the path fill up
-        assert everything(client) == text
+        assert read_all(client) == text
 
 
 def test_relay_resets_the_client_when_the_task_is_not_listening() -> None:
@@ -174,13 +174,13 @@ def test_relay_resets_clients_above_its_descriptor_limit_until_a_connection_clos
         with pytest.raises(ConnectionResetError):
             connect(port).recv(1)
         clients[0].shutdown(socket.SHUT_WR)
-        assert everything(clients[0]) == b"0"
-        deadline = time.monotonic() + PATIENCE
+        assert read_all(clients[0]) == b"0"
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while True:
             another = connect(port)
             try:
                 another.shutdown(socket.SHUT_WR)
-                assert everything(another) == b"0"
+                assert read_all(another) == b"0"
                 break
             except OSError:
                 assert time.monotonic() < deadline
@@ -202,7 +202,7 @@ client.sendall(b"x" * int(sys.argv[1]))
             client = connect(port)
             ending = threading.Thread(target=lambda: (task.wait(), relay.stop()))
             ending.start()
-            assert len(everything(client)) == size
+            assert len(read_all(client)) == size
             ending.join()
             with pytest.raises(ConnectionRefusedError):
                 connect(port)
@@ -245,27 +245,27 @@ def an_echo() -> Iterator[tuple[str, int]]:
             thread.join()
 
 
-def ask(client: socket.socket, text: bytes, to: tuple[str, int]) -> tuple[bytes, bytes]:
+def exchange(client: socket.socket, text: bytes, to: tuple[str, int]) -> tuple[bytes, bytes]:
     """Send a datagram, and check that the reply comes from `to`. Return the source port that the task saw, and the payload."""
-    client.settimeout(PATIENCE)
+    client.settimeout(TIMEOUT_SECONDS)
     client.sendto(text, to)
     answer, address = client.recvfrom(65535)
     assert address[:2] == to
-    seen, _, said = answer.partition(b" ")
-    return seen, said
+    seen, _, payload = answer.partition(b" ")
+    return seen, payload
 
 
 def test_relay_routes_udp_replies_to_the_right_client() -> None:
     with an_echo() as target, relayed(target, "udp") as (_, port):
         with socket.socket(type=socket.SOCK_DGRAM) as one, socket.socket(type=socket.SOCK_DGRAM) as two:
-            first, said = ask(one, b"one", ("127.0.0.1", port))
-            assert said == b"one"
-            other, said = ask(two, b"two", ("127.0.0.2", port))
-            assert said == b"two"
+            first, payload = exchange(one, b"one", ("127.0.0.1", port))
+            assert payload == b"one"
+            other, payload = exchange(two, b"two", ("127.0.0.2", port))
+            assert payload == b"two"
             assert first != other
-            assert ask(one, b"again", ("127.0.0.1", port)) == (first, b"again")
+            assert exchange(one, b"again", ("127.0.0.1", port)) == (first, b"again")
         with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as six:
-            assert ask(six, b"six", ("::1", port))[1] == b"six"
+            assert exchange(six, b"six", ("::1", port))[1] == b"six"
 
 
 def test_relay_expires_an_idle_udp_client() -> None:
@@ -274,10 +274,10 @@ def test_relay_expires_an_idle_udp_client() -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as client:
         client.sendto(b"hello", ("127.0.0.1", port))
     before = relay.server._loop.files_left
-    relay.server._loop.turn(PATIENCE)
+    relay.server._loop.run_once(TIMEOUT_SECONDS)
     assert relay.server._loop.files_left == before - 1
-    (shared_port,) = relay.server._doors.values()
-    shared_port.expire(time.monotonic() + SILENT_SECONDS)
+    (shared_port,) = relay.server._ports.values()
+    shared_port.expire(time.monotonic() + IDLE_TIMEOUT_SECONDS)
     assert relay.server._loop.files_left == before
     relay.stop()
 
@@ -287,5 +287,5 @@ def test_relay_evicts_the_oldest_udp_client_at_its_descriptor_limit(monkeypatch:
     with an_echo() as target, relayed(target, "udp") as (relay, port):
         for number in range(5):
             with socket.socket(type=socket.SOCK_DGRAM) as client:
-                assert ask(client, b"%d" % number, ("127.0.0.1", port))[1] == b"%d" % number
+                assert exchange(client, b"%d" % number, ("127.0.0.1", port))[1] == b"%d" % number
         assert relay.server._loop.files_left == 0

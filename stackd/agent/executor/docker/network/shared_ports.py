@@ -32,12 +32,12 @@ from stackd.agent.executor.network.listeners import UNDER_WAY_SECONDS, default_g
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.records import Record, decoder, encode
-from stackd.net.kernel.conntrack import forget_flows
+from stackd.net.kernel.conntrack import delete_flows
 from stackd.net.kernel.nftables import NftFailed
-from stackd.net.ports.docker_dnat import Forward, Forwards
-from stackd.net.ports.relay_client import PortUnusable, Relays
-from stackd.net.ports.rules import Place, PublishedPort
-from stackd.net.ports.swarm_redirect import Detour, Detours
+from stackd.net.ports.docker_dnat import DnatTarget, DockerDnat
+from stackd.net.ports.relay_client import PortUnusable, RelayManager
+from stackd.net.ports.rules import HostPort, PublishedPort
+from stackd.net.ports.swarm_redirect import PortRedirect, SwarmRedirects
 from stackd.spec.stack import Port, PublishMode, TaskSpec
 from stackd.util.files import write_atomic
 
@@ -81,9 +81,9 @@ class Front:
 
     def __init__(self, state_dir: Path, data_id: str) -> None:
         self._records = state_dir / "ports"
-        self._relays = Relays(state_dir / "relays")
-        self._forwards = Forwards(f"stackd-docker-{data_id[:8]}")
-        self._detours = Detours(f"stackd-moves-{data_id[:8]}")
+        self._relays = RelayManager(state_dir / "relays")
+        self._forwards = DockerDnat(f"stackd-docker-{data_id[:8]}")
+        self._detours = SwarmRedirects(f"stackd-moves-{data_id[:8]}")
         self.listening_of: Callable[[str], Listening] = lambda _service: Listening.OWN
         """Returns a service's listening mode, which differs from OWN only during a migration from Swarm."""
         self._shared: dict[TaskId, Shared] = {}
@@ -117,7 +117,7 @@ class Front:
     @property
     def leads_past_others(self) -> bool:
         """Return True if this host can redirect traffic away from ports that another program holds."""
-        return self.home is not None and self._detours.is_possible
+        return self.home is not None and self._detours.is_available
 
     def of(self, spec: TaskSpec, service: str = "") -> tuple[Port, ...]:
         """Return the ports of a new container that stackd will publish and share."""
@@ -164,7 +164,7 @@ class Front:
         """
         shared = self._shared.get(task_id)
         if shared is not None:
-            if not container.health and (shared.aside or self._relays.has_company(task_id)):
+            if not container.health and (shared.aside or self._relays.shares_port(task_id)):
                 await until_listening(container.pid, shared.ports)
             address = _address_inside(container)
             await self._change(task_id, msgspec.structs.replace(shared, address=address, is_open=bool(address)))
@@ -201,12 +201,12 @@ class Front:
         await asyncio.to_thread(self._give_back, task_id, shared)
 
     def _give_back(self, task_id: TaskId, shared: Shared) -> None:
-        self._relays.vacate(task_id)
+        self._relays.release_ports(task_id)
         self.forward()
         (self._records / task_id).unlink(missing_ok=True)
         if shared.address and any(port.protocol == "udp" for port in shared.ports):
             try:
-                forget_flows(lambda flow: flow.answered_by == _host(shared.address))
+                delete_flows(lambda flow: flow.reply_source == _host(shared.address))
             except OSError as error:
                 log.info(
                     "failed to delete conntrack entries, active UDP clients may still be sent to the stopped task: error=%s",
@@ -229,7 +229,7 @@ class Front:
         with self._turn:
             shared = self._shared.get(task_id)
             if shared is not None and shared.is_open:
-                self._relays.move(task_id, _host(shared.address))
+                self._relays.set_address(task_id, _host(shared.address))
                 self._relays.publish(task_id)
             self._load()
             if shared is not None and not shared.is_open:
@@ -252,7 +252,7 @@ class Front:
             return
         self._forwards.load(
             [
-                Forward(port.place, _host(shared.address), port.target, str(IPv4Interface(shared.address).network))
+                DnatTarget(port.host_port, _host(shared.address), port.target, str(IPv4Interface(shared.address).network))
                 for shared in tuple(self._shared.values())
                 if shared.is_open
                 for port in _published(shared)
@@ -264,7 +264,7 @@ class Front:
         """Reload the Swarm redirect rules. Raises TaskFault if a redirect is needed and can't be installed."""
         aside = [one for one in tuple(self._shared.values()) if one.aside]
         detours = [
-            Detour(Place(port.protocol, port.published, port.host_ip), number)
+            PortRedirect(HostPort(port.protocol, port.published, port.host_ip), number)
             for shared in aside
             if shared.is_open
             for port, number in zip(shared.ports, shared.aside, strict=True)
@@ -329,7 +329,7 @@ def _host(address: str) -> str:
 
 def _published(shared: Shared) -> tuple[PublishedPort, ...]:
     return tuple(
-        PublishedPort(port.published, port.target, port.protocol, port.host_ip, sharers=shared.service) for port in shared.ports
+        PublishedPort(port.published, port.target, port.protocol, port.host_ip, group=shared.service) for port in shared.ports
     )
 
 
@@ -337,15 +337,15 @@ def _listened(shared: Shared) -> tuple[PublishedPort, ...]:
     """Return all ports on which the relay listens for a task, including alternate ports."""
     own = _published(shared) if shared.has_own else ()
     aside = (
-        PublishedPort(number, port.target, port.protocol, port.host_ip, sharers=shared.service)
+        PublishedPort(number, port.target, port.protocol, port.host_ip, group=shared.service)
         for port, number in zip(shared.ports, shared.aside, strict=False)
     )
     return (*own, *aside)
 
 
 def _fault(unusable: PortUnusable) -> TaskFault:
-    number, _, protocol = unusable.place.partition("/")
+    number, _, protocol = unusable.host_port.partition("/")
     if unusable.number != errno.EADDRINUSE:
-        text = f"cannot use port {unusable.place}: {os.strerror(unusable.number).lower()}"
+        text = f"cannot use port {unusable.host_port}: {os.strerror(unusable.number).lower()}"
         return TaskFault("agent.docker.port", text)
     return TaskFault("agent.docker.port_in_use", in_use(protocol, int(number)))

@@ -25,7 +25,7 @@ from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND
 from stackd.engine.state.values import NodeDescription
 from stackd.net.dns.sockets import ADDRESS
-from stackd.net.ports.backend import Publishing
+from stackd.net.ports.backend import PortBackend
 from stackd.spec.stack import ContainerSpec, FileRef, LogDriver, Mount, MountType, PublishMode, TaskSpec
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -60,7 +60,7 @@ class Place:
     isolated: bool
     address: str = ""
     gateway: str = ""
-    publishing: Publishing = Publishing(None)
+    publishing: PortBackend = PortBackend(None)
     limit_groups: tuple[str, ...] = ()
     oom_counter: str = ""
     layers: tuple[str, ...] = ()
@@ -215,7 +215,7 @@ def _ports(spec: TaskSpec, place: Place) -> tuple[PortPlan, ...]:
     return tuple(
         PortPlan(port.published, port.protocol, port.host_ip, shared=port.mode is PublishMode.INGRESS)
         for port in spec.ports
-        if place.address and not place.publishing.relays(port.host_ip)
+        if place.address and not place.publishing.needs_relay(port.host_ip)
     )
 
 

@@ -17,7 +17,7 @@ from stackd.agent.executor.docker.network.overlay import TaskNetworks
 from stackd.agent.executor.docker.start_gate import entered, in_words, lay_out, let_in, turn_away
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.engine.state.values import Attachment
-from stackd.net.desired_state import Member, NetworkIntent, NetworkService, NodeNetworks, Subnet
+from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks, Subnet
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Port
 from tests.support.builders.docker import a_context
 
@@ -130,10 +130,10 @@ def test_docker_gets_only_the_networks_that_stackd_does_not_implement() -> None:
 
 def test_task_without_overlay_addresses_gets_them_from_a_later_network_update() -> None:
     context = on(NetworkSpec(name="front"))
-    member = Member(task_id=context.id, node_id=NodeId("n"), slot=1, v4="10.0.16.5")
+    member = NetworkMember(task_id=context.id, node_id=NodeId("n"), slot=1, v4="10.0.16.5")
     web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", members=(member,))
     subnets = (Subnet(subnet="10.0.16.0/20", gateway="10.0.16.1"),)
-    front = NetworkIntent(id=NetworkId("f1"), name="front", subnets=subnets, services=(web,))
+    front = DesiredNetwork(id=NetworkId("f1"), name="front", subnets=subnets, services=(web,))
     told = with_addresses(context, NodeNetworks(generation=1, complete=True, networks=(front,)))
     assert told is not None
     assert told.assignment.attachments == (Attachment(network=NetworkId("f1"), v4="10.0.16.5/20"),)
