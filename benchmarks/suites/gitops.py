@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from benchmarks.support.figures import figure
-from stackd.api.control.revisions import GO_BACK, GoBackRequest
+from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.control.service import HISTORY, STATUS, SYNC, HistoryRequest, SyncRequest
 from stackd.api.control.sources import PUT_SOURCE, SUSPEND_SOURCE, PutSourceRequest, SuspendSourceRequest
 from stackd.api.node import INIT_CLUSTER, InitRequest
@@ -138,7 +138,7 @@ def measure_rollbacks(node: Manager) -> None:
     """Measure rollbacks, alternating between the last two commits."""
     newest, before = node.repository.git("rev-parse", "HEAD", "HEAD~1").split()
     times = [
-        _milliseconds(lambda commit=commit: node.client.call(GO_BACK, GoBackRequest(revision=commit)))  # type: ignore[misc]
+        _milliseconds(lambda commit=commit: node.client.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision=commit)))  # type: ignore[misc]
         for commit in (before, newest) * (PUSHES // 2)
     ]
     figure("rollback_to_stored_ms", statistics.median(times), "ms", worst=max(times), stacks=STACKS)

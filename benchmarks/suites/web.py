@@ -23,7 +23,7 @@ import msgspec
 
 from benchmarks.suites.agents import cpu_seconds, crowds, seconds_until
 from benchmarks.support.figures import figure
-from stackd.api.control.dashboard import PICTURE
+from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.service import SCALE, ScaleRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.transport.client import Client
@@ -75,7 +75,7 @@ class Watcher:
 
     def _read(self) -> None:
         with suppress(StackdError):
-            for one in self._client.stream(PICTURE, Empty()):
+            for one in self._client.stream(WATCH_DASHBOARD, Empty()):
                 if self.first:
                     self.tasks += len(msgspec.json.decode(one.news).get("tasks", ()))
                 self.first = self.first or one.news

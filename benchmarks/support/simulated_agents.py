@@ -18,7 +18,7 @@ import sys
 import time
 
 from stackd.agent.agent import Agent
-from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Standing
+from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, NodeConfig
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.join_protocol import JoinRequest, join
 from stackd.api.transport.mtls import TlsMaterial
@@ -51,7 +51,7 @@ class Member:
         shown = read_certificate(self._material.certificate)
         return NodeCertificate(role=shown.node.role, issuer=shown.issuer_key, until=shown.not_after)
 
-    def heed(self, standing: Standing) -> None:
+    def heed(self, standing: NodeConfig) -> None:
         self.welcomed = True
         self._managers = standing.managers or self._managers
 

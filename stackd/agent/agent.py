@@ -40,13 +40,13 @@ from stackd.api.agent.messages import (
     Goodbye,
     Heartbeat,
     Hello,
+    LeaseRenewal,
     LogRequest,
-    NetworkQuestion,
+    NetworkBarrier,
+    NetworkStatusRequest,
+    NodeConfig,
     RemoveVolumes,
-    Renewal,
-    Settle,
-    Standing,
-    SwarmQuestion,
+    SwarmMigrationRequest,
     Welcome,
 )
 from stackd.api.agent.volumes import VolumeRequest
@@ -100,7 +100,7 @@ class Agent:
         entropy: Entropy,
         *,
         certificate: Callable[[], NodeCertificate | None] = lambda: None,
-        heed: Callable[[Standing], None] = lambda _standing: None,
+        heed: Callable[[NodeConfig], None] = lambda _standing: None,
         dismissed: Callable[[Goodbye], None] = lambda _goodbye: None,
         files: SideFiles | None = None,
         mesh: PortMesh | None = None,
@@ -281,18 +281,18 @@ class Agent:
             case (
                 Assignments()
                 | LogRequest()
-                | Renewal()
-                | Standing()
+                | LeaseRenewal()
+                | NodeConfig()
                 | RemoveVolumes()
                 | NodeNetworks()
                 | NodeMeshPorts()
                 | NodeIngress()
-                | Settle()
-                | NetworkQuestion()
+                | NetworkBarrier()
+                | NetworkStatusRequest()
                 | CommandRequest()
                 | CommandInput()
                 | VolumeRequest()
-                | SwarmQuestion()
+                | SwarmMigrationRequest()
             ):
                 raise OutOfStep("the manager's first message was not Welcome")
             case unknown:
@@ -346,19 +346,19 @@ class Agent:
                     self._executor.networks.heed(message)
                     if peers:
                         group.create_task(self._tell_of_keys())
-                case Settle(number=number):
+                case NetworkBarrier(number=number):
                     group.create_task(say_settled(self._executor.networks, self._mesh, self._entry, number, stream))
-                case NetworkQuestion(request=request):
+                case NetworkStatusRequest(request=request):
                     group.create_task(report_networks(self._executor.networks, request, stream))
-                case SwarmQuestion():
+                case SwarmMigrationRequest():
                     group.create_task(take_step(self._executor.migration, self._mesh, message, stream))
                 case NodeMeshPorts():
                     self._mesh.heed(message)
                 case NodeIngress():
                     self._entry.heed(message)
-                case Renewal(number=number):
+                case LeaseRenewal(number=number):
                     lease.renew(number)
-                case Standing():
+                case NodeConfig():
                     self._heed(message)
                 case Goodbye():
                     raise self._dismissal(message)

@@ -15,7 +15,7 @@ from stackd.agent.credit import Credit
 from stackd.agent.executor.exec import Command, CommandFailed, Running
 from stackd.agent.tasks.runner import Worker
 from stackd.api.agent.messages import COMMAND_WINDOW, CommandInput, CommandOutput, CommandRequest, FromAgent, FromManager
-from stackd.api.agent.task_request import HEAD, AnswerHead, read_request
+from stackd.api.agent.task_request import HEAD, TaskResponseHead, read_request
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import StackdError
 from stackd.base.ids import TaskId
@@ -94,7 +94,7 @@ class Commands:
         feeding = asyncio.create_task(self._feed(request.number, running, mine), name="exec input")
         try:
             if request.detached:
-                await self._say(request.number, mine, HEAD, AnswerHead(status=200).encode())
+                await self._say(request.number, mine, HEAD, TaskResponseHead(status=200).encode())
             async with aclosing(running.output()) as output:
                 async for stream, data in output:
                     for start in range(0, len(data), PIECE_BYTES):

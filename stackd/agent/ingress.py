@@ -16,7 +16,7 @@ import msgspec
 from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network import proxy_namespace as proxynetwork
 from stackd.agent.executor.network.listeners import listener
-from stackd.api.agent.messages import KNOWS_NETWORKS, TAKES_NAMES, TAKES_NO_NAMES
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_ERROR_PREFIX, INGRESS_FEATURE
 from stackd.engine.state.values import Attachment, NodeDescription
 from stackd.ingress.desired_state import NodeIngress
 from stackd.ingress.reconciler import IngressReconciler
@@ -34,7 +34,7 @@ class EntryNode:
     def remark(self) -> str:
         """Return a warning if the proxy can't serve requests, else ""."""
         remark = self._proxy.warning if self._proxy is not None else ""
-        return f"{TAKES_NO_NAMES}: {remark}" if remark else ""
+        return f"{INGRESS_ERROR_PREFIX}: {remark}" if remark else ""
 
     def seconds(self, share: float) -> float:
         """Return the given quantile of the time that recent route changes took to go live, in seconds."""
@@ -42,9 +42,9 @@ class EntryNode:
 
     def described(self, description: NodeDescription) -> NodeDescription:
         """Add the ingress feature to the node description if the node supports overlay networks, which the proxy needs."""
-        if KNOWS_NETWORKS not in description.features:
+        if CLUSTER_NETWORKS_FEATURE not in description.features:
             return description
-        return msgspec.structs.replace(description, features=(*description.features, TAKES_NAMES))
+        return msgspec.structs.replace(description, features=(*description.features, INGRESS_FEATURE))
 
     def heed(self, message: NodeIngress) -> None:
         """Apply the manager's routes and certificates, starting the proxy's reconciler if needed."""

@@ -13,8 +13,8 @@ from stackd.agent.ingress import EntryNode
 from stackd.agent.node_health import Fitness
 from stackd.agent.routing_mesh import PortMesh
 from stackd.agent.tasks.state_store import TaskStateStore
-from stackd.api.agent.messages import OPENS_TASKS, RUNS_COMMANDS
-from stackd.api.agent.volumes import MAKES_BACKUPS
+from stackd.api.agent.messages import EXEC_FEATURE, TASK_REQUESTS_FEATURE
+from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
@@ -75,11 +75,11 @@ class NodeDescriber:
             log.info("failed to describe the host: node=%s error=%s", self._node_id, error)
             return None
         self.is_stale = False
-        features = [*description.features, RUNS_COMMANDS, OPENS_TASKS]
+        features = [*description.features, EXEC_FEATURE, TASK_REQUESTS_FEATURE]
         if self._fetches_files:
             features.append(FETCHES_FILES)
         if self._has_backup_cache and is_installed():
-            features.append(MAKES_BACKUPS)
+            features.append(BACKUP_FEATURE)
         description = msgspec.structs.replace(description, features=tuple(features))
         description = self._ingress.described(self._mesh.described(description))
         if description == self.description:

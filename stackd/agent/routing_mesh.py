@@ -15,7 +15,7 @@ import msgspec
 from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network.listeners import listener
 from stackd.agent.ingress import EntryNode
-from stackd.api.agent.messages import LEADS_PORTS_ON, FromAgent, FromManager, NetworkReport, Settled
+from stackd.api.agent.messages import ROUTING_MESH_FEATURE, FromAgent, FromManager, NetworkBarrierAck, NetworkReport
 from stackd.api.rpc.stream import Stream
 from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription
@@ -64,7 +64,7 @@ class PortMesh:
         """Add the routing mesh feature to the node description if this node takes part in the mesh."""
         if self._mesh is None or SHARES_PORTS not in description.features or ON_ONE_ADDRESS in description.features:
             return description
-        return msgspec.structs.replace(description, features=(*description.features, LEADS_PORTS_ON))
+        return msgspec.structs.replace(description, features=(*description.features, ROUTING_MESH_FEATURE))
 
     def heed(self, message: NodeMeshPorts) -> None:
         """Apply the manager's list of mesh ports."""
@@ -98,7 +98,7 @@ async def say_settled(
 ) -> None:
     """Acknowledge barrier `number` to the manager, once networks, mesh and ingress proxy have applied all earlier updates."""
     await asyncio.gather(networks.settle(), mesh.settle(), entry.settle())
-    await stream.send(Settled(number=number))
+    await stream.send(NetworkBarrierAck(number=number))
 
 
 async def report_networks(networks: NetworkBackend, request: int, stream: Stream[FromManager, FromAgent]) -> None:

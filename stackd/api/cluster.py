@@ -218,11 +218,11 @@ LEAVE = Unary("Cluster.Leave", LeaveRequest, Empty, nodes=Role.WORKER)
 CLUSTER_METHODS = methods_in(globals())
 
 
-def several_nodes(name: str, nodes: Iterable[tuple[str, str]]) -> Refused:
+def ambiguous_node_error(name: str, nodes: Iterable[tuple[str, str]]) -> Refused:
     """Return the error for an ambiguous node name, listing each node's ID and state. Duplicate names occur after a restore,
     which keeps the old nodes.
     """
-    told = ", ".join(f"{node_id} ({state})" for node_id, state in nodes)
+    listing = ", ".join(f"{node_id} ({state})" for node_id, state in nodes)
     return Refused(
-        "node.ambiguous", f'multiple nodes are named "{name}": {told}', hint="specify the node by its ID or an ID prefix"
+        "node.ambiguous", f'multiple nodes are named "{name}": {listing}', hint="specify the node by its ID or an ID prefix"
     )

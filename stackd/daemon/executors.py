@@ -15,7 +15,7 @@ from stackd.daemon.state.identity import Identity
 DOCKER = "docker"
 PROCESS = "process"
 AUTO = "auto"
-_USUAL_SOCKET = "/var/run/docker.sock"
+_DEFAULT_SOCKET = "/var/run/docker.sock"
 
 
 def docker_host(options: UpOptions, identity: Identity | None = None) -> str:
@@ -23,7 +23,7 @@ def docker_host(options: UpOptions, identity: Identity | None = None) -> str:
     order.
     """
     remembered = identity.docker_host if identity is not None else ""
-    return options.docker_host or remembered or os.environ.get("DOCKER_HOST", "") or f"unix://{_USUAL_SOCKET}"
+    return options.docker_host or remembered or os.environ.get("DOCKER_HOST", "") or f"unix://{_DEFAULT_SOCKET}"
 
 
 def choose_executor(options: UpOptions, identity: Identity | None, tasks_known: bool) -> str:
@@ -33,7 +33,7 @@ def choose_executor(options: UpOptions, identity: Identity | None, tasks_known: 
     Raises Refused("daemon.executor.changed") if the kind changes while tasks of the old kind may be running.
     """
     if identity is None:
-        return _look(options) if options.executor == AUTO else options.executor
+        return _detect_executor(options) if options.executor == AUTO else options.executor
     if options.executor in (AUTO, identity.executor):
         return identity.executor
     if tasks_known:
@@ -45,7 +45,7 @@ def choose_executor(options: UpOptions, identity: Identity | None, tasks_known: 
     return options.executor
 
 
-def engine_of(options: UpOptions, identity: Identity | None) -> str:
+def docker_address_of(options: UpOptions, identity: Identity | None) -> str:
     """Return the address of the node's Docker Engine, or "" if it has none. For a node in no cluster, return the address that
     it would use.
     """
@@ -56,7 +56,7 @@ def engine_of(options: UpOptions, identity: Identity | None) -> str:
     return "" if options.executor == PROCESS else docker_host(options)
 
 
-def _look(options: UpOptions) -> str:
+def _detect_executor(options: UpOptions) -> str:
     """Choose Docker if its address was given explicitly or its socket is usable and responds, and otherwise the process
     executor.
     """
@@ -65,7 +65,7 @@ def _look(options: UpOptions) -> str:
     host = docker_host(options)
     if not host.startswith("unix://"):
         return DOCKER
-    return DOCKER if _is_usable(host) and _answers(host) else PROCESS
+    return DOCKER if _is_usable(host) and _responds(host) else PROCESS
 
 
 def _is_usable(host: str) -> bool:
@@ -77,7 +77,7 @@ def _is_usable(host: str) -> bool:
         return False
 
 
-def _answers(host: str) -> bool:
+def _responds(host: str) -> bool:
     from stackd.agent.executor.docker import ping
 
     return ping(host)

@@ -25,21 +25,21 @@ from stackd.api.control.service import DOWN, METHODS, DownRequest
 from stackd.api.local_images import IMAGE_METHODS
 from stackd.api.node import NODE_METHODS
 from stackd.api.rpc.method import AnyMethod, Caller
-from stackd.api.rpc.router import Calls, handlers_of
+from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.transport.paths import socket_path
 from stackd.api.transport.server import serve_unix
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.daemon.executors import PROCESS
-from stackd.daemon.listeners.dashboard import page_port
-from stackd.daemon.local_api.images import NodeImages
-from stackd.daemon.local_api.node import LocalNode
+from stackd.daemon.listeners.dashboard import build_dashboard_listener
+from stackd.daemon.local_api.images import ImageHandlers
+from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.options import Observer, UpOptions
-from stackd.daemon.roles.initial_source import asked_source
+from stackd.daemon.roles.initial_source import source_from_options
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor, reason_of
-from stackd.daemon.state.data_dir import Home, NodeMode
+from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.images.logins import RegistryLogin
 from stackd.raft.directory import DirectoryLock
@@ -53,7 +53,7 @@ METRICS_PORT = 9323
 """The port that the Docker Engine conventionally uses for metrics."""
 
 
-COMPLAINTS = 3
+STARTUP_FINDINGS_LIMIT = 3
 """Maximum number of host warnings shown at the first start, so that a new user isn't overwhelmed."""
 
 
@@ -64,8 +64,8 @@ class Node:
         self._options = options
         self._stopping = asyncio.Event()
         self._metrics = _new_metrics() if options.metrics_address else None
-        self.supervisor = Supervisor(options, Home(options.data_dir), self.stop, self._metrics)
-        self._is_new = self.supervisor.home.known is None
+        self.supervisor = Supervisor(options, DataDir(options.data_dir), self.stop, self._metrics)
+        self._is_new = self.supervisor.data_dir.saved_identity is None
 
     async def stop(self) -> None:
         """Stop the node, leaving its tasks running."""
@@ -80,8 +80,8 @@ class Node:
         """Run the node, without the local API, for the duration of the block. The block starts once the node has its first
         role. Raises StackdError.
         """
-        if self.supervisor.home.mode is NodeMode.IDLE and not self._options.waits:
-            self.supervisor.found()
+        if self.supervisor.data_dir.mode is NodeMode.IDLE and not self._options.waits:
+            self.supervisor.create_cluster()
         self._check_source()
         try:
             async with asyncio.TaskGroup() as group:
@@ -96,7 +96,7 @@ class Node:
 
     def _check_source(self) -> None:
         """Raise StackdError unless this node can use the source given on the command line."""
-        if asked_source(self._options, NodeId("")) is not None and self.supervisor.home.mode is NodeMode.WORKER:
+        if source_from_options(self._options, NodeId("")) is not None and self.supervisor.data_dir.mode is NodeMode.WORKER:
             raise Refused(
                 "daemon.source.worker",
                 "this node is a worker, and only managers sync sources",
@@ -115,36 +115,38 @@ class Node:
                 return supervisor.role.manager.login_for(image)
             return supervisor.executor.images.logins.find(image) if supervisor.executor is not None else None
 
-        page = page_port(supervisor, self._options.page_address, self._options.page_url)
-        own = Calls(handlers_of(LocalNode(supervisor), NodeImages(supervisor.home, login_for), page), called=called)
+        dashboard = build_dashboard_listener(supervisor, self._options.page_address, self._options.page_url)
+        own = RpcRouter(
+            handlers_of(NodeHandlers(supervisor), ImageHandlers(supervisor.data_dir, login_for), dashboard), called=called
+        )
         own_methods = (*NODE_METHODS, *IMAGE_METHODS)
 
-        def calls_for(method: AnyMethod) -> Calls:
+        def calls_for(method: AnyMethod) -> RpcRouter:
             return own if method in own_methods else supervisor.role.calls
 
         methods = (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS, *own_methods)
         local = serve_unix(path, methods, calls_for, local_caller)
         docker = self._serving_docker(own)
-        async with self._serving_metrics(), self._serving_hooks(), local, docker, page.serving():
+        async with self._serving_metrics(), self._serving_hooks(), local, docker, dashboard.serving():
             if observer is not None:
-                known = supervisor.home.known
+                known = supervisor.data_dir.saved_identity
                 observer.ready(path, known.executor if known is not None else "")
-            complaining = asyncio.create_task(self._complain(observer), name="complaints")
+            reporting = asyncio.create_task(self._report_host_problems(observer), name="complaints")
             await self._stopping.wait()
-            complaining.cancel()
+            reporting.cancel()
 
-    async def _complain(self, observer: Observer | None) -> None:
+    async def _report_host_problems(self, observer: Observer | None) -> None:
         """Report host problems at the node's first start. After that, `stackd doctor` reports them."""
         if observer is None or not self._is_new:
             return
-        from stackd.daemon.doctor.checks import complaints, examine, in_words
-        from stackd.daemon.doctor.probes import look
+        from stackd.daemon.doctor.checks import format_finding, run_checks, startup_findings
+        from stackd.daemon.doctor.probes import probe_host
 
         options = self._options
         address = None if options.executor == PROCESS else options.docker_host
-        facts = await asyncio.to_thread(look, options.data_dir, docker_address=address, daemon_version=__version__)
-        for finding in complaints(examine(facts))[:COMPLAINTS]:
-            observer.note(in_words(finding))
+        facts = await asyncio.to_thread(probe_host, options.data_dir, docker_address=address, daemon_version=__version__)
+        for finding in startup_findings(run_checks(facts))[:STARTUP_FINDINGS_LIMIT]:
+            observer.note(format_finding(finding))
 
     @asynccontextmanager
     async def _serving_metrics(self) -> AsyncIterator[None]:
@@ -155,12 +157,12 @@ class Node:
             return
         from stackd.daemon.listeners.prometheus import scrape, serve_metrics
 
-        place = ManagerAddress.parse(address if ":" in address else f"{address}:{METRICS_PORT}")
-        async with serve_metrics(place.host, place.port, lambda: scrape(metrics, self.supervisor)):
+        listen_address = ManagerAddress.parse(address if ":" in address else f"{address}:{METRICS_PORT}")
+        async with serve_metrics(listen_address.host, listen_address.port, lambda: scrape(metrics, self.supervisor)):
             yield
 
     @asynccontextmanager
-    async def _serving_docker(self, own: Calls) -> AsyncIterator[None]:
+    async def _serving_docker(self, own: RpcRouter) -> AsyncIterator[None]:
         """Serve the Docker-compatible API for the duration of the block. Raises StackdError."""
         from stackd.daemon.listeners.docker import serving_docker
 
@@ -176,9 +178,9 @@ class Node:
             return
         from stackd.daemon.listeners.webhooks import serve_hooks
 
-        place = ManagerAddress.parse(options.hooks_address)
-        role, pair = lambda: self.supervisor.present, (options.hooks_certificate, options.hooks_key)
-        async with serve_hooks(place.host, place.port, role, *pair):
+        listen_address = ManagerAddress.parse(options.hooks_address)
+        role, pair = lambda: self.supervisor.current_role, (options.hooks_certificate, options.hooks_key)
+        async with serve_hooks(listen_address.host, listen_address.port, role, *pair):
             yield
 
 
@@ -249,8 +251,10 @@ busy event loop makes a write ten times slower; with this value, four times.
 
 def _set_up_process(options: UpOptions) -> None:
     sys.setswitchinterval(SWITCH_SECONDS)
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))  # each agent uses a descriptor; the default limit is 1024
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(
+        resource.RLIMIT_NOFILE, (hard_limit, hard_limit)
+    )  # each agent uses a descriptor; the default limit is 1024
     logging.basicConfig(
         level=options.log_level.upper(),
         format="%(asctime)s level=%(levelname)s logger=%(name)s %(message)s",

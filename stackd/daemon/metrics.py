@@ -63,14 +63,14 @@ class Metrics:
     def text(self, state: Iterable[Metric]) -> bytes:
         """Return all metrics, including `state`, in Prometheus text format."""
         registry = CollectorRegistry()
-        registry.register(_Fixed(state))
+        registry.register(_StaticCollector(state))
         return generate_latest(self._registry) + generate_latest(registry)
 
     def _histogram(self, name: str, text: str, buckets: Iterable[float]) -> Histogram:
         return Histogram(name, text, buckets=tuple(buckets), registry=self._registry)
 
 
-class _Fixed:
+class _StaticCollector:
     """A Prometheus collector that returns a fixed list of metrics."""
 
     def __init__(self, metrics: Iterable[Metric]) -> None:

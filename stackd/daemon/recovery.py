@@ -18,8 +18,8 @@ from stackd.base.time import Instant
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.executors import DOCKER, choose_executor, docker_host
 from stackd.daemon.options import UpOptions
-from stackd.daemon.roles.listen_addresses import Addresses, chosen
-from stackd.daemon.state.data_dir import Home, NodeMode
+from stackd.daemon.roles.listen_addresses import Addresses, resolve_addresses
+from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.daemon.state.identity import Identity
 from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.store import Store
@@ -37,7 +37,7 @@ from stackd.security.keys import Purpose
 
 
 @dataclass(frozen=True, slots=True)
-class Restored:
+class RestoreResult:
     """The result of a restore: the new node's identity, the time of the backup's last write, and its numbers of stacks and
     nodes.
     """
@@ -52,9 +52,9 @@ def back_up(data_dir: Path, path: Path, unlock_key: str = "") -> None:
     """Write a backup of the manager in `data_dir` to `path`. Raises Refused("daemon.not_a_manager"), or errors from opening the
     keys or log, or from writing the backup.
     """
-    with _manager_at(data_dir) as home:
-        keys = home.open_keys(unlock_key)
-        content = content_of(home.log, keys.log, _first_membership(home.identity))
+    with _manager_at(data_dir) as directory:
+        keys = directory.open_keys(unlock_key)
+        content = content_of(directory.log, keys.log, _first_membership(directory.identity))
         write_backup(path, content, keys.cluster.sealer(Purpose.BACKUP), keys.copy())
 
 
@@ -62,38 +62,40 @@ def force_new(data_dir: Path, unlock_key: str = "") -> Identity:
     """Make the manager in `data_dir` the only manager of its cluster, keeping its whole log. Raises the same errors as
     `back_up`.
     """
-    with _manager_at(data_dir) as home:
-        keys = home.open_keys(unlock_key)
-        recover(home.log, keys.log, _first_membership(home.identity))
-        return home.identity
+    with _manager_at(data_dir) as directory:
+        keys = directory.open_keys(unlock_key)
+        recover(directory.log, keys.log, _first_membership(directory.identity))
+        return directory.identity
 
 
-def restore_node(backup: Path, options: UpOptions, *, listen: str = "", advertise: str = "", unlock_key: str = "") -> Restored:
+def restore_node(
+    backup: Path, options: UpOptions, *, listen: str = "", advertise: str = "", unlock_key: str = ""
+) -> RestoreResult:
     """Restore `backup` into the data directory in `options`, as the cluster's only manager. Addresses are HOST[:PORT], or ""
     for the default.
 
     Raises Refused("daemon.restore.not_empty"), or errors from reading the backup or choosing an address. On error, the
     directory is left as it was.
     """
-    with _directory(options.data_dir) as home:
-        if home.mode is not NodeMode.IDLE or home.key.exists():
+    with _directory(options.data_dir) as directory:
+        if directory.mode is not NodeMode.IDLE or directory.key.exists():
             hint = "restore into another --data-dir, or move this directory away first"
             raise Refused("daemon.restore.not_empty", f"{options.data_dir} already contains a node", hint=hint)
-        old_keys = NodeKeys.parse(read_embedded_key_file(backup), home.key, unlock_key)
+        old_keys = NodeKeys.parse(read_embedded_key_file(backup), directory.key, unlock_key)
         with open_backup(backup, old_keys.cluster.sealer(Purpose.BACKUP)) as opened:
             cluster, view = opened.identity.cluster, _state_in(opened)
-        addresses = chosen(listen, advertise) if view.authority is not None else None
+        addresses = resolve_addresses(listen, advertise) if view.authority is not None else None
         identity = _new_identity(options, cluster, addresses)
         try:
-            _fill(home, backup, old_keys, identity, addresses, view.authority)
+            _write_manager_state(directory, backup, old_keys, identity, addresses, view.authority)
         except BaseException:
-            home.forget()
+            directory.reset()
             raise
-        return Restored(identity, view.now, len(view.stacks), len(view.nodes))
+        return RestoreResult(identity, view.now, len(view.stacks), len(view.nodes))
 
 
-def _fill(
-    home: Home,
+def _write_manager_state(
+    directory: DataDir,
     backup: Path,
     old_keys: NodeKeys,
     identity: Identity,
@@ -101,16 +103,16 @@ def _fill(
     authority: CertificateAuthority | None,
 ) -> None:
     """Write a manager's keys, identity, certificate and, last of all, its Raft log."""
-    keys = old_keys.copy_to(home.key)
+    keys = old_keys.copy_to(directory.key)
     if authority is None:
-        home.remember(identity)
+        directory.save(identity)
     else:
         clock, key = SystemClock(), NodeKey.create()
         issuer = Issuer(lambda: authority, keys.cluster.sealer(Purpose.AUTHORITY), clock)
         certificate = issuer.issue_node(key.request(), identity.node_id, Role.MANAGER)
-        home.enter(identity, certificate, key, roots_of(authority), clock.now())
-    place = addresses.advertise.consensus if addresses is not None else ""
-    restore(backup, home.log, keys.log, keys.cluster.sealer(Purpose.BACKUP), identity.node_id, place)
+        directory.save_membership(identity, certificate, key, roots_of(authority), clock.now())
+    raft_address = addresses.advertise.consensus if addresses is not None else ""
+    restore(backup, directory.log, keys.log, keys.cluster.sealer(Purpose.BACKUP), identity.node_id, raft_address)
 
 
 def _new_identity(options: UpOptions, cluster: str, addresses: Addresses | None) -> Identity:
@@ -143,24 +145,24 @@ def _first_membership(identity: Identity) -> Membership:
 
 
 @contextmanager
-def _manager_at(data_dir: Path) -> Iterator[Home]:
-    with _directory(data_dir) as home:
-        if home.mode not in (NodeMode.ALONE, NodeMode.MANAGER):
+def _manager_at(data_dir: Path) -> Iterator[DataDir]:
+    with _directory(data_dir) as directory:
+        if directory.mode not in (NodeMode.ALONE, NodeMode.MANAGER):
             raise Refused(
                 "daemon.not_a_manager",
                 f"the node in {data_dir} is not a manager",
                 hint="run this command on a node that was a manager",
             )
-        yield home
+        yield directory
 
 
 @contextmanager
-def _directory(data_dir: Path) -> Iterator[Home]:
+def _directory(data_dir: Path) -> Iterator[DataDir]:
     """Lock the data directory for the duration of the block. Raises StackdError("raft.directory.in_use") if a daemon is using
     it.
     """
     lock = DirectoryLock.acquire(data_dir)
     try:
-        yield Home(data_dir)
+        yield DataDir(data_dir)
     finally:
         lock.release()

@@ -5,8 +5,8 @@ It is built from the cluster state, so no request to the node is needed. The lab
 
 from __future__ import annotations
 
-from stackd.docker_api.fields import NEVER, time_text, with_stack
-from stackd.docker_api.request import Asked, the_one
+from stackd.docker_api.fields import ZERO_TIME, format_time, with_stack
+from stackd.docker_api.request import DockerApiRequest, find_one
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
@@ -21,22 +21,22 @@ TASK_LABEL = f"{_SWARM}.task.id"
 _SHORT_ID = 12
 
 
-def container_body(view: View, word: str, asked: Asked) -> Body:
+def container_body(view: View, reference: str, request: DockerApiRequest) -> Body:
     """Return the inspect JSON of the running task with this container ID, name (`web.1.TASK`) or task ID. Raises HttpError."""
-    task = view.tasks.get(word.rpartition(".")[2])
-    if task is None or word not in (task.id, task_name(view, task)):
+    task = view.tasks.get(reference.rpartition(".")[2])
+    if task is None or reference not in (task.id, task_name(view, task)):
         running = (one for one in view.tasks.values() if view.status_of(one.id).state is TaskState.RUNNING)
-        task = the_one(running, word, "container", lambda one: container_of(view, one), lambda one: task_name(view, one))
+        task = find_one(running, reference, "container", lambda one: container_of(view, one), lambda one: task_name(view, one))
     status, row, service = view.status_of(task.id), view.specs.get(task.spec), view.services.get(task.service_id)
     if row is None:
-        raise HttpError(404, f"container {word} not found")
-    spec = row.spec if asked.sees_values else redact_values(row.spec)
+        raise HttpError(404, f"container {reference} not found")
+    spec = row.spec if request.sees_values else redact_values(row.spec)
     container, own = spec.container, container_of(view, task)
     program = [*(container.entrypoint or ()), *(container.command or ())]
     return {
         "Id": own,
         "Name": f"/{task_name(view, task)}",
-        "Created": time_text(task.created_at),
+        "Created": format_time(task.created_at),
         "Path": program[0] if program else "",
         "Args": program[1:],
         "State": _state(status),
@@ -83,8 +83,8 @@ def _state(status: TaskStatus) -> Body:
         "Pid": status.pid if runs else 0,
         "ExitCode": status.exit_code or 0,
         "Error": status.error,
-        "StartedAt": time_text(status.running_at),
-        "FinishedAt": time_text(status.at) if began and not runs else NEVER,
+        "StartedAt": format_time(status.running_at),
+        "FinishedAt": format_time(status.at) if began and not runs else ZERO_TIME,
     }
 
 

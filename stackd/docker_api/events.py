@@ -18,17 +18,17 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.view import TABLE_OF, View
 from stackd.spec.docker.body import Body
 
-KEPT = 256
+EVENT_HISTORY_LIMIT = 256
 """Number of past events kept for replay, the same as in Swarm."""
 
 _NAMED = ("service", "node", "network", "config", "secret", "task", "container", "image", "volume", "plugin", "daemon")
 FILTERS = ("type", "event", "scope", "label", *_NAMED)
 
-Thing = Service | Node | Network | Config | Secret
+EventObject = Service | Node | Network | Config | Secret
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class ObjectState:
     """An object's state as of its last event. Changes to `facts` are included in update events."""
 
     kind: str
@@ -37,7 +37,7 @@ class Known:
     facts: dict[str, str]
 
 
-class Happenings:
+class DockerEventLog:
     """A buffer of the cluster's recent Docker events. `present` returns the current state. Call `notice` for each applied
     entry.
     """
@@ -45,9 +45,9 @@ class Happenings:
     def __init__(self, present: Callable[[], View]) -> None:
         self._present = present
         view = present()
-        self._known = {_key(row): known_of(view, row) for row in _things(view)}
+        self._known = {_key(row): object_state(view, row) for row in _objects(view)}
         self._states: dict[str, str] = {status.id: status.state.word for status in view.statuses.values()}
-        self._kept: deque[tuple[int, Body]] = deque(maxlen=KEPT)
+        self._events: deque[tuple[int, Body]] = deque(maxlen=EVENT_HISTORY_LIMIT)
         self.number = 0
         """Sequence number of the last event."""
 
@@ -57,29 +57,29 @@ class Happenings:
 
     def after(self, number: int) -> list[Body]:
         """Return the buffered events after sequence number `number`."""
-        return [event for at, event in self._kept if at > number]
+        return [event for at, event in self._events if at > number]
 
     def notice(self, changes: Changes) -> None:
         for row in changes.puts:
             match row:
                 case Service() | Node() | Network() | Config() | Secret():
-                    self._written(row, changes.now)
+                    self._on_write(row, changes.now)
                 case NodeStatus() if (node := self._view.nodes.get(row.id)) is not None:
-                    self._written(node, changes.now, only_facts=True)
+                    self._on_write(node, changes.now, only_facts=True)
                 case TaskStatus() if self._states.get(row.id) != row.state.word:
                     self._states[row.id] = row.state.word
-                    self._task_moved(row, changes.now)
+                    self._on_task_state(row, changes.now)
         for table, key in changes.deletes:
             if table == "statuses":
                 self._states.pop(key, None)
             elif (gone := self._known.pop((table, key), None)) is not None:
-                self._tell(gone.kind, "remove", gone.id, {"name": gone.name}, changes.now)
+                self._emit(gone.kind, "remove", gone.id, {"name": gone.name}, changes.now)
 
-    def _written(self, row: Thing, now: Instant, *, only_facts: bool = False) -> None:
-        before, after = self._known.get(_key(row)), known_of(self._view, row)
+    def _on_write(self, row: EventObject, now: Instant, *, only_facts: bool = False) -> None:
+        before, after = self._known.get(_key(row)), object_state(self._view, row)
         if not isinstance(row, Node) and row.removing:  # its name is already released, so clients see it as removed
             if self._known.pop(_key(row), None) is not None:
-                self._tell(after.kind, "remove", after.id, {"name": after.name}, now)
+                self._emit(after.kind, "remove", after.id, {"name": after.name}, now)
             return
         self._known[_key(row)] = after
         changed: dict[str, str] = {}
@@ -87,9 +87,9 @@ class Happenings:
             if before is not None and (old := before.facts.get(fact, "")) != value:
                 changed |= {f"{fact}.old": old, f"{fact}.new": value}
         if changed or not only_facts:
-            self._tell(after.kind, "update" if before else "create", after.id, {"name": after.name, **changed}, now)
+            self._emit(after.kind, "update" if before else "create", after.id, {"name": after.name, **changed}, now)
 
-    def _task_moved(self, status: TaskStatus, now: Instant) -> None:
+    def _on_task_state(self, status: TaskStatus, now: Instant) -> None:
         task = self._view.tasks.get(status.id)
         service = self._view.services.get(task.service_id) if task is not None else None
         if task is None or service is None:
@@ -97,49 +97,49 @@ class Happenings:
         attributes = {"name": f"{service.name}.{task.slot or task.node_id}", "service": service.name, "service.id": service.id}
         attributes |= {"node.id": task.node_id} if task.node_id else {}
         attributes |= {"exitCode": str(status.exit_code)} if status.exit_code is not None else {}
-        self._tell("task", status.state.word, task.id, attributes, now)
+        self._emit("task", status.state.word, task.id, attributes, now)
 
-    def _tell(self, kind: str, action: str, item: str, attributes: dict[str, str], now: Instant) -> None:
+    def _emit(self, kind: str, action: str, item: str, attributes: dict[str, str], now: Instant) -> None:
         self.number += 1
         actor = {"ID": item, "Attributes": attributes}
         event = {"Type": kind, "Action": action, "Actor": actor, "scope": "swarm", "time": now // SECOND, "timeNano": now}
-        self._kept.append((self.number, event))
+        self._events.append((self.number, event))
 
 
-def _things(view: View) -> Iterable[Thing]:
+def _objects(view: View) -> Iterable[EventObject]:
     present: tuple[Service | Network | Config | Secret, ...]
     present = (*view.services.values(), *view.networks.values(), *view.configs.values(), *view.secrets.values())
     return (*view.nodes.values(), *(row for row in present if not row.removing))
 
 
-def _key(row: Thing) -> tuple[str, str]:
+def _key(row: EventObject) -> tuple[str, str]:
     return TABLE_OF[type(row)], row.key
 
 
-def known_of(view: View, row: Thing) -> Known:
+def object_state(view: View, row: EventObject) -> ObjectState:
     match row:
         case Service():
             spec = view.specs.get(row.submitted.spec)
             facts = {"replicas": str(row.submitted.settings.replicas), "image": spec.spec.container.image if spec else ""}
-            return Known("service", row.id, row.name, facts)
+            return ObjectState("service", row.id, row.name, facts)
         case Node():
             status = view.node_statuses.get(row.id)
             facts = {"availability": str(row.availability), "role": str(row.role), "state": str(status.state) if status else ""}
-            return Known("node", row.id, status.description.hostname if status else row.id, facts)
+            return ObjectState("node", row.id, status.description.hostname if status else row.id, facts)
         case _:
-            return Known(type(row).__name__.lower(), row.id, row.name, {})
+            return ObjectState(type(row).__name__.lower(), row.id, row.name, {})
 
 
-def is_chosen(event: Body, filters: Filters) -> bool:
+def matches_filters(event: Body, filters: Filters) -> bool:
     """Return True if the event matches the filters. As in Docker, an object filter matches by ID or name, regardless of the
     object's type.
     """
     attributes = event["Actor"]["Attributes"]
     names = (event["Actor"]["ID"], attributes["name"], attributes.get("service", ""), attributes.get("service.id", ""))
     return (
-        filters.fit("type", str(event["Type"]).__eq__)
-        and filters.fit("event", str(event["Action"]).__eq__)
-        and filters.fit("scope", str(event["scope"]).__eq__)
-        and filters.fit("label", lambda wanted: has_label(attributes, wanted))
-        and all(filters.fit(kind, lambda wanted: any(name.startswith(wanted) for name in names if name)) for kind in _NAMED)
+        filters.matches("type", str(event["Type"]).__eq__)
+        and filters.matches("event", str(event["Action"]).__eq__)
+        and filters.matches("scope", str(event["scope"]).__eq__)
+        and filters.matches("label", lambda wanted: has_label(attributes, wanted))
+        and all(filters.matches(kind, lambda wanted: any(name.startswith(wanted) for name in names if name)) for kind in _NAMED)
     )

@@ -9,26 +9,26 @@ from stackd.base.records import Pairs
 from stackd.base.time import SECOND, Instant
 from stackd.spec.docker.body import NAMESPACE_LABEL, Body
 
-NEVER = "0001-01-01T00:00:00Z"
+ZERO_TIME = "0001-01-01T00:00:00Z"
 """Go's zero time, which means that a time isn't set."""
 
 
-def time_text(at: Instant) -> str:
+def format_time(at: Instant) -> str:
     """Format an instant as RFC 3339 with nanosecond precision."""
     if not at:
-        return NEVER
+        return ZERO_TIME
     seconds, rest = divmod(at, SECOND)
     moment = datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%S")
     return f"{moment}.{rest:09d}".rstrip("0").rstrip(".") + "Z"
 
 
-def heading(item: str, version: int, created_at: Instant, updated_at: Instant) -> Body:
+def common_fields(item: str, version: int, created_at: Instant, updated_at: Instant) -> Body:
     """Return the ID, version and timestamp fields that every Swarm object has."""
     return {
         "ID": item,
         "Version": {"Index": version},
-        "CreatedAt": time_text(created_at),
-        "UpdatedAt": time_text(updated_at),
+        "CreatedAt": format_time(created_at),
+        "UpdatedAt": format_time(updated_at),
     }
 
 

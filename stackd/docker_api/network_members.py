@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stackd.docker_api.containers import container_of, task_name
-from stackd.docker_api.nodes import HERE, hostname_of
-from stackd.docker_api.request import Asked
+from stackd.docker_api.nodes import LOOPBACK_ADDRESS, hostname_of
+from stackd.docker_api.request import DockerApiRequest
 from stackd.engine.state.model import Network, Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Attachment
@@ -14,21 +14,23 @@ from stackd.engine.state.view import View
 from stackd.spec.docker.body import Body, omit_empty
 
 
-def attached(view: View, network: Network, asked: Asked) -> Body:
+def network_members(view: View, network: Network, request: DockerApiRequest) -> Body:
     """Return the network's containers on the requested node, and the nodes that have tasks on it. With `verbose`, include its
     services.
     """
     tasks = list(_tasks_on(view, network))
     here = {
-        container_of(view, task): _end(task_name(view, task), task.id, at) for task, at in tasks if task.node_id == asked.node
+        container_of(view, task): _endpoint(task_name(view, task), task.id, at)
+        for task, at in tasks
+        if task.node_id == request.node
     }
-    for guest in view.guests.values():
-        for at in guest.attachments:
-            if at.network == network.id and guest.node_id == asked.node and guest.runs:
-                here[guest.id] = _end(guest.name, guest.id, at)
+    for container in view.guests.values():
+        for at in container.attachments:
+            if at.network == network.id and container.node_id == request.node and container.runs:
+                here[container.id] = _endpoint(container.name, container.id, at)
     nodes = [node for name in sorted({task.node_id for task, _ in tasks}) if (node := view.nodes.get(name)) is not None]
     peers = [{"Name": hostname_of(view, node), "IP": _address(view, node.id)} for node in nodes]
-    services = _services(view, network, tasks) if asked.says("verbose") else None
+    services = _services(view, network, tasks) if request.is_true("verbose") else None
     return {"Containers": here or None, **omit_empty(Peers=peers, Services=services)}
 
 
@@ -39,13 +41,13 @@ def _tasks_on(view: View, network: Network) -> Iterator[tuple[Task, Attachment]]
             yield from ((task, at) for at in task.attachments if at.network == network.id)
 
 
-def _end(name: str, id: str, at: Attachment) -> Body:
+def _endpoint(name: str, id: str, at: Attachment) -> Body:
     return {"Name": name, "EndpointID": id, "MacAddress": "", "IPv4Address": at.v4, "IPv6Address": at.v6}
 
 
 def _address(view: View, node: str) -> str:
     status = view.node_statuses.get(node)
-    return (status.address if status is not None else "") or HERE
+    return (status.address if status is not None else "") or LOOPBACK_ADDRESS
 
 
 def _services(view: View, network: Network, tasks: list[tuple[Task, Attachment]]) -> Body:

@@ -7,9 +7,9 @@ from functools import lru_cache
 
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
-from stackd.docker_api.fields import has_label, heading
-from stackd.docker_api.request import Asked, Filters, the_one
-from stackd.docker_api.spec_to_json import amounts
+from stackd.docker_api.fields import common_fields, has_label
+from stackd.docker_api.request import DockerApiRequest, Filters, find_one
+from stackd.docker_api.spec_to_json import resources_body
 from stackd.engine.state.model import Node
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
@@ -17,7 +17,7 @@ from stackd.http.messages import HttpError
 from stackd.security.identity import issuer_name_and_key
 from stackd.spec.docker.body import Body, omit_empty
 
-HERE = "127.0.0.1"
+LOOPBACK_ADDRESS = "127.0.0.1"
 """The address reported for a node that has none, as in a single-node cluster."""
 
 MANAGER_PORT = 2377
@@ -31,25 +31,25 @@ def hostname_of(view: View, node: Node) -> str:
     return status.description.hostname if status is not None else ""
 
 
-def node_named(view: View, word: str) -> Node:
+def node_named(view: View, reference: str) -> Node:
     """Return the node with this ID, hostname or ID prefix. Raises HttpError."""
-    return the_one(view.nodes.values(), word, "node", lambda node: node.id, lambda node: hostname_of(view, node))
+    return find_one(view.nodes.values(), reference, "node", lambda node: node.id, lambda node: hostname_of(view, node))
 
 
-def nodes(view: View, asked: Asked) -> list[Body]:
-    filters = Filters(asked, "id", "name", "label", "node.label", "role", "membership")
+def nodes(view: View, request: DockerApiRequest) -> list[Body]:
+    filters = Filters(request, "id", "name", "label", "node.label", "role", "membership")
     for role in filters.values("role"):
         if role not in tuple(Role):
             raise HttpError(400, f"invalid role filter: '{role}'")
     return [
-        node_body(view, node, asked.leader)
+        node_body(view, node, request.leader)
         for node in sorted(view.nodes.values(), key=lambda node: node.id)
-        if filters.fit("id", node.id.startswith)
-        and filters.fit("name", hostname_of(view, node).startswith)
-        and filters.fit("role", node.role.__eq__)
-        and filters.fit("membership", "accepted".__eq__)
-        and filters.fit("node.label", lambda wanted, node=node: has_label(dict(node.labels), wanted))  # type: ignore[misc]
-        and filters.fit("label", lambda wanted, node=node: has_label(_engine_labels(view, node), wanted))  # type: ignore[misc]
+        if filters.matches("id", node.id.startswith)
+        and filters.matches("name", hostname_of(view, node).startswith)
+        and filters.matches("role", node.role.__eq__)
+        and filters.matches("membership", "accepted".__eq__)
+        and filters.matches("node.label", lambda wanted, node=node: has_label(dict(node.labels), wanted))  # type: ignore[misc]
+        and filters.matches("label", lambda wanted, node=node: has_label(_engine_labels(view, node), wanted))  # type: ignore[misc]
     ]
 
 
@@ -65,7 +65,7 @@ def node_spec(node: Node) -> Body:
 def node_body(view: View, node: Node, leader: NodeId) -> Body:
     status = view.node_statuses.get(node.id)
     changed = status.at if status is not None else node.created_at
-    body = heading(node.id, node.version, node.created_at, Instant(max(changed, node.created_at)))
+    body = common_fields(node.id, node.version, node.created_at, Instant(max(changed, node.created_at)))
     body["Spec"] = node_spec(node)
     if status is None:
         return {**body, "Description": {"Platform": {}, "Resources": {}, "Engine": {}}, "Status": {"State": "unknown"}}
@@ -73,14 +73,14 @@ def node_body(view: View, node: Node, leader: NodeId) -> Body:
     body["Description"] = {
         "Hostname": described.hostname,
         "Platform": {"Architecture": _ARCHITECTURES.get(described.arch, described.arch), "OS": described.os},
-        "Resources": amounts(described.resources),
+        "Resources": resources_body(described.resources),
         "Engine": omit_empty(
             EngineVersion=described.engine_version or f"stackd {status.version}".strip(),
             Labels=dict(described.engine_labels) or None,
         ),
-        "TLSInfo": trust(view),
+        "TLSInfo": tls_info(view),
     }
-    address = status.address or HERE
+    address = status.address or LOOPBACK_ADDRESS
     body["Status"] = {"State": str(status.state), **omit_empty(Message=status.message), "Addr": address}
     if status.manager is not None or node.id == leader:
         reached = node.id == leader or (status.manager is not None and status.manager.reachable)
@@ -93,13 +93,13 @@ def node_body(view: View, node: Node, leader: NodeId) -> Body:
     return body
 
 
-def trust(view: View) -> Body:
+def tls_info(view: View) -> Body:
     """Return Docker's `TLSInfo`: the trusted root CA, and the issuer of the node certificates."""
-    return _trust(view.authority.root_pem) if view.authority is not None else {}
+    return _tls_info(view.authority.root_pem) if view.authority is not None else {}
 
 
 @lru_cache(maxsize=4)
-def _trust(root: bytes) -> Body:
+def _tls_info(root: bytes) -> Body:
     name, key = issuer_name_and_key(root)
     return {
         "TrustRoot": root.decode(),

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import base64
 
-from stackd.docker_api.fields import has_label, heading, time_text, with_stack
-from stackd.docker_api.request import Asked, Filters, the_one
+from stackd.docker_api.fields import common_fields, format_time, has_label, with_stack
+from stackd.docker_api.request import DockerApiRequest, Filters, find_one
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Config, Network, Secret
 from stackd.engine.state.view import View
@@ -19,20 +19,20 @@ SWARM = "swarm"
 """Docker's scope name for cluster networks."""
 
 _YES = ("true", "1")
-_WORDS = {"type": ("custom", "builtin"), "scope": (SWARM, "global", "local"), "dangling": (*_YES, "false", "0")}
+_FILTER_VALUES = {"type": ("custom", "builtin"), "scope": (SWARM, "global", "local"), "dangling": (*_YES, "false", "0")}
 """The valid values of these filters."""
 
 
 def network_named(view: View, word: str) -> Network:
     """Return the network with this ID, name or ID prefix. Raises HttpError."""
     present = (network for network in view.networks.values() if not network.removing)
-    return the_one(present, word, "network", lambda network: network.id, lambda network: network.name)
+    return find_one(present, word, "network", lambda network: network.id, lambda network: network.name)
 
 
-def networks(view: View, asked: Asked) -> list[Body]:
+def networks(view: View, request: DockerApiRequest) -> list[Body]:
     """Return the cluster networks that match the filters. The caller adds the local Docker Engine's networks."""
-    filters = Filters(asked, "id", "name", "label", "driver", "scope", "type", "dangling")
-    for name, words in _WORDS.items():
+    filters = Filters(request, "id", "name", "label", "driver", "scope", "type", "dangling")
+    for name, words in _FILTER_VALUES.items():
         for value in filters.values(name):
             if value not in words:
                 raise HttpError(400, f"invalid filter '{name}={value}'")
@@ -41,18 +41,18 @@ def networks(view: View, asked: Asked) -> list[Body]:
         network_body(view, network)
         for network in sorted(view.networks.values(), key=lambda one: one.name)
         if not network.removing
-        and filters.fit("id", network.id.__contains__)
-        and filters.fit("name", network.name.__contains__)
-        and filters.fit("driver", network.spec.driver.__eq__)
-        and filters.fit("scope", SWARM.__eq__)
-        and filters.fit("type", "custom".__eq__)
-        and filters.fit("dangling", lambda word, is_used=network.id in used: (word in _YES) != is_used)  # type: ignore[misc]
+        and filters.matches("id", network.id.__contains__)
+        and filters.matches("name", network.name.__contains__)
+        and filters.matches("driver", network.spec.driver.__eq__)
+        and filters.matches("scope", SWARM.__eq__)
+        and filters.matches("type", "custom".__eq__)
+        and filters.matches("dangling", lambda word, is_used=network.id in used: (word in _YES) != is_used)  # type: ignore[misc]
         and _labelled(filters, with_stack(network.spec.labels, network.stack))
     ]
 
 
 def _labelled(filters: Filters, labels: dict[str, str]) -> bool:
-    return filters.fit("label", lambda wanted: has_label(labels, wanted))
+    return filters.matches("label", lambda wanted: has_label(labels, wanted))
 
 
 def _ipam(view: View, network: Network) -> list[Body]:
@@ -73,7 +73,7 @@ def network_body(view: View, network: Network) -> Body:
     return {
         "Name": network.name,
         "Id": network.id,
-        "Created": time_text(network.created_at),
+        "Created": format_time(network.created_at),
         "Scope": SWARM,
         "Driver": spec.driver,
         "EnableIPv4": True,
@@ -95,7 +95,7 @@ def network_object(view: View, network: Network) -> Body:
     spec, driver = network.spec, {"Name": network.spec.driver}
     addresses = {"Driver": {"Name": spec.ipam_driver or "default"}, "Configs": _ipam(view, network)}
     return {
-        **heading(network.id, network.version, network.created_at, network.updated_at),
+        **common_fields(network.id, network.version, network.created_at, network.updated_at),
         "Spec": {
             "Name": network.name,
             "Labels": with_stack(spec.labels, network.stack),
@@ -117,18 +117,18 @@ def rows_of(view: View, kind: ExternalKind) -> list[Config | Secret]:
 
 def file_named(view: View, kind: ExternalKind, word: str) -> Config | Secret:
     """Return the config or secret with this ID, name or ID prefix. Raises HttpError."""
-    return the_one(rows_of(view, kind), word, str(kind), lambda row: row.id, lambda row: row.name)
+    return find_one(rows_of(view, kind), word, str(kind), lambda row: row.id, lambda row: row.name)
 
 
-def files(view: View, kind: ExternalKind, asked: Asked) -> list[Body]:
+def files(view: View, kind: ExternalKind, request: DockerApiRequest) -> list[Body]:
     """Return the JSON of the configs or secrets that match the filters."""
-    filters = Filters(asked, "id", "name", "names", "label")
+    filters = Filters(request, "id", "name", "names", "label")
     return [
         file_body(view, row)
         for row in rows_of(view, kind)
-        if filters.fit("id", row.id.startswith)
-        and filters.fit("name", row.name.startswith)
-        and filters.fit("names", row.name.__eq__)
+        if filters.matches("id", row.id.startswith)
+        and filters.matches("name", row.name.startswith)
+        and filters.matches("names", row.name.__eq__)
         and _labelled(filters, with_stack(row.labels, row.stack))
     ]
 
@@ -140,4 +140,4 @@ def file_body(view: View, row: Config | Secret) -> Body:
         spec["Data"] = base64.b64encode(blob.data).decode()
     if row.template:
         spec["Templating"] = {"Name": row.template}
-    return {**heading(row.id, row.version, row.created_at, row.updated_at), "Spec": spec}
+    return {**common_fields(row.id, row.version, row.created_at, row.updated_at), "Spec": spec}

@@ -20,16 +20,18 @@ _LABELS = {"User": "label=user:", "Role": "label=role:", "Type": "label=type:", 
 _SECCOMP = "seccomp="
 _UNCONFINED = "unconfined"
 _NO_PROFILE = "apparmor=unconfined"
-_USUAL = (None, "", "default")
+_DEFAULT_MODES = (None, "", "default")
 
 
-def options_of(told: docker.Privileges) -> tuple[str, ...]:
+def options_of(privileges: docker.Privileges) -> tuple[str, ...]:
     """Convert Docker's `Privileges` to the equivalent security options. Raises HttpError(400)."""
-    selinux, found = told.selinux or {}, [NO_NEW_PRIVILEGES] if told.no_new_privileges else []
+    selinux, found = privileges.selinux or {}, [NO_NEW_PRIVILEGES] if privileges.no_new_privileges else []
     found += [_UNLABELLED] if selinux.get("Disable") else []
     found += [f"{option}{selinux[name]}" for name, option in _LABELS.items() if selinux.get(name)]
-    found += [f"{_SECCOMP}{_profile(told.seccomp)}"] if (told.seccomp or {}).get("Mode") not in _USUAL else []
-    if (mode := (told.app_armor or {}).get("Mode")) not in _USUAL:
+    found += (
+        [f"{_SECCOMP}{_profile(privileges.seccomp)}"] if (privileges.seccomp or {}).get("Mode") not in _DEFAULT_MODES else []
+    )
+    if (mode := (privileges.app_armor or {}).get("Mode")) not in _DEFAULT_MODES:
         if mode != "disabled":
             raise HttpError(400, f'invalid AppArmor mode "{mode}": must be one of default, disabled')
         found.append(_NO_PROFILE)

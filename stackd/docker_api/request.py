@@ -22,7 +22,7 @@ _NO = ("", "0", "no", "false", "none")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Asked:
+class DockerApiRequest:
     """A Docker API request about the cluster. `path` is like ("services", "web"). `node` is the node that received it, and
     `leader` is the current leader. Without `sees_values`, values that often contain passwords are hidden.
     """
@@ -33,7 +33,7 @@ class Asked:
     leader: NodeId = NodeId("")
     sees_values: bool = True
 
-    def says(self, name: str) -> bool:
+    def is_true(self, name: str) -> bool:
         """Return True if the query parameter is true by Docker's lenient rules."""
         return self.query.get(name, "").strip().lower() not in _NO
 
@@ -51,7 +51,7 @@ class Asked:
             raise HttpError(400, f'invalid {name} "{text}": must be a number')
         return int(text)
 
-    def moment(self, name: str) -> Instant:
+    def timestamp(self, name: str) -> Instant:
         """Parse a query parameter as Unix time with up to nine decimals, or return 0 if it is absent. Raises HttpError(400)."""
         text = self.query.get(name) or "0"
         if (found := _MOMENT.fullmatch(text)) is None:
@@ -62,13 +62,13 @@ class Asked:
 class Filters:
     """The filters of a request. An object must match every filter, and matches a filter if it matches any of its values."""
 
-    def __init__(self, asked: Asked, *known: str) -> None:
+    def __init__(self, request: DockerApiRequest, *known: str) -> None:
         """Parse the request's filters. `known` lists the valid filter names. Raises HttpError(400)."""
-        told = _read(asked.query.get("filters") or "{}")
-        for name in told:
+        decoded = _decode_filters(request.query.get("filters") or "{}")
+        for name in decoded:
             if name not in known:
                 raise HttpError(400, f"invalid filter '{name}'")
-        self._values = {name: values for name, values in told.items() if values}
+        self._values = {name: values for name, values in decoded.items() if values}
 
     def __contains__(self, name: str) -> bool:
         return name in self._values
@@ -76,33 +76,34 @@ class Filters:
     def values(self, name: str) -> Sequence[str]:
         return self._values.get(name, ())
 
-    def fit(self, name: str, test: Callable[[str], bool]) -> bool:
+    def matches(self, name: str, test: Callable[[str], bool]) -> bool:
         """Return True if the filter is absent, or any of its values passes `test`."""
         return name not in self._values or any(test(value) for value in self._values[name])
 
 
-def _read(text: str) -> dict[str, Sequence[str]]:
+def _decode_filters(text: str) -> dict[str, Sequence[str]]:
     """Decode the `filters` parameter. The Docker CLI encodes values as {"web": true}, and Docker's libraries as lists."""
     try:
-        told = msgspec.json.decode(text, type=dict[str, dict[str, bool] | list[str]])
+        decoded = msgspec.json.decode(text, type=dict[str, dict[str, bool] | list[str]])
     except msgspec.MsgspecError as error:
         raise HttpError(400, f"invalid filters: {error}") from error
     return {
-        name: [key for key, on in values.items() if on] if isinstance(values, dict) else values for name, values in told.items()
+        name: [key for key, on in values.items() if on] if isinstance(values, dict) else values
+        for name, values in decoded.items()
     }
 
 
-def the_one(items: Iterable[T], word: str, kind: str, id_of: Callable[[T], str], name_of: Callable[[T], str]) -> T:
+def find_one(items: Iterable[T], reference: str, kind: str, id_of: Callable[[T], str], name_of: Callable[[T], str]) -> T:
     """Find an item by ID, then by name, then by ID prefix. Raises HttpError 404 if none matches, and 400 if several do."""
     present = list(items)
     tests: tuple[Callable[[T], bool], ...] = (
-        lambda item: id_of(item) == word,
-        lambda item: name_of(item) == word,
-        lambda item: bool(word) and id_of(item).startswith(word),
+        lambda item: id_of(item) == reference,
+        lambda item: name_of(item) == reference,
+        lambda item: bool(reference) and id_of(item).startswith(reference),
     )
     for test in tests:
         if found := [item for item in present if test(item)]:
             if len(found) > 1:
-                raise HttpError(400, f"{kind} {word} is ambiguous ({len(found)} matches found)")
+                raise HttpError(400, f"{kind} {reference} is ambiguous ({len(found)} matches found)")
             return found[0]
-    raise HttpError(404, f"{kind} {word} not found")
+    raise HttpError(404, f"{kind} {reference} not found")

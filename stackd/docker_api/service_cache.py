@@ -9,50 +9,50 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from stackd.docker_api.request import Asked
-from stackd.docker_api.services import chosen_services, lasting_body, service_status
+from stackd.docker_api.request import DockerApiRequest
+from stackd.docker_api.services import matching_services, service_status, static_body
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 
 _SPARE = 100
 """The cache is cleared when it has more entries than twice the number of services plus this margin."""
 
-_QUESTIONS = 8
+_QUERIES_LIMIT = 8
 """Maximum number of distinct queries whose responses are cached."""
 
 Parts = tuple[object, ...]
 """The records and options that a cached body depends on. They are compared by identity, because records are immutable."""
 
 
-class ServiceList:
+class ServiceListCache:
     """A cache of encoded services and list responses."""
 
     def __init__(self) -> None:
-        self._made: dict[str, tuple[Parts, bytes]] = {}
+        self._bodies: dict[str, tuple[Parts, bytes]] = {}
         self._version = -1
-        self._answers: dict[object, msgspec.Raw] = {}
+        self._responses: dict[object, msgspec.Raw] = {}
         """Complete responses by query, valid until the state's version changes."""
 
-    def answer(self, view: View, asked: Asked) -> msgspec.Raw:
+    def render(self, view: View, request: DockerApiRequest) -> msgspec.Raw:
         """Return the encoded list of services that match the request. Raises HttpError."""
-        if view.version != self._version or len(self._answers) > _QUESTIONS:
-            self._version, self._answers = view.version, {}
-        question = (*sorted(asked.query.items()), asked.sees_values)
-        if (known := self._answers.get(question)) is None:
-            known = self._answers[question] = msgspec.Raw(msgspec.json.encode(self._chosen(view, asked)))
+        if view.version != self._version or len(self._responses) > _QUERIES_LIMIT:
+            self._version, self._responses = view.version, {}
+        query = (*sorted(request.query.items()), request.sees_values)
+        if (known := self._responses.get(query)) is None:
+            known = self._responses[query] = msgspec.Raw(msgspec.json.encode(self._chosen(view, request)))
         return known
 
-    def _chosen(self, view: View, asked: Asked) -> list[msgspec.Raw]:
-        if len(self._made) > 2 * len(view.services) + _SPARE:
-            self._made.clear()
-        switches, has_status = (asked.says("insertDefaults"), asked.sees_values), asked.says("status")
-        return [self._one(view, service, asked, switches, has_status) for service in chosen_services(view, asked)]
+    def _chosen(self, view: View, request: DockerApiRequest) -> list[msgspec.Raw]:
+        if len(self._bodies) > 2 * len(view.services) + _SPARE:
+            self._bodies.clear()
+        switches, has_status = (request.is_true("insertDefaults"), request.sees_values), request.is_true("status")
+        return [self._one(view, service, request, switches, has_status) for service in matching_services(view, request)]
 
-    def _one(self, view: View, service: Service, asked: Asked, switches: Parts, has_status: bool) -> msgspec.Raw:
-        parts = (*switches, service, *_behind(view, service))
-        known = self._made.get(service.id)
+    def _one(self, view: View, service: Service, request: DockerApiRequest, switches: Parts, has_status: bool) -> msgspec.Raw:
+        parts = (*switches, service, *_dependencies(view, service))
+        known = self._bodies.get(service.id)
         if known is None or not _are_same(known[0], parts):
-            known = self._made[service.id] = parts, msgspec.json.encode(lasting_body(view, service, asked))
+            known = self._bodies[service.id] = parts, msgspec.json.encode(static_body(view, service, request))
         if not has_status:
             return msgspec.Raw(known[1])
         return msgspec.Raw(b'%s,"ServiceStatus":%s}' % (known[1][:-1], msgspec.json.encode(service_status(view, service))))
@@ -62,7 +62,7 @@ def _are_same(one: Parts, other: Parts) -> bool:
     return len(one) == len(other) and all(mine is theirs for mine, theirs in zip(one, other, strict=True))
 
 
-def _behind(view: View, service: Service) -> Iterator[object]:
+def _dependencies(view: View, service: Service) -> Iterator[object]:
     """Yield the records, other than the service itself, that its JSON depends on."""
     yield view.endpoints.get(service.id)
     yield view.rollouts.get(service.id)

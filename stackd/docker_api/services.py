@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from stackd.base.time import Instant
-from stackd.docker_api.fields import has_any, has_label, heading, time_text, with_stack
+from stackd.docker_api.fields import common_fields, format_time, has_any, has_label, with_stack
 from stackd.docker_api.nodes import node_named
 from stackd.docker_api.objects import network_object
-from stackd.docker_api.request import Asked, Filters, the_one
+from stackd.docker_api.request import DockerApiRequest, Filters, find_one
 from stackd.docker_api.spec_to_json import endpoint_spec, port_body, service_spec, task_spec
 from stackd.engine.slots.runs import runs_of, wanted_completions
 from stackd.engine.slots.slots import is_live
@@ -21,28 +21,28 @@ from stackd.spec.hiding import redact_values
 from stackd.spec.stack import PublishMode, ServiceMode, TaskSpec
 
 
-def service_named(view: View, word: str) -> Service:
+def service_named(view: View, reference: str) -> Service:
     """Return the service with this ID, name or ID prefix. Raises HttpError. As in Docker, a service that is being removed isn't
     found.
     """
-    found = view.service_named(word) or view.services.get(word)
+    found = view.service_named(reference) or view.services.get(reference)
     if found is not None and not found.removing:
         return found
     present = (service for service in view.services.values() if not service.removing)
-    return the_one(present, word, "service", lambda service: service.id, lambda service: service.name)
+    return find_one(present, reference, "service", lambda service: service.id, lambda service: service.name)
 
 
-def chosen_services(view: View, asked: Asked) -> list[Service]:
+def matching_services(view: View, request: DockerApiRequest) -> list[Service]:
     """Return the services that match the filters, sorted by ID. Raises HttpError."""
-    filters = Filters(asked, "id", "name", "label", "mode", "runtime")
+    filters = Filters(request, "id", "name", "label", "mode", "runtime")
     wanted = (
         service
         for service in view.services.values()
         if not service.removing
-        and filters.fit("id", service.id.startswith)
-        and filters.fit("name", service.name.startswith)
-        and filters.fit("mode", service.settings.mode.__eq__)
-        and filters.fit("runtime", "container".__eq__)
+        and filters.matches("id", service.id.startswith)
+        and filters.matches("name", service.name.startswith)
+        and filters.matches("mode", service.settings.mode.__eq__)
+        and filters.matches("runtime", "container".__eq__)
         and _has_label(filters, service)
     )
     return sorted(wanted, key=lambda service: service.id)
@@ -52,39 +52,39 @@ def _has_label(filters: Filters, service: Service) -> bool:
     if "label" not in filters:
         return True
     labels = with_stack(service.settings.labels, service.stack)
-    return filters.fit("label", lambda wanted: has_label(labels, wanted))
+    return filters.matches("label", lambda wanted: has_label(labels, wanted))
 
 
-def service_body(view: View, service: Service, asked: Asked) -> Body:
-    body = lasting_body(view, service, asked)
-    return {**body, "ServiceStatus": service_status(view, service)} if asked.says("status") else body
+def service_body(view: View, service: Service, request: DockerApiRequest) -> Body:
+    body = static_body(view, service, request)
+    return {**body, "ServiceStatus": service_status(view, service)} if request.is_true("status") else body
 
 
-def lasting_body(view: View, service: Service, asked: Asked) -> Body:
+def static_body(view: View, service: Service, request: DockerApiRequest) -> Body:
     """Return the part of a service's JSON that doesn't depend on its tasks."""
-    spec, defaults = _spec(view, service.spec, asked), asked.says("insertDefaults")
+    spec, defaults = _spec(view, service.spec, request), request.is_true("insertDefaults")
     present = service.submitted
-    body = heading(service.id, service.version, service.created_at, service.updated_at)
+    body = common_fields(service.id, service.version, service.created_at, service.updated_at)
     if spec is None:
         return {**body, "Spec": {"Name": service.name, "Labels": {}}, "Endpoint": {"Spec": {}}}
-    asked_for = _spec(view, present.spec, asked) or spec
-    body["Spec"] = service_spec(view, service.name, service.stack, asked_for, present.settings, defaults=defaults)
+    submitted_spec = _spec(view, present.spec, request) or spec
+    body["Spec"] = service_spec(view, service.name, service.stack, submitted_spec, present.settings, defaults=defaults)
     previous = service.previous
-    if previous is not None and (before := _spec(view, previous.spec, asked)) is not None:
+    if previous is not None and (before := _spec(view, previous.spec, request)) is not None:
         body["PreviousSpec"] = service_spec(view, service.name, service.stack, before, previous.settings, defaults=defaults)
     body["Endpoint"] = _endpoint(view, service, spec)
     if (update := _update_status(view.rollouts.get(service.id), service)) is not None:
         body["UpdateStatus"] = update
     if service.iteration:
-        body["JobStatus"] = {"JobIteration": _iteration(service.iteration), "LastExecution": time_text(service.updated_at)}
+        body["JobStatus"] = {"JobIteration": _iteration(service.iteration), "LastExecution": format_time(service.updated_at)}
     return body
 
 
-def _spec(view: View, digest: str, asked: Asked) -> TaskSpec | None:
+def _spec(view: View, digest: str, request: DockerApiRequest) -> TaskSpec | None:
     row = view.specs.get(digest)
     if row is None:
         return None
-    return row.spec if asked.sees_values else redact_values(row.spec)
+    return row.spec if request.sees_values else redact_values(row.spec)
 
 
 def _endpoint(view: View, service: Service, spec: TaskSpec) -> Body:
@@ -107,14 +107,14 @@ def _update_status(rollout: Rollout | None, service: Service) -> Body | None:
     over = rollout.state in (RolloutState.COMPLETED, RolloutState.ROLLBACK_COMPLETED)
     if over and rollout.completed_at < service.updated_at:
         return None
-    status = omit_empty(State=str(rollout.state), Message=rollout.message or _words(rollout.state))
-    status["StartedAt"] = time_text(rollout.started_at)
+    status = omit_empty(State=str(rollout.state), Message=rollout.message or _default_message(rollout.state))
+    status["StartedAt"] = format_time(rollout.started_at)
     if rollout.completed_at:
-        status["CompletedAt"] = time_text(rollout.completed_at)
+        status["CompletedAt"] = format_time(rollout.completed_at)
     return status
 
 
-def _words(state: RolloutState) -> str:
+def _default_message(state: RolloutState) -> str:
     return "update in progress" if state is RolloutState.UPDATING else str(state).replace("_", " ")
 
 
@@ -138,17 +138,17 @@ def _iteration(number: int) -> Body:
     return omit_empty(Index=number - 1)
 
 
-class TaskBodies:
+class TaskRenderer:
     """Renders the tasks of one response, sharing the JSON of their specs."""
 
-    def __init__(self, view: View, asked: Asked) -> None:
+    def __init__(self, view: View, request: DockerApiRequest) -> None:
         self._view = view
-        self._asked = asked
+        self._request = request
         self._networks: dict[str, Network] = {network.id: network for network in view.networks.values()}
         self._specs: dict[str, Body] = {}
 
     def all(self) -> list[Body]:
-        filters = Filters(self._asked, "id", "name", "label", "service", "node", "desired-state", "runtime", "_up-to-date")
+        filters = Filters(self._request, "id", "name", "label", "service", "node", "desired-state", "runtime", "_up-to-date")
         states = {state.word for state in TaskState}
         for state in filters.values("desired-state"):
             if state not in states:
@@ -156,26 +156,26 @@ class TaskBodies:
         tasks = [
             task
             for task in self._candidates(filters)
-            if filters.fit("id", task.id.startswith)
-            and filters.fit("desired-state", task.desired.word.__eq__)
+            if filters.matches("id", task.id.startswith)
+            and filters.matches("desired-state", task.desired.word.__eq__)
             and self._fits(filters, task)
         ]
         return [
             self.body(task) for task in sorted(tasks, key=lambda task: (task.service_id, task.slot, -task.version, task.id))
         ]
 
-    def one(self, word: str) -> Body:
-        task = self._view.tasks.get(word)
-        return self.body(task or the_one(self._view.tasks.values(), word, "task", lambda task: task.id, self._name))
+    def one(self, reference: str) -> Body:
+        task = self._view.tasks.get(reference)
+        return self.body(task or find_one(self._view.tasks.values(), reference, "task", lambda task: task.id, self._name))
 
     def _candidates(self, filters: Filters) -> list[Task]:
         view = self._view
         tasks = list(view.tasks.values())
         if "service" in filters:
-            chosen = {service_named(view, word).id: None for word in filters.values("service")}
+            chosen = {service_named(view, reference).id: None for reference in filters.values("service")}
             tasks = [task for service in chosen for task in view.tasks_of_service(service)]
         if "node" in filters:
-            nodes = {node_named(view, word).id for word in filters.values("node")}
+            nodes = {node_named(view, reference).id for reference in filters.values("node")}
             tasks = [task for task in tasks if task.node_id in nodes]
         return tasks
 
@@ -185,7 +185,7 @@ class TaskBodies:
             return False
         if service is None:
             return "label" not in filters and "name" not in filters
-        return _has_label(filters, service) and filters.fit("name", lambda name: has_any((self._name(task),), name))
+        return _has_label(filters, service) and filters.matches("name", lambda name: has_any((self._name(task),), name))
 
     def _name(self, task: Task) -> str:
         service = self._view.services.get(task.service_id)
@@ -194,7 +194,7 @@ class TaskBodies:
 
     def _spec(self, task: Task) -> Body:
         if task.spec not in self._specs:
-            spec = _spec(self._view, task.spec, self._asked)
+            spec = _spec(self._view, task.spec, self._request)
             self._specs[task.spec] = task_spec(self._view, spec) if spec is not None else {}
         return self._specs[task.spec]
 
@@ -211,13 +211,13 @@ class TaskBodies:
         ports = [port for port in status.ports if port.mode is PublishMode.HOST]
         slot = task.slot - 1 if task.iteration and task.slot else task.slot  # Swarm numbers job slots from 0
         return {
-            **heading(task.id, task.version, task.created_at, Instant(happened)),
+            **common_fields(task.id, task.version, task.created_at, Instant(happened)),
             "Labels": {},
             "Spec": self._spec(task),
             "ServiceID": task.service_id,
             **omit_empty(Slot=slot, NodeID=task.node_id, NetworksAttachments=self._attachments(task)),
             "Status": {
-                "Timestamp": time_text(Instant(happened)),
+                "Timestamp": format_time(Instant(happened)),
                 **said_status,
                 "PortStatus": omit_empty(Ports=[port_body(port) for port in ports]),
             },

@@ -19,7 +19,7 @@ from stackd.base.ids import BlobDigest
 from stackd.base.records import pairs
 from stackd.base.time import Duration
 from stackd.docker_api.privileges import options_of
-from stackd.docker_api.request import the_one
+from stackd.docker_api.request import find_one
 from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
@@ -67,7 +67,7 @@ PORT_MAX = 65535
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ParsedService:
     """A service spec parsed from a Docker API request. `stack` is "" if the service belongs to no stack."""
 
     name: str
@@ -76,37 +76,37 @@ class Wanted:
     settings: ServiceSettings
 
 
-def bad(text: str) -> HttpError:
+def bad_request(text: str) -> HttpError:
     return HttpError(400, text)
 
 
-def told_in(body: bytes) -> dict[str, Any]:
+def decode_json_object(body: bytes) -> dict[str, Any]:
     """Decode a request body as a JSON object. Raises HttpError(400)."""
     try:
         found: dict[str, Any] = msgspec.json.decode(body or b"{}", type=dict[str, Any])
     except msgspec.MsgspecError as error:
-        raise bad(f"the request body is not a JSON object: {error}") from error
+        raise bad_request(f"the request body is not a JSON object: {error}") from error
     return found
 
 
-def formed(told: dict[str, Any], form: type[T]) -> T:
+def convert_json(data: dict[str, Any], form: type[T]) -> T:
     """Convert decoded JSON to the struct type `form`. Raises HttpError(400)."""
     try:
-        return msgspec.convert(_in_case(docker.without_null(told), form), form)
+        return msgspec.convert(_normalize_case(docker.without_null(data), form), form)
     except msgspec.ValidationError as error:
-        raise bad(f"invalid request: {error}") from error
+        raise bad_request(f"invalid request: {error}") from error
 
 
-def _in_case(told: Any, form: Any) -> Any:
+def _normalize_case(data: Any, form: Any) -> Any:
     """Normalize the case of JSON field names. Docker ignores case, and docker-py relies on that by sending `replicated`."""
-    if isinstance(told, list):
-        return [_in_case(one, form) for one in told]
+    if isinstance(data, list):
+        return [_normalize_case(one, form) for one in data]
     kind = _struct_in(form)
-    if kind is None or not isinstance(told, dict):
-        return told
+    if kind is None or not isinstance(data, dict):
+        return data
     fields = _fields(kind)
-    known = ((fields.get(name.lower(), (name, None)), value) for name, value in told.items())
-    return {name: _in_case(value, inner) for (name, inner), value in known}
+    known = ((fields.get(name.lower(), (name, None)), value) for name, value in data.items())
+    return {name: _normalize_case(value, inner) for (name, inner), value in known}
 
 
 @cache
@@ -122,14 +122,14 @@ def _struct_in(form: Any) -> type[msgspec.Struct] | None:
     return next((kind for kind in kinds if isinstance(kind, type) and issubclass(kind, msgspec.Struct)), None)
 
 
-def wanted_service(view: View, told: dict[str, Any]) -> Wanted:
+def parse_service_spec(view: View, data: dict[str, Any]) -> ParsedService:
     """Parse Docker's JSON service spec. Raises HttpError, or StackdError for an invalid value such as a constraint."""
-    given = formed({"Name": "", **told}, docker.ServiceSpec)
+    given = convert_json({"Name": "", **data}, docker.ServiceSpec)
     task, labels = given.task_template, dict(given.labels)
     if task.container_spec is None or task.runtime not in ("", "container"):
-        raise bad("only container services are supported, not plugins")
+        raise bad_request("only container services are supported, not plugins")
     if given.name and (not _NAME.fullmatch(given.name) or len(given.name) > NAME_LENGTH):
-        raise bad(
+        raise bad_request(
             f'invalid service name "{given.name}": use at most {NAME_LENGTH} letters and digits, with - or _ between them'
         )
     stack = labels.pop(NAMESPACE_LABEL, "")
@@ -141,32 +141,32 @@ def wanted_service(view: View, told: dict[str, Any]) -> Wanted:
         placement=_placement(task.placement),
         ports=tuple(_port(port) for port in given.endpoint_spec.ports),
         force=task.force_update,
-        networks=tuple(_attachment(view, one) for one in (task.networks if _has_networks(told) else given.networks)),
+        networks=tuple(_attachment(view, one) for one in (task.networks if _has_networks(data) else given.networks)),
         executor=CONTAINER,  # Docker clients expect the image to run, even on a node without Docker
         log=LogDriver(name=task.log_driver.name, options=pairs(task.log_driver.options)) if task.log_driver else None,
     )
-    return Wanted(given.name, stack, spec, _settings(given, labels))
+    return ParsedService(given.name, stack, spec, _settings(given, labels))
 
 
-def _has_networks(told: dict[str, Any]) -> bool:
+def _has_networks(data: dict[str, Any]) -> bool:
     """Return True if the spec sets `TaskTemplate.Networks`, even to an empty list, which overrides the older top-level
     field.
     """
-    lower = {name.lower(): value for name, value in told.items()}
+    lower = {name.lower(): value for name, value in data.items()}
     return any(name.lower() == "networks" and value is not None for name, value in lower["tasktemplate"].items())
 
 
 def _settings(given: docker.ServiceSpec, labels: dict[str, str]) -> ServiceSettings:
     mode, replicas, at_once = _mode(given.mode)
     if not 0 <= replicas <= REPLICAS_MAX:
-        raise bad(f"replicas must be between 0 and {REPLICAS_MAX}, not {replicas}")
+        raise bad_request(f"replicas must be between 0 and {REPLICAS_MAX}, not {replicas}")
     return ServiceSettings(
         mode=mode,
         replicas=replicas,
         update=_update(given.update_config),
         rollback=_update(given.rollback_config),
         labels=pairs(labels),
-        endpoint_mode=_word(EndpointMode, given.endpoint_spec.mode, EndpointMode.VIP, "endpoint mode"),
+        endpoint_mode=_parse_enum(EndpointMode, given.endpoint_spec.mode, EndpointMode.VIP, "endpoint mode"),
         max_concurrent=0 if at_once >= replicas else at_once,
     )
 
@@ -174,7 +174,7 @@ def _settings(given: docker.ServiceSpec, labels: dict[str, str]) -> ServiceSetti
 def _mode(mode: docker.Mode) -> tuple[ServiceMode, int, int]:
     """Return the service mode, the number of replicas or completions, and the maximum concurrency."""
     if sum(one is not None for one in (mode.replicated, mode.global_, mode.replicated_job, mode.global_job)) > 1:
-        raise bad("must specify only one service mode")
+        raise bad_request("must specify only one service mode")
     if mode.global_ is not None:
         return ServiceMode.GLOBAL, 0, 0
     if mode.global_job is not None:
@@ -184,34 +184,34 @@ def _mode(mode: docker.Mode) -> tuple[ServiceMode, int, int]:
     return ServiceMode.REPLICATED, mode.replicated.replicas if mode.replicated is not None else 1, 0
 
 
-def _word(kind: type[W], text: str, usual: W, what: str) -> W:
+def _parse_enum(kind: type[W], text: str, default: W, what: str) -> W:
     try:
-        return kind(text) if text else usual
+        return kind(text) if text else default
     except ValueError:
-        raise bad(f'invalid {what} "{text}": must be one of {", ".join(kind)}') from None
+        raise bad_request(f'invalid {what} "{text}": must be one of {", ".join(kind)}') from None
 
 
 def _update(update: docker.Update | None) -> UpdateConfig:
-    usual = UpdateConfig()
+    default = UpdateConfig()
     if update is None:
-        return usual
+        return default
     if min(update.parallelism, update.delay, update.monitor) < 0 or not 0 <= update.max_failure_ratio <= 1:
-        raise bad("update settings cannot be negative, and the failure ratio must be between 0 and 1")
+        raise bad_request("update settings cannot be negative, and the failure ratio must be between 0 and 1")
     return UpdateConfig(
         parallelism=update.parallelism,
         delay_ns=Duration(update.delay),
-        failure_action=_word(FailureAction, update.failure_action, usual.failure_action, "failure action"),
-        monitor_ns=Duration(update.monitor or usual.monitor_ns),
+        failure_action=_parse_enum(FailureAction, update.failure_action, default.failure_action, "failure action"),
+        monitor_ns=Duration(update.monitor or default.monitor_ns),
         max_failure_ratio=update.max_failure_ratio,
-        order=_word(UpdateOrder, update.order, usual.order, "update order"),
+        order=_parse_enum(UpdateOrder, update.order, default.order, "update order"),
     )
 
 
 def _restart(policy: docker.Restart) -> RestartPolicy:
-    usual = RestartPolicy()
+    default = RestartPolicy()
     return RestartPolicy(
-        condition=_word(RestartCondition, policy.condition, usual.condition, "restart condition"),
-        delay_ns=usual.delay_ns if policy.delay is None else Duration(policy.delay),
+        condition=_parse_enum(RestartCondition, policy.condition, default.condition, "restart condition"),
+        delay_ns=default.delay_ns if policy.delay is None else Duration(policy.delay),
         max_attempts=policy.max_attempts,
         window_ns=Duration(policy.window),
     )
@@ -238,123 +238,123 @@ def _platform(platforms: Sequence[docker.Platform]) -> str:
 
 def _resources(amounts: docker.Amounts) -> Resources:
     if min(amounts.nano_cpus, amounts.memory_bytes, amounts.pids) < 0:
-        raise bad("resources cannot be negative")
+        raise bad_request("resources cannot be negative")
     counted = [one.discrete_resource_spec for one in amounts.generic_resources]
     generic = tuple(GenericResource(kind=one.kind, amount=one.value) for one in counted if one is not None)
     if len(generic) < len(amounts.generic_resources):
-        raise bad("a service can only request a count of a generic resource, not named instances")
+        raise bad_request("a service can only request a count of a generic resource, not named instances")
     return Resources(nano_cpus=amounts.nano_cpus, memory_bytes=amounts.memory_bytes, pids=amounts.pids, generic=generic)
 
 
 def _port(port: docker.Port) -> Port:
     if not 0 < port.target_port <= PORT_MAX or not 0 <= port.published_port <= PORT_MAX:
-        raise bad(f"ports must be between 1 and {PORT_MAX}")
+        raise bad_request(f"ports must be between 1 and {PORT_MAX}")
     if port.protocol not in ("tcp", "udp", "sctp"):
-        raise bad(f'invalid protocol "{port.protocol}": must be one of tcp, udp, sctp')
-    mode = _word(PublishMode, port.publish_mode, PublishMode.INGRESS, "publish mode")
+        raise bad_request(f'invalid protocol "{port.protocol}": must be one of tcp, udp, sctp')
+    mode = _parse_enum(PublishMode, port.publish_mode, PublishMode.INGRESS, "publish mode")
     return Port(target=port.target_port, published=port.published_port, protocol=port.protocol, mode=mode)
 
 
-def _attachment(view: View, told: docker.Attachment) -> NetworkAttachment:
-    name = told.target
+def _attachment(view: View, data: docker.Attachment) -> NetworkAttachment:
+    name = data.target
     if name not in PREDEFINED:
-        name = the_one(view.networks.values(), told.target, "network", lambda row: row.id, lambda row: row.name).name
-    return NetworkAttachment(network=name, aliases=told.aliases, driver_options=pairs(told.driver_opts))
+        name = find_one(view.networks.values(), data.target, "network", lambda row: row.id, lambda row: row.name).name
+    return NetworkAttachment(network=name, aliases=data.aliases, driver_options=pairs(data.driver_opts))
 
 
-def _container(view: View, told: docker.Container, platform: str) -> ContainerSpec:
-    shorthand.image(told.image)
-    usual = ContainerSpec(image=told.image)
-    credentials = told.privileges.credential_spec
+def _container(view: View, data: docker.Container, platform: str) -> ContainerSpec:
+    shorthand.image(data.image)
+    default = ContainerSpec(image=data.image)
+    credentials = data.privileges.credential_spec
     return ContainerSpec(
-        image=told.image,
+        image=data.image,
         platform=platform,
-        entrypoint=told.command or None,
-        command=told.args or None,
-        env=told.env,
-        working_dir=told.dir,
-        user=told.user,
-        hostname=told.hostname,
-        labels=pairs(told.labels),
-        healthcheck=_healthcheck(told.healthcheck),
-        stop_signal=told.stop_signal,
-        stop_grace_ns=usual.stop_grace_ns if told.stop_grace_period is None else Duration(told.stop_grace_period),
-        mounts=tuple(map(_mount, told.mounts)),
-        configs=_files(view, ExternalKind.CONFIG, [(one.config_id, one.config_name, one.file) for one in told.configs]),
-        secrets=_files(view, ExternalKind.SECRET, [(one.secret_id, one.secret_name, one.file) for one in told.secrets]),
-        tty=told.tty,
-        stdin_open=told.open_stdin,
-        read_only=told.read_only,
-        init=told.init or None,  # the Docker CLI sends false when the option is unset
-        groups=told.groups,
-        cap_add=told.capability_add,
-        cap_drop=told.capability_drop,
-        sysctls=pairs(told.sysctls),
-        ulimits=tuple(Ulimit(name=one.name, soft=one.soft, hard=one.hard) for one in told.ulimits),
-        oom_score_adj=told.oom_score_adj,
-        hosts=told.hosts,
-        dns_servers=told.dns.nameservers,
-        dns_search=told.dns.search,
-        dns_options=told.dns.options,
-        isolation="" if told.isolation == "default" else told.isolation,
+        entrypoint=data.command or None,
+        command=data.args or None,
+        env=data.env,
+        working_dir=data.dir,
+        user=data.user,
+        hostname=data.hostname,
+        labels=pairs(data.labels),
+        healthcheck=_healthcheck(data.healthcheck),
+        stop_signal=data.stop_signal,
+        stop_grace_ns=default.stop_grace_ns if data.stop_grace_period is None else Duration(data.stop_grace_period),
+        mounts=tuple(map(_mount, data.mounts)),
+        configs=_files(view, ExternalKind.CONFIG, [(one.config_id, one.config_name, one.file) for one in data.configs]),
+        secrets=_files(view, ExternalKind.SECRET, [(one.secret_id, one.secret_name, one.file) for one in data.secrets]),
+        tty=data.tty,
+        stdin_open=data.open_stdin,
+        read_only=data.read_only,
+        init=data.init or None,  # the Docker CLI sends false when the option is unset
+        groups=data.groups,
+        cap_add=data.capability_add,
+        cap_drop=data.capability_drop,
+        sysctls=pairs(data.sysctls),
+        ulimits=tuple(Ulimit(name=one.name, soft=one.soft, hard=one.hard) for one in data.ulimits),
+        oom_score_adj=data.oom_score_adj,
+        hosts=data.hosts,
+        dns_servers=data.dns.nameservers,
+        dns_search=data.dns.search,
+        dns_options=data.dns.options,
+        isolation="" if data.isolation == "default" else data.isolation,
         credentials=CredentialSpec(file=credentials.file, registry=credentials.registry, config=credentials.config)
         if credentials is not None
         else None,
-        security_options=options_of(told.privileges),
+        security_options=options_of(data.privileges),
     )
 
 
-def _healthcheck(told: docker.Healthcheck | None) -> Healthcheck | None:
-    if told is None or told == docker.Healthcheck():
+def _healthcheck(data: docker.Healthcheck | None) -> Healthcheck | None:
+    if data is None or data == docker.Healthcheck():
         return None
     return Healthcheck(
-        test=told.test,
-        interval_ns=Duration(told.interval),
-        timeout_ns=Duration(told.timeout),
-        start_period_ns=Duration(told.start_period),
-        start_interval_ns=Duration(told.start_interval),
-        retries=told.retries,
+        test=data.test,
+        interval_ns=Duration(data.interval),
+        timeout_ns=Duration(data.timeout),
+        start_period_ns=Duration(data.start_period),
+        start_interval_ns=Duration(data.start_interval),
+        retries=data.retries,
     )
 
 
-def _mount(told: docker.Mount) -> Mount:
-    kind = _word(MountType, told.type, MountType.BIND, "mount type")
-    if not posixpath.isabs(told.target):
-        raise bad(f'invalid mount target "{told.target}": must be an absolute path')
-    if kind is MountType.BIND and not posixpath.isabs(told.source):
-        raise bad(f'invalid bind mount source "{told.source}": must be an absolute path')
-    volume = told.volume_options
+def _mount(data: docker.Mount) -> Mount:
+    kind = _parse_enum(MountType, data.type, MountType.BIND, "mount type")
+    if not posixpath.isabs(data.target):
+        raise bad_request(f'invalid mount target "{data.target}": must be an absolute path')
+    if kind is MountType.BIND and not posixpath.isabs(data.source):
+        raise bad_request(f'invalid bind mount source "{data.source}": must be an absolute path')
+    volume = data.volume_options
     return Mount(
         type=kind,
-        target=told.target,
-        source=told.source,
-        read_only=told.read_only,
+        target=data.target,
+        source=data.source,
+        read_only=data.read_only,
         no_copy=volume.no_copy,
-        size_bytes=told.tmpfs_options.size_bytes,
+        size_bytes=data.tmpfs_options.size_bytes,
         driver=volume.driver_config.name,
         driver_options=pairs(volume.driver_config.options),
         labels=pairs(volume.labels),
-        propagation=told.bind_options.propagation,
-        consistency=told.consistency,
+        propagation=data.bind_options.propagation,
+        consistency=data.consistency,
         subpath=volume.subpath,
-        tmpfs_mode=told.tmpfs_options.mode,
-        create_host_path=told.bind_options.create_mountpoint,
+        tmpfs_mode=data.tmpfs_options.mode,
+        create_host_path=data.bind_options.create_mountpoint,
     )
 
 
-def _files(view: View, kind: ExternalKind, told: Iterable[tuple[str, str, docker.TargetFile | None]]) -> tuple[FileRef, ...]:
+def _files(view: View, kind: ExternalKind, data: Iterable[tuple[str, str, docker.TargetFile | None]]) -> tuple[FileRef, ...]:
     """Resolve config or secret references to their current content. A reference without a target file is a credential spec, and
     is skipped.
     """
     folder, found = SECRETS_FOLDER if kind is ExternalKind.SECRET else "/", []
     present: Sequence[Any] = [*(view.secrets if kind is ExternalKind.SECRET else view.configs).values()]
-    for item, name, file in told:
+    for item, name, file in data:
         if file is None:
             continue
         try:
-            row = the_one(present, item or name, str(kind), lambda row: row.id, lambda row: row.name)
+            row = find_one(present, item or name, str(kind), lambda row: row.id, lambda row: row.name)
         except HttpError as error:
-            raise bad(error.text) from None  # 400 rather than 404: the service spec is invalid
+            raise bad_request(error.text) from None  # 400 rather than 404: the service spec is invalid
         target = posixpath.join(folder, file.name or row.name)
         digest = BlobDigest(row.digest)
         found.append(
@@ -365,11 +365,11 @@ def _files(view: View, kind: ExternalKind, told: Iterable[tuple[str, str, docker
     return tuple(found)
 
 
-def wanted_network(told: dict[str, Any]) -> tuple[NetworkSpec, str]:
+def parse_network_spec(data: dict[str, Any]) -> tuple[NetworkSpec, str]:
     """Parse Docker's JSON network spec, and return it with the name of its stack. Raises HttpError."""
-    given = formed({"Id": "", **told}, docker.Network)
-    if told.get("Ingress") or told.get("ConfigOnly") or (told.get("ConfigFrom") or {}).get("Network"):
-        raise bad("ingress and config-only networks are not supported: every node already serves published ports")
+    given = convert_json({"Id": "", **data}, docker.Network)
+    if data.get("Ingress") or data.get("ConfigOnly") or (data.get("ConfigFrom") or {}).get("Network"):
+        raise bad_request("ingress and config-only networks are not supported: every node already serves published ports")
     labels = dict(given.labels)
     spec = NetworkSpec(
         name=given.name,

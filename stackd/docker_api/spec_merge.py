@@ -14,7 +14,7 @@ import msgspec
 T = TypeVar("T")
 
 
-def merged(stored: T, shown: T, sent: T) -> T:
+def merge_spec(stored: T, shown: T, sent: T) -> T:
     """Return `stored` with the changes from `shown` to `sent` applied. List entries that are also in `shown` keep their stored
     value.
     """
@@ -22,7 +22,8 @@ def merged(stored: T, shown: T, sent: T) -> T:
         return stored
     if isinstance(stored, msgspec.Struct) and type(stored) is type(shown) is type(sent):
         fields = {
-            name: merged(getattr(stored, name), getattr(shown, name), getattr(sent, name)) for name in stored.__struct_fields__
+            name: merge_spec(getattr(stored, name), getattr(shown, name), getattr(sent, name))
+            for name in stored.__struct_fields__
         }
         changed: T = msgspec.structs.replace(stored, **fields)
         return changed

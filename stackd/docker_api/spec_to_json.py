@@ -31,7 +31,7 @@ from stackd.spec.stack import (
     UpdateConfig,
 )
 
-_USUAL_GRACE = ContainerSpec(image="").stop_grace_ns
+_DEFAULT_STOP_GRACE = ContainerSpec(image="").stop_grace_ns
 
 
 def service_spec(
@@ -64,7 +64,7 @@ def task_spec(view: View, spec: TaskSpec, *, defaults: bool = False) -> Body:
     usual = spec.restart == RestartPolicy() and not defaults
     return {
         "ContainerSpec": _container(view, spec.container, by_docker=spec.executor == CONTAINER, defaults=defaults),
-        "Resources": {"Limits": amounts(spec.limits), "Reservations": amounts(spec.reservations)},
+        "Resources": {"Limits": resources_body(spec.limits), "Reservations": resources_body(spec.reservations)},
         **({} if usual else {"RestartPolicy": _restart(spec.restart)}),
         "Placement": omit_empty(
             Constraints=list(placement.constraints),
@@ -86,7 +86,7 @@ def _platforms(text: str) -> list[Body]:
     return [omit_empty(Architecture=rest.partition("/")[0], OS=system)] if text else []
 
 
-def amounts(resources: Resources) -> Body:
+def resources_body(resources: Resources) -> Body:
     return omit_empty(
         NanoCPUs=resources.nano_cpus,
         MemoryBytes=resources.memory_bytes,
@@ -175,7 +175,7 @@ def _container(view: View, container: ContainerSpec, *, by_docker: bool, default
     body["Isolation"] = container.isolation or "default"
     if by_docker or container.init is not None:
         body["Init"] = bool(container.init)
-    if defaults or container.stop_grace_ns != _USUAL_GRACE:
+    if defaults or container.stop_grace_ns != _DEFAULT_STOP_GRACE:
         body["StopGracePeriod"] = container.stop_grace_ns
     return {**body, **omit_empty(Privileges=privileges_body(container))}
 

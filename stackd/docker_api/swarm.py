@@ -11,9 +11,9 @@ import msgspec
 
 from stackd.base.time import DAY, SECOND
 from stackd.docker_api.errors import OUT_OF_SEQUENCE
-from stackd.docker_api.fields import heading
-from stackd.docker_api.nodes import HERE, MANAGER_PORT, trust
-from stackd.docker_api.request import Asked
+from stackd.docker_api.fields import common_fields
+from stackd.docker_api.nodes import LOOPBACK_ADDRESS, MANAGER_PORT, tls_info
+from stackd.docker_api.request import DockerApiRequest
 from stackd.engine.state.model import Cluster
 from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.view import View
@@ -29,7 +29,7 @@ NAME = "default"
 _OPTIONS = {"CAConfig.ExternalCAs": "--external-ca"}
 """Docker CLI options for unsupported settings, for use in error messages."""
 
-NEW: Body = {
+DEFAULT_SPEC: Body = {
     "Name": NAME,
     "Labels": {},
     "Orchestration": {"TaskHistoryRetentionLimit": 5},
@@ -47,10 +47,10 @@ NEW: Body = {
 }
 """The swarm spec of a new cluster."""
 
-_IDLE = ("Raft", "Dispatcher")
+_IGNORED_SECTIONS = ("Raft", "Dispatcher")
 """Sections that are stored for Docker clients but have no effect, because stackd tunes these settings itself."""
 
-_KEPT = ("Labels", *_IDLE)
+_STORED_SECTIONS = ("Labels", *_IGNORED_SECTIONS)
 """Sections that are stored exactly as clients sent them."""
 
 _MAY_BE_EMPTY = ("Labels", "Raft.KeepOldSnapshots")
@@ -69,9 +69,9 @@ def cluster_body(view: View) -> Body:
         (spec, cluster.address_pools, cluster.subnet_bits, authority.version if authority is not None else 0)
     )
     return {
-        **heading(cluster.id, zlib.crc32(settings + cluster.sealed_unlock_key), cluster.created_at, cluster.created_at),
+        **common_fields(cluster.id, zlib.crc32(settings + cluster.sealed_unlock_key), cluster.created_at, cluster.created_at),
         "Spec": spec,
-        "TLSInfo": trust(view),
+        "TLSInfo": tls_info(view),
         "RootRotationInProgress": authority is not None and authority.rotation is not None,
         "DefaultAddrPool": list(cluster.address_pools),
         "SubnetSize": cluster.subnet_bits,
@@ -82,22 +82,22 @@ def cluster_body(view: View) -> Body:
 def _spec(view: View, cluster: Cluster) -> Body:
     authority = view.authority
     return {
-        **NEW,
+        **DEFAULT_SPEC,
         **(msgspec.json.decode(cluster.docker_settings) if cluster.docker_settings else {}),
         "Orchestration": {"TaskHistoryRetentionLimit": cluster.history_limit},
-        "CAConfig": NEW["CAConfig"] if authority is None else {"NodeCertExpiry": authority.certificate_life_ns},
+        "CAConfig": DEFAULT_SPEC["CAConfig"] if authority is None else {"NodeCertExpiry": authority.certificate_life_ns},
         "EncryptionConfig": {"AutoLockManagers": bool(cluster.sealed_unlock_key)},
     }
 
 
-def swarm_info(view: View, asked: Asked) -> Body:
+def swarm_info(view: View, request: DockerApiRequest) -> Body:
     """Return the Swarm section of `docker info` for the manager that received the request."""
-    own = view.node_statuses.get(asked.node)
+    own = view.node_statuses.get(request.node)
     managers = [node for node in sorted(view.nodes.values(), key=lambda node: node.id) if node.role is Role.MANAGER]
     peers = [(node, view.node_statuses.get(node.id)) for node in managers]
     return {
-        "NodeID": asked.node,
-        "NodeAddr": (own.address if own is not None else "") or HERE,
+        "NodeID": request.node,
+        "NodeAddr": (own.address if own is not None else "") or LOOPBACK_ADDRESS,
         "LocalNodeState": "active",
         "ControlAvailable": True,
         "Error": "" if own is None or own.state is not NodeState.DOWN else own.message,
@@ -106,7 +106,7 @@ def swarm_info(view: View, asked: Asked) -> Body:
                 "NodeID": node.id,
                 "Addr": status.manager.address
                 if status is not None and status.manager is not None and status.manager.address
-                else f"{HERE}:{MANAGER_PORT}",
+                else f"{LOOPBACK_ADDRESS}:{MANAGER_PORT}",
             }
             for node, status in peers
         ],
@@ -147,19 +147,19 @@ _SETTINGS = dict(
 )
 
 
-def swarm_change(shown: Body, told: Any) -> SwarmChange:
+def swarm_change(shown: Body, sent: Any) -> SwarmChange:
     """Return the changes from the swarm spec `shown` to the spec that a client sent. Omitted and zero values are unchanged.
     Raises HttpError for an unsupported setting, so that it isn't silently ignored.
     """
-    if not isinstance(told or {}, dict):
+    if not isinstance(sent or {}, dict):
         raise HttpError(400, "the swarm spec must be a JSON object")
     changes: dict[str, Any] = {}
-    kept = {name: shown[name] for name in _KEPT}
-    for name, value in _differences(shown, told or {}):
+    kept = {name: shown[name] for name in _STORED_SECTIONS}
+    for name, value in _differences(shown, sent or {}):
         section, _, field = name.partition(".")
         if name == "Name":
             raise HttpError(400, f'swarm spec must be named "{NAME}"')
-        if section in _KEPT:
+        if section in _STORED_SECTIONS:
             kept = {**kept, section: {**kept[section], field: _amount(name, value)} if field else _labels(value)}
             changes["kept"] = msgspec.json.encode(kept).decode()
             continue
@@ -186,14 +186,19 @@ def _labels(value: Any) -> dict[str, str]:
     return value
 
 
-def without_effect(shown: Body) -> list[str]:
+def ignored_settings_warnings(shown: Body) -> list[str]:
     """Return the `docker info` warning about changed settings that have no effect, if there are any."""
-    changed = [name for name, _ in _differences({name: NEW[name] for name in _IDLE}, {name: shown[name] for name in _IDLE})]
+    changed = [
+        name
+        for name, _ in _differences(
+            {name: DEFAULT_SPEC[name] for name in _IGNORED_SECTIONS}, {name: shown[name] for name in _IGNORED_SECTIONS}
+        )
+    ]
     return [f"these swarm settings have no effect in stackd: {', '.join(changed)}"] if changed else []
 
 
-def _differences(shown: Body, told: Body, above: str = "") -> Iterator[tuple[str, Any]]:
-    for name, value in told.items():
+def _differences(shown: Body, sent: Body, above: str = "") -> Iterator[tuple[str, Any]]:
+    for name, value in sent.items():
         present = shown.get(name)
         if isinstance(value, dict) and not (above == "" and name == "Labels"):
             yield from _differences(present if isinstance(present, dict) else {}, value, f"{above}{name}.")
@@ -243,10 +248,10 @@ class UnlockRequest(msgspec.Struct, frozen=True, rename="pascal"):
     unlock_key: str = ""
 
 
-LISTENS_EVERYWHERE = "0.0.0.0:2377"
+DEFAULT_LISTEN_ADDRESS = "0.0.0.0:2377"
 """The listen address that Docker clients send by default."""
 
-USUAL_SUBNET = 24
+DEFAULT_SUBNET_BITS = 24
 """The subnet prefix length that Docker clients send by default."""
 
 

@@ -13,32 +13,32 @@ from stackd.spec.stack import Healthcheck, TaskSpec
 
 T = TypeVar("T")
 
-_CPUS_LEAST = 1_000_000
+_MIN_NANO_CPUS = 1_000_000
 """Minimum CPU amount: 0.001 CPUs, in nano-CPUs."""
 
-_MEMORY_LEAST = 4 << 20
+_MIN_MEMORY_BYTES = 4 << 20
 
 
-def nonsense_in(spec: TaskSpec) -> tuple[str, ...]:
+def validation_errors(spec: TaskSpec) -> tuple[str, ...]:
     """Return an error message for each invalid value in the spec."""
-    return tuple(_nonsense_in(spec))
+    return tuple(_validation_errors(spec))
 
 
-def _nonsense_in(spec: TaskSpec) -> Iterator[str]:
-    for port, protocol in _twice((port.published, port.protocol) for port in spec.ports if port.published):
+def _validation_errors(spec: TaskSpec) -> Iterator[str]:
+    for port, protocol in _duplicates((port.published, port.protocol) for port in spec.ports if port.published):
         yield f"duplicate published ports provided: {port}/{protocol}"
-    for target in _twice(mount.target for mount in spec.container.mounts):
+    for target in _duplicates(mount.target for mount in spec.container.mounts):
         yield f"duplicate mount point: {target}"
     for amounts in (spec.limits, spec.reservations):
-        if 0 < amounts.nano_cpus < _CPUS_LEAST:
+        if 0 < amounts.nano_cpus < _MIN_NANO_CPUS:
             yield f"invalid cpu value {amounts.nano_cpus / 1e9:g}: Must be at least 0.001"
-        if 0 < amounts.memory_bytes < _MEMORY_LEAST:
+        if 0 < amounts.memory_bytes < _MIN_MEMORY_BYTES:
             yield f"invalid memory value {amounts.memory_bytes}: Must be at least 4MiB"
     if (check := spec.container.healthcheck) is not None:
-        yield from _hasty(check)
+        yield from _healthcheck_errors(check)
 
 
-def _hasty(check: Healthcheck) -> Iterator[str]:
+def _healthcheck_errors(check: Healthcheck) -> Iterator[str]:
     times = {
         "Interval": check.interval_ns,
         "Timeout": check.timeout_ns,
@@ -52,7 +52,7 @@ def _hasty(check: Healthcheck) -> Iterator[str]:
         yield "Retries in HealthConfig cannot be negative"
 
 
-def _twice(items: Iterable[T]) -> Iterator[T]:
+def _duplicates(items: Iterable[T]) -> Iterator[T]:
     seen: set[T] = set()
     for item in items:
         if item in seen:

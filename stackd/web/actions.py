@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
-from stackd.api.control.revisions import GO_BACK, GoBackRequest
+from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.control.service import (
     PAUSE,
     ROLLBACK,
@@ -41,7 +41,7 @@ DEEDS: Mapping[str, Callable[[About], tuple[Unary[Any, Any], Any]]] = {
     "prune": lambda about: (SYNC, SyncRequest(source=about.source, approve_prune=True)),
     "approve": lambda about: (APPROVE_SOURCE, ApproveSourceRequest(name=about.source, commit=about.commit)),
     "follow": lambda about: (RESUME_SOURCE, ResumeSourceRequest(name=about.source)),
-    "revision": lambda about: (GO_BACK, GoBackRequest(revision=about.commit, source=about.source)),
+    "revision": lambda about: (ROLLBACK_REVISION, RollbackRevisionRequest(revision=about.commit, source=about.source)),
     "rollback": lambda about: (ROLLBACK, NameRequest(name=about.service, override=True)),
     "restart": lambda about: (UPDATE, UpdateRequest(name=about.service, force=True, override=True)),
     "scale": lambda about: (SCALE, ScaleRequest(name=about.service, replicas=about.value, override=True)),

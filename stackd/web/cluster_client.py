@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 from stackd.api.rpc.method import A, Q, Streaming, Unary
-from stackd.api.transport.client import Incoming
+from stackd.api.transport.client import ResponseStream
 from stackd.base.errors import StackdError
 
 ITEMS_WAITING = 50
@@ -30,7 +30,7 @@ class Daemon(Protocol):
     """A blocking daemon client. Implemented by `stackd.api.transport.client.Client`."""
 
     def call(self, method: Unary[Q, A], request: Q) -> A: ...
-    def stream(self, method: Streaming[Q, A], request: Q) -> Incoming[A]: ...
+    def stream(self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]: ...
 
 
 Connect = Callable[[], AbstractContextManager[Daemon]]
@@ -75,7 +75,7 @@ class _Reader:
         self.queue: asyncio.Queue[Any] = asyncio.Queue(ITEMS_WAITING)
         self._loop = asyncio.get_running_loop()
         self._asked = connect, method, request
-        self._stream: Incoming[Any] | None = None
+        self._stream: ResponseStream[Any] | None = None
         self._has_ended = False
 
     def run(self) -> None:

@@ -8,7 +8,14 @@ from contextlib import aclosing
 
 import msgspec
 
-from stackd.api.control.dashboard import EVENTS_SHOWN, PICTURE, REVISIONS_SHOWN, Picture, news, table
+from stackd.api.control.dashboard import (
+    EVENTS_SHOWN,
+    REVISIONS_SHOWN,
+    WATCH_DASHBOARD,
+    DashboardSnapshot,
+    build_table,
+    snapshot_delta,
+)
 from stackd.api.control.service import (
     EVENTS,
     HISTORY,
@@ -51,7 +58,7 @@ async def follow_picture(cluster: Cluster) -> AsyncGenerator[bytes]:
 
 async def _told(cluster: Cluster) -> AsyncGenerator[bytes]:
     try:
-        async with aclosing(cluster.stream(PICTURE, Empty())) as pictures:
+        async with aclosing(cluster.stream(WATCH_DASHBOARD, Empty())) as pictures:
             async for one in pictures:
                 yield one.news
     except StackdError as error:
@@ -65,8 +72,8 @@ async def _told(cluster: Cluster) -> AsyncGenerator[bytes]:
 
 
 async def _asked_for(cluster: Cluster) -> AsyncGenerator[bytes]:
-    """Yield dashboard updates by polling, for an older manager that doesn't have the `Control.Picture` call."""
-    seen: Picture = {}
+    """Yield dashboard updates by polling, for an older manager that doesn't have the `Control.DashboardSnapshot` call."""
+    seen: DashboardSnapshot = {}
     while True:
         status = await cluster.call(STATUS, Empty())
         asked = EventsRequest(limit=EVENTS_SHOWN)
@@ -81,7 +88,7 @@ async def _asked_for(cluster: Cluster) -> AsyncGenerator[bytes]:
             "revisions": (await cluster.call(HISTORY, HistoryRequest(limit=REVISIONS_SHOWN))).items,
             "events": [event async for event in cluster.stream(EVENTS, asked)],
         }
-        shown = {name: table(name, views, seen) for name, views in found.items()}
-        yield msgspec.json.encode(news(seen, shown) | ({} if seen else {"whole": True, "lost": ""}))
+        shown = {name: build_table(name, views, seen) for name, views in found.items()}
+        yield msgspec.json.encode(snapshot_delta(seen, shown) | ({} if seen else {"whole": True, "lost": ""}))
         seen = shown
         await asyncio.sleep(EARLIER_SECONDS)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from stackd.daemon.state.data_dir import Home
+from stackd.daemon.state.data_dir import DataDir
 from stackd.engine.state.store import Store
 from stackd.raft.backup import Content, content_of
 from stackd.raft.frame import Kind
@@ -34,7 +34,7 @@ def state_at(data_dir: Path, unlock_key: str, index: int) -> bytes:
 
 
 def _content(data_dir: Path, unlock_key: str) -> Content:
-    home = Home(data_dir)
+    home = DataDir(data_dir)
     told = home.identity.membership
     initial = decode_membership(told) if told else Membership.sole(home.identity.node_id)
     return content_of(home.log, home.open_keys(unlock_key).log, initial)

@@ -37,8 +37,8 @@ FILES = {
 WIRES = {
     "agent to manager": "stackd.api.agent.messages:FromAgent",
     "manager to agent": "stackd.api.agent.messages:FromManager",
-    "joiner to manager": "stackd.api.transport.join_protocol:Question",
-    "manager to joiner": "stackd.api.transport.join_protocol:Answer",
+    "joiner to manager": "stackd.api.transport.join_protocol:AnyJoinRequest",
+    "manager to joiner": "stackd.api.transport.join_protocol:AnyJoinResponse",
     "the first frame between managers": "stackd.raft.peers:Hello",
     "a message between managers": "stackd.raft.message:AnyMessage",
     "an error of a call": "stackd.api.rpc.codec:Failure",

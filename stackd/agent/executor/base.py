@@ -175,7 +175,7 @@ class NetworkBackend(Protocol):
         ...
 
     def heed(self, message: NodeNetworks) -> None:
-        """Start applying the manager's desired network state, and return at once. Requires the feature `KNOWS_NETWORKS`."""
+        """Start applying the manager's desired network state, and return at once. Requires the feature `CLUSTER_NETWORKS_FEATURE`."""
         ...
 
     async def settle(self) -> None:
@@ -232,7 +232,7 @@ class ImageBackend(Protocol):
 
 
 class MigrationBackend(Protocol):
-    """An executor's part in migrating stacks from Docker Swarm (the feature `MOVES_STACKS`)."""
+    """An executor's part in migrating stacks from Docker Swarm (the feature `SWARM_MIGRATION_FEATURE`)."""
 
     async def take_step(self, asked: SwarmRequest, /) -> SwarmView:
         """Run one migration step, as defined in `api.control.swarm_migration`. Raises StackdError."""

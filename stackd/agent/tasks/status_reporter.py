@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from stackd.api.agent.messages import FromAgent, FromManager, TaskReports
-from stackd.api.rpc.coalesce import Newest
+from stackd.api.rpc.coalesce import CoalescingQueue
 from stackd.api.rpc.stream import Stream
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant
@@ -25,7 +25,7 @@ class Reporter:
     """The queue of task statuses that haven't been sent to the manager yet."""
 
     def __init__(self) -> None:
-        self._waiting = Newest[TaskId, TaskStatus]()
+        self._waiting = CoalescingQueue[TaskId, TaskStatus]()
 
     def put(self, status: TaskStatus) -> None:
         """Queue `status`, replacing any queued status of the same task."""

@@ -23,7 +23,7 @@ from stackd.agent.executor.monitor.kernel import exchange
 from stackd.agent.tasks.runner import Worker
 from stackd.agent.tasks.task_set import Workforce
 from stackd.agent.volumes.paused_tasks import Holding
-from stackd.api.agent.volumes import BackUp, BackupMade, Restore
+from stackd.api.agent.volumes import BackUp, BackupResult, Restore
 from stackd.backup.restic import Restic, SnapshotResult
 from stackd.backup.snapshots import CONSISTENT_TAG, NODE_TAG_PREFIX
 from stackd.base.errors import Retry, StackdError
@@ -59,7 +59,7 @@ class VolumeKeeper:
         self._hostname = hostname
         self._busy: set[str] = set()
 
-    async def back_up(self, restic: Restic, order: BackUp, tell: Tell) -> BackupMade:
+    async def back_up(self, restic: Restic, order: BackUp, tell: Tell) -> BackupResult:
         """Back up a volume. Raises StackdError, also if the pre-backup command fails."""
         with self._alone(order.volume):
             folder, node = await self._folder(order.volume), f"{NODE_TAG_PREFIX}{self._hostname()}"
@@ -92,7 +92,7 @@ class VolumeKeeper:
             return _result(second, first.added_bytes, held)
 
     @asynccontextmanager
-    async def leaving(self, restic: Restic, order: BackUp, tell: Tell) -> AsyncIterator[BackupMade]:
+    async def leaving(self, restic: Restic, order: BackUp, tell: Tell) -> AsyncIterator[BackupResult]:
         """Back up a volume that moves to another node.
 
         No local task uses the volume inside the block, or after the block is interrupted (see `TaskSet.lock_for_move`).
@@ -214,8 +214,8 @@ def _telling(tell: Tell, step: str) -> Callable[[float], None]:
     return lambda share: tell(f"{step}: {share:.0%}")
 
 
-def _result(made: SnapshotResult, added_before: int, held_seconds: float) -> BackupMade:
-    return BackupMade(
+def _result(made: SnapshotResult, added_before: int, held_seconds: float) -> BackupResult:
+    return BackupResult(
         snapshot=made.snapshot,
         size_bytes=made.size_bytes,
         added_bytes=made.added_bytes + added_before,

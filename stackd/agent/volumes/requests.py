@@ -14,7 +14,15 @@ from zoneinfo import ZoneInfo
 
 from stackd.agent.volumes.backups import VolumeKeeper
 from stackd.api.agent.messages import FromAgent, FromManager
-from stackd.api.agent.volumes import BackUp, ListSnapshots, OpenRepository, Restore, Tidy, VolumeReport, VolumeRequest
+from stackd.api.agent.volumes import (
+    BackUp,
+    ExpireSnapshots,
+    ListSnapshots,
+    OpenRepository,
+    Restore,
+    VolumeReport,
+    VolumeRequest,
+)
 from stackd.api.rpc.stream import Stream
 from stackd.backup.restic import Restic
 from stackd.backup.snapshots import select_expired_snapshots
@@ -90,7 +98,7 @@ class VolumeWorks:
                     return VolumeReport(number=number, is_over=True, kept=await self._keeper.restore(restic, work, tell))
                 case ListSnapshots(label=label):
                     return VolumeReport(number=number, is_over=True, snapshots=await restic.snapshots(label))
-                case Tidy():
+                case ExpireSnapshots():
                     await _tidy(restic, work)
                     return VolumeReport(number=number, is_over=True)
                 case OpenRepository():
@@ -102,7 +110,7 @@ class VolumeWorks:
                     assert_never(unknown)
 
 
-async def _tidy(restic: Restic, work: Tidy) -> None:
+async def _tidy(restic: Restic, work: ExpireSnapshots) -> None:
     try:
         zone = ZoneInfo(work.time_zone)
     except (ValueError, OSError, KeyError):

@@ -126,7 +126,7 @@ class Assignments(Record, tag="assignments"):
     images: tuple[PushedImage, ...] | None = None
 
 
-class Standing(Record, tag="standing"):
+class NodeConfig(Record, tag="standing"):
     """Cluster settings for one node: manager addresses, trusted CA roots, and whether to renew its certificate.
 
     The node saves `managers` for its next start. `roots` is b"" if the cluster has no certificates. If `renew_within_ns` is
@@ -148,10 +148,10 @@ class Welcome(Record, tag="welcome"):
     session: str
     heartbeat_ns: Duration
     lease_ns: Duration = Duration(0)
-    standing: Standing = Standing()
+    standing: NodeConfig = NodeConfig()
 
 
-class Renewal(Record, tag="renewal"):
+class LeaseRenewal(Record, tag="renewal"):
     """Acknowledgement of a heartbeat. The agent's lease runs from the time it sent the last acknowledged heartbeat."""
 
     number: int
@@ -228,29 +228,29 @@ class VolumesRemoved(Record, tag="volumes-removed"):
     names: tuple[str, ...]
 
 
-KNOWS_NETWORKS = "cluster-networks"
+CLUSTER_NETWORKS_FEATURE = "cluster-networks"
 """Node feature flag: the agent supports `NodeNetworks`. It receives each network before any task attached to that network."""
 
-SPANS_NETWORKS = "networks-span-nodes"
+OVERLAY_FEATURE = "networks-span-nodes"
 """Node feature flag: the node's overlay networks connect to the other nodes that have this flag."""
 
-ENCRYPTS = "network:encrypted"
+OVERLAY_ENCRYPTION_FEATURE = "network:encrypted"
 """Node feature flag: the node can encrypt overlay traffic. Its public key is in a separate feature
 (`engine.state.nodekeys`).
 """
 
-LEADS_PORTS_ON = "ports-span-nodes"
+ROUTING_MESH_FEATURE = "ports-span-nodes"
 """Node feature flag: the node takes part in the routing mesh, and its agent supports `NodeMeshPorts`."""
 
 
-TAKES_NAMES = "takes-names"
+INGRESS_FEATURE = "takes-names"
 """Node feature flag: the node can be an ingress node, and its agent supports `NodeIngress`."""
 
-TAKES_NO_NAMES = "it takes no requests for host names"
+INGRESS_ERROR_PREFIX = "it takes no requests for host names"
 """Prefix of the warning that an ingress node reports when its proxy can't serve requests."""
 
 
-class Settle(Record, tag="settle"):
+class NetworkBarrier(Record, tag="settle"):
     """Request to acknowledge once all earlier network and published-port updates have been applied. Sent only to agents that
     receive cluster-wide network updates.
     """
@@ -258,13 +258,13 @@ class Settle(Record, tag="settle"):
     number: int
 
 
-class Settled(Record, tag="settled"):
+class NetworkBarrierAck(Record, tag="settled"):
     """Acknowledgement that all updates before the `NetworkBarrier` with this number have been applied."""
 
     number: int
 
 
-class NetworkQuestion(Record, tag="network-question"):
+class NetworkStatusRequest(Record, tag="network-question"):
     """Request for the observed state of the node's networks."""
 
     request: int
@@ -277,10 +277,10 @@ class NetworkReport(Record, tag="network-report"):
     networks: tuple[NetworkObservation, ...]
 
 
-RUNS_COMMANDS = "runs-commands"
+EXEC_FEATURE = "runs-commands"
 """Node feature flag: the agent supports `CommandRequest`."""
 
-OPENS_TASKS = "opens-tasks"
+TASK_REQUESTS_FEATURE = "opens-tasks"
 """Node feature flag: the agent supports the `request` and `detached` fields of `CommandRequest`."""
 
 COMMAND_WINDOW = 256 * 1024
@@ -342,14 +342,14 @@ class CommandOutput(Record, tag="command-output"):
     error: str = ""
 
 
-class SwarmQuestion(Record, tag="swarm-question"):
+class SwarmMigrationRequest(Record, tag="swarm-question"):
     """Request to run one step of a Swarm migration. Sent only to agents with the `SWARM_MIGRATION_FEATURE` feature."""
 
     request: int
     asked: SwarmRequest
 
 
-class SwarmAnswer(Record, tag="swarm-answer"):
+class SwarmMigrationResponse(Record, tag="swarm-answer"):
     """The node's state after a Swarm migration step, or the error if the step failed."""
 
     request: int
@@ -365,27 +365,27 @@ FromAgent = (
     | LogChunk
     | LogBlock
     | VolumesRemoved
-    | Settled
+    | NetworkBarrierAck
     | NetworkReport
     | CommandOutput
     | VolumeReport
-    | SwarmAnswer
+    | SwarmMigrationResponse
 )
 FromManager = (
     Welcome
     | Assignments
     | Goodbye
     | LogRequest
-    | Renewal
-    | Standing
+    | LeaseRenewal
+    | NodeConfig
     | RemoveVolumes
     | NodeNetworks
     | NodeMeshPorts
     | NodeIngress
-    | Settle
-    | NetworkQuestion
+    | NetworkBarrier
+    | NetworkStatusRequest
     | CommandRequest
     | CommandInput
     | VolumeRequest
-    | SwarmQuestion
+    | SwarmMigrationRequest
 )

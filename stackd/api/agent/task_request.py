@@ -17,7 +17,7 @@ from stackd.base.errors import Refused
 
 HEAD = "head"
 
-_DEEDS = {
+_AUDIT_TEXTS = {
     ("HEAD", "archive"): "",
     ("GET", "archive"): "copying {path} from the task",
     ("PUT", "archive"): "copying files to {path} in the task",
@@ -30,10 +30,10 @@ _DEEDS = {
 }
 """The supported requests, each with its audit event text. The text is "" for requests that only accompany another request."""
 
-_USUAL = {"path": "/", "signal": "SIGKILL"}
+_DEFAULT_PARAMETERS = {"path": "/", "signal": "SIGKILL"}
 
 
-class AnswerHead(Message, frozen=True, kw_only=True):
+class TaskResponseHead(Message, frozen=True, kw_only=True):
     """The HTTP status and the relevant headers of a task's response."""
 
     status: int
@@ -43,8 +43,8 @@ class AnswerHead(Message, frozen=True, kw_only=True):
         return msgspec.json.encode(self)
 
 
-def read_head(data: bytes) -> AnswerHead:
-    return msgspec.json.decode(data, type=AnswerHead)
+def read_head(data: bytes) -> TaskResponseHead:
+    return msgspec.json.decode(data, type=TaskResponseHead)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ class TaskRequest:
     @property
     def deed(self) -> str:
         """Return the audit event text for the request, or "" if the request isn't audited."""
-        return _DEEDS[self.method, self.step].format_map({**_USUAL, **self.query})
+        return _AUDIT_TEXTS[self.method, self.step].format_map({**_DEFAULT_PARAMETERS, **self.query})
 
     def says(self, name: str, *, usual: bool = False) -> bool:
         """Return True if the query parameter is true by Docker's rules, or `usual` if it is absent."""
@@ -76,10 +76,10 @@ def read_request(text: str) -> TaskRequest:
     """Parse a request line. Raises Refused if the request isn't supported."""
     method, _, target = text.partition(" ")
     step, _, query = target.partition("?")
-    if (method, step) not in _DEEDS:
+    if (method, step) not in _AUDIT_TEXTS:
         raise Refused("exec.request", f"tasks do not support the request {method} {step}")
     return TaskRequest(method, step, dict(parse_qsl(query, keep_blank_values=True)))
 
 
-def is_askable(method: str, step: str) -> bool:
-    return (method, step) in _DEEDS
+def is_task_request(method: str, step: str) -> bool:
+    return (method, step) in _AUDIT_TEXTS

@@ -8,7 +8,7 @@ from stackd.base.records import Record
 from stackd.base.time import Duration
 from stackd.spec.stack import Keep
 
-MAKES_BACKUPS = "backup:restic"
+BACKUP_FEATURE = "backup:restic"
 """Node feature flag: restic is installed, and the agent supports `VolumeRequest`."""
 
 
@@ -48,7 +48,7 @@ class Restore(Record, tag="restore"):
     over: str = ""
 
 
-class Tidy(Record, tag="tidy"):
+class ExpireSnapshots(Record, tag="tidy"):
     """Request to expire snapshots with this label according to `keep`, counting days in `time_zone`. `prune` also frees their
     disk space, which takes longer.
     """
@@ -59,7 +59,7 @@ class Tidy(Record, tag="tidy"):
     prune: bool = False
 
 
-class BackupMade(Record):
+class BackupResult(Record):
     """The result of a backup. `held_ns` is how long writes to the volume were blocked."""
 
     snapshot: str
@@ -73,7 +73,7 @@ class VolumeRequest(Record, tag="volume-request"):
 
     number: int = 0
     repository: Repository | None = None
-    work: OpenRepository | ListSnapshots | BackUp | Restore | Tidy | None = None
+    work: OpenRepository | ListSnapshots | BackUp | Restore | ExpireSnapshots | None = None
 
 
 class VolumeReport(Record, tag="volume-report"):
@@ -87,7 +87,7 @@ class VolumeReport(Record, tag="volume-report"):
     step: str = ""
     stops: bool = False
     is_over: bool = False
-    made: BackupMade | None = None
+    made: BackupResult | None = None
     snapshots: tuple[Snapshot, ...] = ()
     kept: bool = False
     code: str = ""

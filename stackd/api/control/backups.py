@@ -44,7 +44,7 @@ class BackupRequest(Message, frozen=True, kw_only=True):
     stops: bool = False
 
 
-class BackupNews(Message, frozen=True, kw_only=True):
+class BackupProgress(Message, frozen=True, kw_only=True):
     """Progress of a backup. The last message has the result."""
 
     step: str = ""
@@ -99,7 +99,7 @@ class RestoredView(View, frozen=True, kw_only=True):
     kept: str
 
 
-class RestoreNews(Message, frozen=True, kw_only=True):
+class RestoreProgress(Message, frozen=True, kw_only=True):
     """Progress of a restore. The last message has the result."""
 
     step: str = ""
@@ -124,7 +124,7 @@ class MovedView(View, frozen=True, kw_only=True):
     node: str
 
 
-class MoveNews(Message, frozen=True, kw_only=True):
+class MoveProgress(Message, frozen=True, kw_only=True):
     """Progress of a volume move. The last message has the result."""
 
     step: str = ""
@@ -134,9 +134,9 @@ class MoveNews(Message, frozen=True, kw_only=True):
 BACKUP_TARGETS = Unary("Control.BackupTargets", Empty, BackupTargets, needs=UserRole.VIEWER)
 ADD_BACKUP_TARGET = Unary("Control.AddBackupTarget", AddTargetRequest, BackupTargetView)
 REMOVE_BACKUP_TARGET = Unary("Control.RemoveBackupTarget", TargetRequest, Empty)
-BACK_UP_VOLUME = Streaming("Control.BackUpVolume", BackupRequest, BackupNews, needs=UserRole.DEPLOYER)
+BACK_UP_VOLUME = Streaming("Control.BackUpVolume", BackupRequest, BackupProgress, needs=UserRole.DEPLOYER)
 SNAPSHOTS = Unary("Control.Snapshots", SnapshotsRequest, Snapshots, needs=UserRole.VIEWER)
-RESTORE_VOLUME = Streaming("Control.RestoreVolume", RestoreRequest, RestoreNews, needs=UserRole.DEPLOYER)
-MOVE_VOLUME = Streaming("Control.MoveVolume", MoveRequest, MoveNews, needs=UserRole.DEPLOYER)
+RESTORE_VOLUME = Streaming("Control.RestoreVolume", RestoreRequest, RestoreProgress, needs=UserRole.DEPLOYER)
+MOVE_VOLUME = Streaming("Control.MoveVolume", MoveRequest, MoveProgress, needs=UserRole.DEPLOYER)
 
 BACKUP_METHODS = methods_in(globals())

@@ -14,7 +14,7 @@ from stackd.api.views import View
 from stackd.engine.state.values import UserRole
 
 Table = Mapping[str, View]
-Picture = Mapping[str, Table]
+DashboardSnapshot = Mapping[str, Table]
 """The dashboard's tables by name. An unchanged table or record is the same object as in the previous snapshot."""
 
 KEYS: Mapping[str, Callable[[Any], str]] = {
@@ -34,7 +34,7 @@ EVENTS_SHOWN = 300
 REVISIONS_SHOWN = 50
 
 
-class PictureNews(Message, frozen=True, kw_only=True):
+class DashboardDelta(Message, frozen=True, kw_only=True):
     """A dashboard update, as a JSON object: new or changed records under each table's name, and removed keys under "gone". The
     first update has all records and sets "whole". An empty update is sent as a keepalive.
     """
@@ -42,12 +42,12 @@ class PictureNews(Message, frozen=True, kw_only=True):
     news: bytes
 
 
-PICTURE = Streaming("Control.Picture", Empty, PictureNews, needs=UserRole.VIEWER)
+WATCH_DASHBOARD = Streaming("Control.Picture", Empty, DashboardDelta, needs=UserRole.VIEWER)
 
-PICTURE_METHODS = methods_in(globals())
+DASHBOARD_METHODS = methods_in(globals())
 
 
-def table(name: str, views: Iterable[View], before: Picture) -> Table:
+def build_table(name: str, views: Iterable[View], before: DashboardSnapshot) -> Table:
     """Build a table of `views` by key, in order, reusing unchanged objects from the snapshot `before`."""
     known, key_of = before.get(name, {}), KEYS[name]
     found: dict[str, View] = {}
@@ -60,7 +60,7 @@ def table(name: str, views: Iterable[View], before: Picture) -> Table:
     return found if is_new or len(found) != len(known) else known
 
 
-def amended(known: Table, views: Mapping[str, View | None]) -> Table:
+def update_table(known: Table, views: Mapping[str, View | None]) -> Table:
     """Return the table with `views` applied, where None deletes a record. Return `known` itself if nothing changes."""
     changed = {key: view for key, view in views.items() if known.get(key) != view}
     if not changed:
@@ -74,16 +74,16 @@ def amended(known: Table, views: Mapping[str, View | None]) -> Table:
     return found
 
 
-def news(before: Picture, after: Picture) -> dict[str, Any]:
+def snapshot_delta(before: DashboardSnapshot, after: DashboardSnapshot) -> dict[str, Any]:
     """Return the delta from the snapshot `before` to `after`, which is empty if nothing has changed."""
-    told: dict[str, Any] = {}
+    delta: dict[str, Any] = {}
     gone: dict[str, list[str]] = {}
     for name, rows in after.items():
         known = before.get(name, {})
         if known is rows:
             continue
-        if fresh := [record for key, record in rows.items() if known.get(key) is not record]:
-            told[name] = fresh
-        if left := [key for key in known if key not in rows]:
-            gone[name] = left
-    return told | ({"gone": gone} if gone else {})
+        if updated := [record for key, record in rows.items() if known.get(key) is not record]:
+            delta[name] = updated
+        if removed := [key for key in known if key not in rows]:
+            gone[name] = removed
+    return delta | ({"gone": gone} if gone else {})

@@ -34,16 +34,16 @@ class DockerRequest(Message, frozen=True, kw_only=True):
         return f"DockerRequest(method={self.method!r}, path={self.path!r})"
 
 
-class DockerAnswer(Message, frozen=True, kw_only=True):
+class DockerResponse(Message, frozen=True, kw_only=True):
     """A Docker API response. `body` is JSON, or b"" if there is none."""
 
     status: int
     body: bytes = b""
 
 
-READ_DOCKER = Unary("Control.ReadDocker", DockerRequest, DockerAnswer, needs=UserRole.VIEWER)
-WRITE_DOCKER = Unary("Control.WriteDocker", DockerRequest, DockerAnswer, needs=UserRole.DEPLOYER)
-FOLLOW_DOCKER = Streaming("Control.FollowDocker", DockerRequest, DockerAnswer, needs=UserRole.VIEWER, local=True)
+READ_DOCKER = Unary("Control.ReadDocker", DockerRequest, DockerResponse, needs=UserRole.VIEWER)
+WRITE_DOCKER = Unary("Control.WriteDocker", DockerRequest, DockerResponse, needs=UserRole.DEPLOYER)
+FOLLOW_DOCKER = Streaming("Control.FollowDocker", DockerRequest, DockerResponse, needs=UserRole.VIEWER, local=True)
 """Streams the cluster's events, one per response. Any manager can serve it."""
 
 DOCKER_METHODS = methods_in(globals())

@@ -38,4 +38,4 @@ PUSHED_IMAGES = Unary("Control.PushedImages", Empty, PushedImages, needs=UserRol
 PUSH_IMAGES = Unary("Control.PushImages", PushImagesRequest, PushedImages, needs=UserRole.DEPLOYER, timeout_seconds=3600.0)
 UNPUSH_IMAGE = Unary("Control.UnpushImage", UnpushImageRequest, Empty, needs=UserRole.DEPLOYER)
 
-PUSHING_METHODS = methods_in(globals())
+PUSHED_IMAGE_METHODS = methods_in(globals())

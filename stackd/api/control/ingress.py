@@ -6,13 +6,13 @@ from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.engine.state.values import UserRole
 
 
-class NamesRoot(Message, frozen=True, kw_only=True):
+class IngressRootCa(Message, frozen=True, kw_only=True):
     """The root certificate in PEM form, and the id of the cluster."""
 
     pem: bytes
     cluster: str
 
 
-NAMES_ROOT = Unary("Control.NamesRoot", Empty, NamesRoot, needs=UserRole.VIEWER)
+INGRESS_ROOT_CA = Unary("Control.NamesRoot", Empty, IngressRootCa, needs=UserRole.VIEWER)
 
-NAME_METHODS = methods_in(globals())
+INGRESS_METHODS = methods_in(globals())

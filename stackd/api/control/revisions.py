@@ -83,7 +83,7 @@ class DiffView(View, frozen=True, kw_only=True):
     changes: tuple[RevisionChangeView, ...]
 
 
-class GoBackRequest(Message, frozen=True, kw_only=True):
+class RollbackRevisionRequest(Message, frozen=True, kw_only=True):
     """Request to roll back all stacks of a source to a revision ("" for the last converged revision before the current one).
     `source` is needed only if it is ambiguous. `approve_prune` allows the rollback even if it removes most current stacks.
     """
@@ -93,7 +93,7 @@ class GoBackRequest(Message, frozen=True, kw_only=True):
     approve_prune: bool = False
 
 
-class GoneBack(Message, frozen=True, kw_only=True):
+class RollbackRevisionResponse(Message, frozen=True, kw_only=True):
     """The result of a rollback to a revision. `left` is the commit that was rolled back, and `gone` lists the services that the
     revision doesn't have. The other fields are as in `ApplyResponse`.
     """
@@ -107,6 +107,6 @@ class GoneBack(Message, frozen=True, kw_only=True):
 
 
 DIFF = Unary("Control.Diff", DiffRequest, DiffView, needs=UserRole.VIEWER)
-GO_BACK = Unary("Control.GoBack", GoBackRequest, GoneBack, needs=UserRole.DEPLOYER)
+ROLLBACK_REVISION = Unary("Control.GoBack", RollbackRevisionRequest, RollbackRevisionResponse, needs=UserRole.DEPLOYER)
 
 REVISION_METHODS = methods_in(globals())

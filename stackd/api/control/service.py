@@ -7,11 +7,11 @@ from typing import Any, cast
 import msgspec
 
 from stackd.api.control.backups import BACKUP_METHODS
-from stackd.api.control.dashboard import PICTURE_METHODS
+from stackd.api.control.dashboard import DASHBOARD_METHODS
 from stackd.api.control.docker_api import DOCKER_METHODS
 from stackd.api.control.exec import EXEC_METHODS
-from stackd.api.control.images import PUSHING_METHODS
-from stackd.api.control.ingress import NAME_METHODS
+from stackd.api.control.images import PUSHED_IMAGE_METHODS
+from stackd.api.control.ingress import INGRESS_METHODS
 from stackd.api.control.registries import REGISTRY_METHODS
 from stackd.api.control.revisions import REVISION_METHODS, RevisionView
 from stackd.api.control.sources import SOURCE_METHODS
@@ -430,12 +430,12 @@ METHODS = (
     *SOURCE_METHODS,
     *REVISION_METHODS,
     *REGISTRY_METHODS,
-    *NAME_METHODS,
-    *PUSHING_METHODS,
+    *INGRESS_METHODS,
+    *PUSHED_IMAGE_METHODS,
     *DOCKER_METHODS,
     *EXEC_METHODS,
     *WHY_METHODS,
-    *PICTURE_METHODS,
+    *DASHBOARD_METHODS,
     *BACKUP_METHODS,
     *SWARM_METHODS,
 )

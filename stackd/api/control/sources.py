@@ -66,13 +66,13 @@ class ApproveSourceRequest(Message, frozen=True, kw_only=True):
     at_once: bool = False
 
 
-class TryNewsRequest(Message, frozen=True, kw_only=True):
+class NotificationTestRequest(Message, frozen=True, kw_only=True):
     """Request to send a test notification to every notification target of a source."""
 
     name: str
 
 
-class ToldView(View, frozen=True, kw_only=True):
+class NotificationResultView(View, frozen=True, kw_only=True):
     """The result of a test notification for one target. `name` is the target's secret, and `error` is "" on success."""
 
     name: str
@@ -81,8 +81,8 @@ class ToldView(View, frozen=True, kw_only=True):
     hint: str = ""
 
 
-class TryNewsView(Message, frozen=True, kw_only=True):
-    items: tuple[ToldView, ...]
+class NotificationTestView(Message, frozen=True, kw_only=True):
+    items: tuple[NotificationResultView, ...]
 
 
 class ResumeSourceRequest(Message, frozen=True, kw_only=True):
@@ -95,6 +95,6 @@ REMOVE_SOURCE = Unary("Control.RemoveSource", RemoveSourceRequest, Empty)
 SUSPEND_SOURCE = Unary("Control.SuspendSource", SuspendSourceRequest, SourceView, needs=UserRole.DEPLOYER)
 APPROVE_SOURCE = Unary("Control.ApproveSource", ApproveSourceRequest, SourceView, needs=UserRole.DEPLOYER)
 RESUME_SOURCE = Unary("Control.ResumeSource", ResumeSourceRequest, SourceView, needs=UserRole.DEPLOYER)
-TRY_NEWS = Unary("Control.TryNews", TryNewsRequest, TryNewsView, needs=UserRole.DEPLOYER)
+SEND_TEST_NOTIFICATION = Unary("Control.TryNews", NotificationTestRequest, NotificationTestView, needs=UserRole.DEPLOYER)
 
 SOURCE_METHODS = methods_in(globals())

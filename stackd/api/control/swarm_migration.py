@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from stackd.api.rpc.method import Message, Unary, methods_in
 
-MOVES_STACKS = "moves-stacks"
+SWARM_MIGRATION_FEATURE = "moves-stacks"
 """Node feature flag: the agent supports `SwarmMigrationRequest`."""
 
 

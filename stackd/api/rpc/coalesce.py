@@ -10,29 +10,29 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-class Newest(Generic[K, V]):
+class CoalescingQueue(Generic[K, V]):
     """A queue that holds only the newest value for each key."""
 
     def __init__(self) -> None:
-        self._waiting: dict[K, V] = {}
-        self._news = asyncio.Event()
+        self._pending: dict[K, V] = {}
+        self._ready = asyncio.Event()
 
     def put(self, key: K, value: V) -> None:
-        self._waiting[key] = value
-        self._news.set()
+        self._pending[key] = value
+        self._ready.set()
 
     def clear(self) -> None:
-        self._waiting.clear()
+        self._pending.clear()
 
     def wake(self) -> None:
         """Make a pending `take` return, even if the queue is empty."""
-        self._news.set()
+        self._ready.set()
 
     async def take(self, most: int) -> tuple[V, ...]:
         """Wait for values and return up to `most` of them, oldest key first. The rest stay queued."""
-        await self._news.wait()
-        keys = tuple(islice(self._waiting, most))
-        values = tuple(map(self._waiting.pop, keys))
-        if not self._waiting:
-            self._news.clear()
+        await self._ready.wait()
+        keys = tuple(islice(self._pending, most))
+        values = tuple(map(self._pending.pop, keys))
+        if not self._pending:
+            self._ready.clear()
         return values

@@ -13,32 +13,32 @@ from typing import Any, Protocol, TypeVar, overload
 
 from stackd.api.rpc import codec
 from stackd.api.rpc.method import A, AnyMethod, Caller, Q, Streaming, Unary
-from stackd.api.rpc.metrics import LEADER, Called, Metered
+from stackd.api.rpc.metrics import LEADER, CallObserver, CallTimer
 from stackd.base.errors import StackdError, Unavailable
 
 S = TypeVar("S")
 
 Handlers = dict[AnyMethod, Callable[[Any, Caller], Any]]
 
-_ANSWERS = "_answers"
+_METHOD_ATTRIBUTE = "_answers"
 """Name of the attribute in which a handler function stores its RPC method."""
 
 
 @overload
-def answers(
+def handles(
     method: Unary[Q, A],
 ) -> Callable[[Callable[[S, Q, Caller], Coroutine[Any, Any, A]]], Callable[[S, Q, Caller], Coroutine[Any, Any, A]]]: ...
 @overload
-def answers(
+def handles(
     method: Streaming[Q, A],
 ) -> Callable[[Callable[[S, Q, Caller], AsyncIterator[A]]], Callable[[S, Q, Caller], AsyncIterator[A]]]: ...
-def answers(method: AnyMethod) -> Callable[[Any], Any]:
+def handles(method: AnyMethod) -> Callable[[Any], Any]:
     """Mark a function as the handler of `method`. It takes the request and the caller, and is a coroutine or, for a streaming
     method, an async generator.
     """
 
     def mark(handler: Any) -> Any:
-        setattr(handler, _ANSWERS, method)
+        setattr(handler, _METHOD_ATTRIBUTE, method)
         return handler
 
     return mark
@@ -49,7 +49,7 @@ def handlers_of(*parts: object) -> Handlers:
     found: Handlers = {}
     for part in parts:
         for name in dir(type(part)):
-            method = getattr(getattr(type(part), name), _ANSWERS, None)
+            method = getattr(getattr(type(part), name), _METHOD_ATTRIBUTE, None)
             if method is not None:
                 assert method not in found, f"{method.full_name} has two handlers"
                 found[method] = getattr(part, name)
@@ -68,7 +68,7 @@ class Access(Protocol):
         ...
 
 
-class Everybody:
+class AllowAll:
     """An authorization policy that allows every call, for transports that only admit administrators."""
 
     def check(self, caller: Caller, method: AnyMethod) -> None:
@@ -87,7 +87,7 @@ class Leader(Protocol):
     def stream(self, method: AnyMethod, payload: bytes, caller: Caller) -> AsyncGenerator[bytes]: ...
 
 
-class Calls:
+class RpcRouter:
     """Authorizes RPC calls and routes them to a handler or to the leader. `call` and `stream` work with decoded messages, and
     `answer` and `answer_stream` with encoded payloads (`codec`).
     """
@@ -99,22 +99,24 @@ class Calls:
         access: Access | None = None,
         leader: Callable[[], Leader | None] | None = None,
         otherwise: StackdError | None = None,
-        called: Called | None = None,
+        called: CallObserver | None = None,
     ) -> None:
         """Create a router. `leader` returns the target for non-local methods, or None if this node is the leader; it raises
         Unavailable("manager.no_leader") if there is none. `otherwise` is raised for a method without a handler. `called` is
         notified of each call.
         """
         self._handlers = handlers
-        self._access = access or Everybody()
+        self._access = access or AllowAll()
         self._leader = leader
-        self._otherwise = otherwise or StackdError("api.method.unknown", "this node does not support the requested RPC method")
-        self._called = called
+        self._no_handler_error = otherwise or StackdError(
+            "api.method.unknown", "this node does not support the requested RPC method"
+        )
+        self._on_call = called
 
     async def call(self, method: Unary[Q, A], request: Q, caller: Caller) -> A:
         """Call a unary method and return its response. Raises the call's StackdError, or Unavailable."""
-        answer: A = codec.decode(await self.answer(method, codec.encode(request), lambda: caller), method.response)
-        return answer
+        response: A = codec.decode(await self.answer(method, codec.encode(request), lambda: caller), method.response)
+        return response
 
     async def stream(self, method: Streaming[Q, A], request: Q, caller: Caller) -> AsyncGenerator[A]:
         """Call a streaming method and yield its responses. Raises the same errors as `call`."""
@@ -126,24 +128,24 @@ class Calls:
         """Handle an encoded unary request and return the encoded response. A rejection by `caller_of` also counts in the
         metrics.
         """
-        with Metered(method, self._called) as call:
+        with CallTimer(method, self._on_call) as call:
             caller = caller_of()
             self._access.check(caller, method)
-            if (leader := self._elsewhere(method, caller)) is not None:
+            if (leader := self._forward_target(method, caller)) is not None:
                 call.answered = LEADER
                 return await leader.call(method, payload, caller)
             return codec.encode(await self._handler(method)(codec.decode(payload, method.request), caller))
 
     async def answer_stream(self, method: AnyMethod, payload: bytes, caller_of: Callable[[], Caller]) -> AsyncGenerator[bytes]:
-        with Metered(method, self._called) as call:
+        with CallTimer(method, self._on_call) as call:
             caller = caller_of()
             self._access.check(caller, method)
-            leader = self._elsewhere(method, caller)
+            leader = self._forward_target(method, caller)
             async with self._access.scope(caller, method):
                 if leader is not None:
                     call.answered = LEADER
-                    async with aclosing(leader.stream(method, payload, caller)) as carried:
-                        async for item in carried:
+                    async with aclosing(leader.stream(method, payload, caller)) as forwarded:
+                        async for item in forwarded:
                             yield item
                     return
                 async with aclosing(self._handler(method)(codec.decode(payload, method.request), caller)) as items:
@@ -152,10 +154,10 @@ class Calls:
 
     def _handler(self, method: AnyMethod) -> Callable[[Any, Caller], Any]:
         if (handler := self._handlers.get(method)) is None:
-            raise self._otherwise
+            raise self._no_handler_error
         return handler
 
-    def _elsewhere(self, method: AnyMethod, caller: Caller) -> Leader | None:
+    def _forward_target(self, method: AnyMethod, caller: Caller) -> Leader | None:
         """Return the manager to forward a call to, or None to handle it locally. A call is never forwarded twice, so managers
         that disagree about the leader return an error instead of looping.
         """

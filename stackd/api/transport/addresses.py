@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from stackd.base.errors import StackdError
 
 DEFAULT_PORT = 2377
-_MOST = 65535 - 2
+_MAX_BASE_PORT = 65535 - 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,9 +28,11 @@ class ManagerAddress:
     def parse(cls, text: str, default_port: int = DEFAULT_PORT) -> ManagerAddress:
         """Parse `HOST[:PORT]`, where IPv6 is bare or written as `[HOST]:PORT`. Raises StackdError("api.address.bad")."""
         host, port = _split(text.strip(), str(default_port))
-        if not host or not port.isdigit() or not 0 < int(port) <= _MOST:
+        if not host or not port.isdigit() or not 0 < int(port) <= _MAX_BASE_PORT:
             raise StackdError(
-                "api.address.bad", f'"{text}" is not a valid address', hint=f"use HOST[:PORT], with a port up to {_MOST}"
+                "api.address.bad",
+                f'"{text}" is not a valid address',
+                hint=f"use HOST[:PORT], with a port up to {_MAX_BASE_PORT}",
             )
         return cls(host, int(port))
 
@@ -41,17 +43,17 @@ class ManagerAddress:
         return cls(address.host, address.port - 1)
 
     def __str__(self) -> str:
-        return self._at(self.port)
+        return self._with_port(self.port)
 
     @property
     def consensus(self) -> str:
-        return self._at(self.port + 1)
+        return self._with_port(self.port + 1)
 
     @property
     def joiners(self) -> str:
-        return self._at(self.port + 2)
+        return self._with_port(self.port + 2)
 
-    def _at(self, port: int) -> str:
+    def _with_port(self, port: int) -> str:
         return f"[{self.host}]:{port}" if ":" in self.host else f"{self.host}:{port}"
 
 

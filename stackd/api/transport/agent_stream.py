@@ -48,7 +48,7 @@ class _CallStream(Generic[In, Out]):
         try:
             payload = await self._call.read()
         except (grpc.RpcError, asyncio.InvalidStateError) as exc:
-            raise StreamClosed(f"connection lost: {_why(exc)}") from exc
+            raise StreamClosed(f"connection lost: {_describe_error(exc)}") from exc
         if payload is grpc.aio.EOF:
             raise StreamClosed
         message: In = codec.decode(payload, self._incoming)
@@ -59,7 +59,7 @@ class _CallStream(Generic[In, Out]):
         all senders.
         """
         writing = asyncio.ensure_future(self._write(codec.encode(message)))
-        writing.add_done_callback(_hear)
+        writing.add_done_callback(_retrieve_exception)
         await asyncio.shield(writing)
 
     async def _write(self, payload: bytes) -> None:
@@ -69,10 +69,10 @@ class _CallStream(Generic[In, Out]):
             try:
                 await self._call.write(payload)
             except (grpc.RpcError, grpc.aio.InternalError, asyncio.InvalidStateError) as exc:
-                raise StreamClosed(f"connection lost: {_why(exc)}") from exc
+                raise StreamClosed(f"connection lost: {_describe_error(exc)}") from exc
 
 
-def _hear(writing: asyncio.Future[None]) -> None:
+def _retrieve_exception(writing: asyncio.Future[None]) -> None:
     """Retrieve a write's exception, so that asyncio doesn't log it as unhandled if the sender was cancelled."""
     if not writing.cancelled():
         writing.exception()
@@ -128,10 +128,10 @@ async def open_session(channel: grpc.aio.Channel) -> ClientStream:
     try:
         await call.wait_for_connection()
     except grpc.RpcError as exc:
-        raise Unavailable("api.manager.unreachable", f"cannot connect to the manager: {_why(exc)}") from exc
+        raise Unavailable("api.manager.unreachable", f"cannot connect to the manager: {_describe_error(exc)}") from exc
     return ClientStream(call)
 
 
-def _why(exc: BaseException) -> str:
+def _describe_error(exc: BaseException) -> str:
     """Return a one-line description of a gRPC error."""
     return str(exc.details()) if isinstance(exc, grpc.aio.AioRpcError) else str(exc)

@@ -37,7 +37,7 @@ TCP = "tcp://"
 T = TypeVar("T")
 
 
-class Incoming(Generic[T]):
+class ResponseStream(Generic[T]):
     """An iterator over the responses of a streaming call. `close` may be called from another thread: it cancels the call and
     ends the iteration, even while that is blocked on the next item.
     """
@@ -48,7 +48,7 @@ class Incoming(Generic[T]):
         self._error_of = error_of
         self._closed = False
 
-    def __iter__(self) -> Incoming[T]:
+    def __iter__(self) -> ResponseStream[T]:
         return self
 
     def __next__(self) -> T:
@@ -66,7 +66,7 @@ class Incoming(Generic[T]):
         self._call.cancel()
 
 
-def hush_grpc() -> None:
+def silence_grpc_logging() -> None:
     """Silence gRPC's own logging, which would print a line for every connection attempt. Call this before the process first
     uses gRPC. An existing GRPC_VERBOSITY setting is respected.
     """
@@ -86,14 +86,14 @@ def _connection(hosts: tuple[str, ...], material: TlsMaterial | None) -> tuple[A
         hint = "use unix:///path/to/stackd.sock or tcp://HOST:PORT"
         raise StackdError("api.host.bad", f"{bad[0]} is not a valid daemon address", hint=hint)
     if material is None:
-        why = f"connecting to {hosts[0]} requires a client certificate"
+        message = f"connecting to {hosts[0]} requires a client certificate"
         raise StackdError(
-            "api.host.no_certificate", why, hint="issue one with `stackd cluster ca user`, and pass it with --context"
+            "api.host.no_certificate", message, hint="issue one with `stackd cluster ca user`, and pass it with --context"
         )
     from stackd.api.transport.remote_channel import open_channel
 
-    channel, where = open_channel([str(ManagerAddress.parse(host.removeprefix(TCP))) for host in hosts], material)
-    return channel, where, "try again: another manager may be reachable"
+    channel, peer_name = open_channel([str(ManagerAddress.parse(host.removeprefix(TCP))) for host in hosts], material)
+    return channel, peer_name, "try again: another manager may be reachable"
 
 
 class Client(FirstReleaseMethods):
@@ -105,10 +105,10 @@ class Client(FirstReleaseMethods):
         """Connect to the daemon. Raises StackdError with api.host.bad, api.host.no_certificate or api.address.bad, or
         Unavailable("api.manager.unreachable").
         """
-        hush_grpc()
+        silence_grpc_logging()
         self._timeout_seconds = timeout_seconds
         self._connect = functools.partial(_connection, hosts, material)
-        self._channel, self._where, self._hint = self._connect()
+        self._channel, self._peer_name, self._hint = self._connect()
         self._is_lost = False
 
     def __enter__(self) -> Client:
@@ -131,30 +131,30 @@ class Client(FirstReleaseMethods):
             if exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 raise Unavailable("api.timeout", f"the daemon did not respond within {seconds:g} s") from None
             raise self._error(exc) from None
-        answer: A = codec.decode(payload, method.response)
-        return answer
+        response: A = codec.decode(payload, method.response)
+        return response
 
-    def stream(self, method: Streaming[Q, A], request: Q) -> Incoming[A]:
+    def stream(self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]:
         """Call a streaming method and return an iterator over its responses, which raises the daemon's StackdError."""
         call = self._live_channel().unary_stream(method.path)(codec.encode(request))
-        return Incoming(call, method.response, self._error)
+        return ResponseStream(call, method.response, self._error)
 
     def _live_channel(self) -> Any:
         """Return the channel. If the connection was lost, reconnect first, possibly to another manager."""
         if self._is_lost:
             self._channel.close()
-            self._channel, self._where, self._hint = self._connect()
+            self._channel, self._peer_name, self._hint = self._connect()
             self._is_lost = False
         return self._channel
 
     def _error(self, exc: Any) -> StackdError:
         """Convert a gRPC error to the daemon's own error if it sent one, and otherwise to a connection error."""
-        if (said := codec.error_in(exc.trailing_metadata())) is not None:
-            return said
+        if (remote_error := codec.error_in(exc.trailing_metadata())) is not None:
+            return remote_error
         match exc.code():
             case grpc.StatusCode.UNAVAILABLE:
                 self._is_lost = True
-                return Unavailable("api.no_daemon", f"cannot connect to the daemon at {self._where}", hint=self._hint)
+                return Unavailable("api.no_daemon", f"cannot connect to the daemon at {self._peer_name}", hint=self._hint)
             case grpc.StatusCode.RESOURCE_EXHAUSTED if "Concurrent RPC limit" in (exc.details() or ""):
                 return Unavailable(
                     "manager.overloaded", "the daemon has too many concurrent calls", hint="try again in a moment"

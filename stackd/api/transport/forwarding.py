@@ -71,7 +71,7 @@ def forwarded_caller(context: Any, peer: Peer) -> Caller | None:
     return caller
 
 
-class Forwarding:
+class LeaderForwarder:
     """Forwards calls to the leader over `channel`, on behalf of their callers. Implements `api.rpc.router.Leader`."""
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
@@ -81,10 +81,10 @@ class Forwarding:
         """Forward a unary call. Raises the leader's error, or Unavailable("manager.leader_lost")."""
         call = self._channel.unary_unary(method.path)
         try:
-            answer: bytes = await call(payload, timeout=FORWARD_SECONDS, metadata=_metadata(caller))
+            response: bytes = await call(payload, timeout=FORWARD_SECONDS, metadata=_metadata(caller))
         except grpc.aio.AioRpcError as exc:
             raise _error(exc) from exc
-        return answer
+        return response
 
     async def stream(self, method: AnyMethod, payload: bytes, caller: Caller) -> AsyncGenerator[bytes]:
         """Forward a streaming call. Raises the same errors as `call`."""
@@ -107,13 +107,13 @@ def _metadata(caller: Caller) -> tuple[tuple[str, bytes], ...]:
 
 
 def _error(exc: grpc.aio.AioRpcError) -> StackdError:
-    if (said := codec.error_in(exc.trailing_metadata())) is not None:
-        return said
-    why = exc.details() or exc.code().name.lower()
-    if why.startswith(_NOT_SENT):
-        return Unavailable("manager.no_leader", f"cannot reach the leader: {why}", hint="try again in a moment")
+    if (remote_error := codec.error_in(exc.trailing_metadata())) is not None:
+        return remote_error
+    reason = exc.details() or exc.code().name.lower()
+    if reason.startswith(_NOT_SENT):
+        return Unavailable("manager.no_leader", f"cannot reach the leader: {reason}", hint="try again in a moment")
     return Unavailable(
         "manager.leader_lost",
-        f"the leader did not respond: {why}",
+        f"the leader did not respond: {reason}",
         hint="check whether the command took effect, then try again",
     )

@@ -44,7 +44,7 @@ nodes: a real join finishes long before this many more arrive.
 SERVE_SECONDS = 10.0
 """Time limit for one connection, from handshake to response. It cuts off clients that send very slowly."""
 
-ASK_SECONDS = 15.0
+REQUEST_TIMEOUT_SECONDS = 15.0
 """A joining node's timeout for one response."""
 
 REDIRECTS_LIMIT = 3
@@ -79,13 +79,13 @@ class RenewalRequest(msgspec.Struct, frozen=True, kw_only=True, tag="renew"):
     request: bytes
 
 
-class RootAnswer(msgspec.Struct, frozen=True, kw_only=True, tag="root-is"):
+class RootResponse(msgspec.Struct, frozen=True, kw_only=True, tag="root-is"):
     """All currently trusted CA roots, starting with the one that join tokens refer to."""
 
     roots: bytes
 
 
-class JoinAnswer(msgspec.Struct, frozen=True, kw_only=True, tag="joined"):
+class JoinResponse(msgspec.Struct, frozen=True, kw_only=True, tag="joined"):
     """The response to a successful join. `managers` are the addresses at which managers serve nodes, and `peer` is the node's
     address as seen by this manager.
     """
@@ -108,12 +108,12 @@ class Denied(msgspec.Struct, frozen=True, kw_only=True, tag="denied"):
     failure: Failure
 
 
-Question = RootRequest | JoinRequest | RenewalRequest
-Answer = RootAnswer | JoinAnswer | Redirect | Denied
+AnyJoinRequest = RootRequest | JoinRequest | RenewalRequest
+AnyJoinResponse = RootResponse | JoinResponse | Redirect | Denied
 
 _encode = msgspec.msgpack.Encoder().encode
-_questions: msgspec.msgpack.Decoder[Question] = msgspec.msgpack.Decoder(Question)
-_answers: msgspec.msgpack.Decoder[Answer] = msgspec.msgpack.Decoder(Answer)
+_request_decoder: msgspec.msgpack.Decoder[AnyJoinRequest] = msgspec.msgpack.Decoder(AnyJoinRequest)
+_response_decoder: msgspec.msgpack.Decoder[AnyJoinResponse] = msgspec.msgpack.Decoder(AnyJoinResponse)
 
 
 class JoinHandler(Protocol):
@@ -121,11 +121,11 @@ class JoinHandler(Protocol):
 
     def roots(self) -> bytes: ...
 
-    async def join(self, request: JoinRequest) -> JoinAnswer | Redirect:
+    async def join(self, request: JoinRequest) -> JoinResponse | Redirect:
         """Admit a node to the cluster. Raises StackdError, typically Refused("cluster.token.wrong")."""
         ...
 
-    async def renew(self, request: RenewalRequest) -> JoinAnswer | Redirect:
+    async def renew(self, request: RenewalRequest) -> JoinResponse | Redirect:
         """Renew a node's expired certificate. Raises StackdError, typically Refused("api.access.denied")."""
         ...
 
@@ -162,9 +162,9 @@ class _Listener:
         task = asyncio.current_task()
         assert task is not None
         if len(self._serving) >= CONNECTIONS_LIMIT:
-            longest = next(iter(self._serving))
-            del self._serving[longest]
-            longest.cancel()
+            oldest = next(iter(self._serving))
+            del self._serving[oldest]
+            oldest.cancel()
         self._serving[task] = None
         peer = _peer(writer)
         try:
@@ -181,19 +181,19 @@ class _Listener:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            question = _questions.decode(await _receive(reader))
+            request = _request_decoder.decode(await _receive(reader))
         except msgspec.DecodeError as exc:
             raise StackdError("api.message.malformed", f"malformed join request: {exc}") from exc
-        await _send(writer, await self._answer(question, _peer(writer)))
+        await _send(writer, await self._handle(request, _peer(writer)))
         await reader.read(1)  # the client closes the connection once it has the response
 
-    async def _answer(self, question: Question, peer: str) -> Answer:
-        if isinstance(question, RootRequest):
-            return RootAnswer(roots=self._handler.roots())
+    async def _handle(self, request: AnyJoinRequest, peer: str) -> AnyJoinResponse:
+        if isinstance(request, RootRequest):
+            return RootResponse(roots=self._handler.roots())
         try:
-            if isinstance(question, RenewalRequest):
-                return await self._handler.renew(question)
-            return await self._handler.join(msgspec.structs.replace(question, peer=peer))
+            if isinstance(request, RenewalRequest):
+                return await self._handler.renew(request)
+            return await self._handler.join(msgspec.structs.replace(request, peer=peer))
         except StackdError as error:
             log.warning("join request rejected: peer=%s code=%s", peer, error.code)
             return Denied(failure=codec.failure_of(error))
@@ -203,36 +203,38 @@ class _Listener:
             task.cancel()
 
 
-async def join(address: str, token: JoinToken, request: JoinRequest) -> JoinAnswer:
+async def join(address: str, token: JoinToken, request: JoinRequest) -> JoinResponse:
     """Join the cluster of `token` through the manager whose join listener is at `address` (`host:port`).
 
     Raises Unavailable("api.manager.unreachable"), StackdError("security.root.other") if the manager belongs to another cluster,
     or the manager's error.
     """
-    return await _ask_leader(address, request, lambda at: _verified_roots(at, token))
+    return await _request_from_leader(address, request, lambda at: _verified_roots(at, token))
 
 
-async def renew_expired(address: str, roots: bytes, request: RenewalRequest) -> JoinAnswer:
+async def renew_expired(address: str, roots: bytes, request: RenewalRequest) -> JoinResponse:
     """Renew a node's expired certificate, verifying the manager with the known `roots`. Raises the same errors as `join`."""
 
     async def known(_address: str) -> bytes:
         return roots
 
-    return await _ask_leader(address, request, known)
+    return await _request_from_leader(address, request, known)
 
 
-async def _ask_leader(address: str, request: Question, roots_at: Callable[[str], Awaitable[bytes]]) -> JoinAnswer:
+async def _request_from_leader(
+    address: str, request: AnyJoinRequest, roots_at: Callable[[str], Awaitable[bytes]]
+) -> JoinResponse:
     """Send a request to `address`, follow redirects to the leader, and return its response."""
     for _ in range(REDIRECTS_LIMIT):
-        answer = await _ask(address, client_context(await roots_at(address)), AUTHORITY_NAME, request)
-        match answer:
-            case JoinAnswer():
-                return answer
+        response = await _send_request(address, client_context(await roots_at(address)), AUTHORITY_NAME, request)
+        match response:
+            case JoinResponse():
+                return response
             case Redirect():
-                address = answer.address
+                address = response.address
             case Denied():
-                raise codec.error_of(answer.failure)
-            case RootAnswer():
+                raise codec.error_of(response.failure)
+            case RootResponse():
                 raise StackdError("api.message.malformed", f"{address} sent an unexpected response")
     raise Unavailable(
         "api.manager.unreachable", "the managers disagree about which one is the leader", hint="try again in a moment"
@@ -241,32 +243,32 @@ async def _ask_leader(address: str, request: Question, roots_at: Callable[[str],
 
 async def _verified_roots(address: str, token: JoinToken) -> bytes:
     """Fetch the cluster's CA roots, and verify that one of them matches the token's digest."""
-    answer = await _ask(address, unverified_context(), AUTHORITY_NAME, RootRequest())
-    if not isinstance(answer, RootAnswer):
+    response = await _send_request(address, unverified_context(), AUTHORITY_NAME, RootRequest())
+    if not isinstance(response, RootResponse):
         raise StackdError("api.message.malformed", f"{address} sent an unexpected response")
-    return RootCertificate.trusted_by_digest(answer.roots, token.digest).pem
+    return RootCertificate.trusted_by_digest(response.roots, token.digest).pem
 
 
-async def _ask(address: str, context: ssl.SSLContext, server_name: str, question: Question) -> Answer:
+async def _send_request(address: str, context: ssl.SSLContext, server_name: str, request: AnyJoinRequest) -> AnyJoinResponse:
     host, _, port = address.rpartition(":")
     try:
-        async with asyncio.timeout(ASK_SECONDS):
+        async with asyncio.timeout(REQUEST_TIMEOUT_SECONDS):
             reader, writer = await asyncio.open_connection(
                 host.strip("[]"), int(port), ssl=context, server_hostname=server_name
             )
             try:
-                await _send(writer, question)
-                return _answers.decode(await _receive(reader))
+                await _send(writer, request)
+                return _response_decoder.decode(await _receive(reader))
             finally:
                 writer.transport.abort()
     except ssl.SSLCertVerificationError as exc:
-        why = f"cannot verify that the manager at {address} belongs to the cluster: {exc.verify_message}"
-        raise StackdError("security.root.other", why, hint="check the address") from exc
+        reason = f"cannot verify that the manager at {address} belongs to the cluster: {exc.verify_message}"
+        raise StackdError("security.root.other", reason, hint="check the address") from exc
     except (OSError, TimeoutError, asyncio.IncompleteReadError) as exc:
-        why = str(exc) or type(exc).__name__
+        reason = str(exc) or type(exc).__name__
         raise Unavailable(
             "api.manager.unreachable",
-            f"cannot connect to a manager's join port at {address}: {why}",
+            f"cannot connect to a manager's join port at {address}: {reason}",
             hint="check the address, the port and the firewall",
         ) from exc
     except (ValueError, msgspec.DecodeError) as exc:
@@ -280,7 +282,7 @@ async def _receive(reader: asyncio.StreamReader) -> bytes:
     return await reader.readexactly(length)
 
 
-async def _send(writer: asyncio.StreamWriter, message: Question | Answer) -> None:
+async def _send(writer: asyncio.StreamWriter, message: AnyJoinRequest | AnyJoinResponse) -> None:
     data = _encode(message)
     writer.write(len(data).to_bytes(_LENGTH_BYTES) + data)
     await writer.drain()

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 
 from stackd.api.transport.addresses import ManagerAddress
-from stackd.api.transport.forwarding import Forwarding
+from stackd.api.transport.forwarding import LeaderForwarder
 from stackd.api.transport.mtls import TlsMaterial, secure_channel
 
 RETIRE_SECONDS = 600.0
@@ -28,23 +28,23 @@ class LeaderRoute:
         material: Callable[[], TlsMaterial],
         group: asyncio.TaskGroup,
     ) -> None:
-        self._elsewhere = elsewhere
+        self._leader_address = elsewhere
         self._material = material
         self._group = group
-        self._present: tuple[str, TlsMaterial, Forwarding] | None = None
+        self._current: tuple[str, TlsMaterial, LeaderForwarder] | None = None
         self._retired: set[asyncio.Task[None]] = set()
 
-    def leader(self) -> Forwarding | None:
+    def leader(self) -> LeaderForwarder | None:
         """Return the forwarder to the leader, or None if this manager is the leader. Propagates errors from `elsewhere`."""
-        place = self._elsewhere()
-        if place is None:
+        leader_address = self._leader_address()
+        if leader_address is None:
             return None
-        address, material = str(place), self._material()
-        present = self._present
-        if present is None or present[:2] != (address, material):
+        address, material = str(leader_address), self._material()
+        current = self._current
+        if current is None or current[:2] != (address, material):
             self._retire()
-            present = self._present = (address, material, Forwarding(secure_channel(address, material)))
-        return present[2]
+            current = self._current = (address, material, LeaderForwarder(secure_channel(address, material)))
+        return current[2]
 
     async def close(self) -> None:
         """Close all connections immediately."""
@@ -55,14 +55,14 @@ class LeaderRoute:
             await asyncio.wait(self._retired)
 
     def _retire(self) -> None:
-        present, self._present = self._present, None
-        if present is not None:
-            task = self._group.create_task(_let_go(present[2]), name="close old leader connection")
+        current, self._current = self._current, None
+        if current is not None:
+            task = self._group.create_task(_close_gracefully(current[2]), name="close old leader connection")
             self._retired.add(task)
             task.add_done_callback(self._retired.discard)
 
 
-async def _let_go(channel: Forwarding) -> None:
+async def _close_gracefully(channel: LeaderForwarder) -> None:
     try:
         await channel.close(RETIRE_SECONDS)
     except asyncio.CancelledError:

@@ -24,12 +24,12 @@ from stackd.security.identity import CertificateInfo, NodeIdentity, read_certifi
 MANAGER_NAME = "stackd-manager"
 """The server name in every manager's certificate, regardless of the manager's address."""
 
-STREAMS_OF_PEOPLE = 1024
+USER_STREAMS_LIMIT = 1024
 """Maximum number of concurrent streams for all users together. The remaining calls are reserved for nodes, whose tasks would be
 rescheduled if they couldn't connect.
 """
 
-CALLS_LIMIT = 4096 + STREAMS_OF_PEOPLE
+CALLS_LIMIT = 4096 + USER_STREAMS_LIMIT
 """Maximum number of concurrent calls: one per agent, plus user commands. Further calls are rejected."""
 
 CONNECTIONS_LIMIT = 4096
@@ -47,14 +47,14 @@ both sides send and accept pings indefinitely.
 KEEPALIVE_TIMEOUT_MS = 5_000
 
 RECONNECT_FIRST_MS = 100
-RECONNECT_MOST_MS = 1_000
+RECONNECT_MAX_MS = 1_000
 """Maximum reconnect backoff. With gRPC's default of one second to two minutes, followers would be unable to forward calls to a
 restarted leader for too long.
 """
 
 STOP_SECONDS = 1.0
 
-CERTIFICATES_KNOWN = 1024
+CERTIFICATE_CACHE_SIZE = 1024
 """Size of the cache of parsed certificates. Frequent callers are few, and parsing their certificates took a fifth of the
 leader's time for a small forwarded call.
 """
@@ -83,7 +83,7 @@ CLIENT_OPTIONS = (
     ("grpc.enable_http_proxy", 0),
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.initial_reconnect_backoff_ms", RECONNECT_FIRST_MS),
-    ("grpc.max_reconnect_backoff_ms", RECONNECT_MOST_MS),
+    ("grpc.max_reconnect_backoff_ms", RECONNECT_MAX_MS),
 )
 
 
@@ -116,10 +116,10 @@ def peer_of(context: Any) -> Peer:
     """Return the peer of a call on a `serve_tls` listener. Raises StackdError("security.certificate.bad") if its certificate
     doesn't name a node.
     """
-    return Peer(_content_of(context.auth_context()["x509_pem_cert"][0]), _address(context.peer()))
+    return Peer(_parse_certificate(context.auth_context()["x509_pem_cert"][0]), _address(context.peer()))
 
 
-_content_of = lru_cache(CERTIFICATES_KNOWN)(read_certificate)
+_parse_certificate = lru_cache(CERTIFICATE_CACHE_SIZE)(read_certificate)
 """Cached certificate parser. Caching is safe because a certificate is immutable, and its validity is checked against the state
 on each call.
 """
@@ -161,18 +161,18 @@ def unreachable(address: str, error: Any) -> Unavailable:
 
 
 def _server_credentials(material: Callable[[], TlsMaterial]) -> Any:
-    present = material()
+    current = material()
 
     def newest() -> Any:
         """Return the new server credentials, or None if they are unchanged. gRPC calls this at every handshake."""
-        nonlocal present
+        nonlocal current
         now = material()
-        if now == present:
+        if now == current:
             return None
-        present = now
+        current = now
         return _configuration(now)
 
-    return grpc.dynamic_ssl_server_credentials(_configuration(present), newest, require_client_authentication=True)
+    return grpc.dynamic_ssl_server_credentials(_configuration(current), newest, require_client_authentication=True)
 
 
 def _configuration(material: TlsMaterial) -> Any:

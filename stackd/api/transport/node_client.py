@@ -24,7 +24,7 @@ CONNECT_SECONDS = 3.0
 period.
 """
 
-ASK_SECONDS = 30.0
+RESPONSE_TIMEOUT_SECONDS = 30.0
 """Timeout for a manager's response, or for the next message of a stream."""
 
 
@@ -60,17 +60,17 @@ async def open_node_stream(address: str, material: TlsMaterial) -> NodeStream:
         raise
 
 
-async def ask(address: str, material: TlsMaterial, method: Unary[Q, A], request: Q) -> A:
+async def call_manager(address: str, material: TlsMaterial, method: Unary[Q, A], request: Q) -> A:
     """Call a unary method on the manager at `address`, which forwards it to the leader if necessary. Raises the manager's
     StackdError, or Unavailable("api.manager.unreachable").
     """
     async with secure_channel(address, material) as channel:
         try:
-            payload = await channel.unary_unary(method.path)(codec.encode(request), timeout=ASK_SECONDS)
+            payload = await channel.unary_unary(method.path)(codec.encode(request), timeout=RESPONSE_TIMEOUT_SECONDS)
         except grpc.aio.AioRpcError as exc:
             raise codec.error_in(exc.trailing_metadata()) or unreachable(address, exc) from exc
-    answer: A = codec.decode(payload, method.response)
-    return answer
+    response: A = codec.decode(payload, method.response)
+    return response
 
 
 async def stream(address: str, material: TlsMaterial, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
@@ -81,7 +81,7 @@ async def stream(address: str, material: TlsMaterial, method: Streaming[Q, A], r
             async with asyncio.timeout(CONNECT_SECONDS):
                 await call.wait_for_connection()
             while True:
-                async with asyncio.timeout(ASK_SECONDS):
+                async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
                     payload = await call.read()
                 if payload is grpc.aio.EOF:
                     break
@@ -96,5 +96,5 @@ async def stream(address: str, material: TlsMaterial, method: Streaming[Q, A], r
             call.cancel()
 
 
-def _broken(address: str, why: str) -> Unavailable:
-    return Unavailable("api.manager.unreachable", f"the manager at {address} stopped responding: {why}")
+def _broken(address: str, reason: str) -> Unavailable:
+    return Unavailable("api.manager.unreachable", f"the manager at {address} stopped responding: {reason}")

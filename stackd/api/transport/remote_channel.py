@@ -65,12 +65,12 @@ def _connect(channel: Any, address: str, material: TlsMaterial) -> str | None:
         if state is grpc.ChannelConnectivity.READY:
             channel.unsubscribe(states.put)
             return None
-        if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE and (reason := _refusal(address, material)):
+        if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE and (reason := _probe_tls(address, material)):
             return reason
     return ""
 
 
-def _refusal(address: str, material: TlsMaterial) -> str:
+def _probe_tls(address: str, material: TlsMaterial) -> str:
     """Probe the manager with a TLS handshake and return why it fails. Return "" if it succeeds or the manager is
     unreachable.
     """
@@ -84,14 +84,14 @@ def _refusal(address: str, material: TlsMaterial) -> str:
             socket.create_connection((host.strip("[]"), int(port)), TRY_SECONDS) as plain,
             context.wrap_socket(plain) as secured,
         ):
-            return "" if _is_welcome(secured) else _NOT_ACCEPTED
+            return "" if _is_certificate_accepted(secured) else _NOT_ACCEPTED
     except ssl.SSLCertVerificationError:
         return _ANOTHER_CLUSTER
     except OSError:
         return ""
 
 
-def _is_welcome(secured: ssl.SSLSocket) -> bool:
+def _is_certificate_accepted(secured: ssl.SSLSocket) -> bool:
     """Return True if the manager accepted the client certificate. The manager sends first after the handshake, so a rejection
     shows up on the first read.
     """

@@ -21,7 +21,7 @@ import grpc.aio
 from stackd.api.rpc import codec
 from stackd.api.rpc.codec import Failure
 from stackd.api.rpc.method import AnyMethod, Caller
-from stackd.api.rpc.router import Calls
+from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 
 log = logging.getLogger(__name__)
@@ -47,23 +47,23 @@ OPTIONS = (
 
 _INTERNAL = Failure(kind="error", code="api.internal", message="internal error; see the daemon's log for details")
 
-CallsFor = Callable[[AnyMethod], Calls]
+RouterLookup = Callable[[AnyMethod], RpcRouter]
 """Function that returns the current router for a method. Raises Unavailable if there is none."""
 
 
 @asynccontextmanager
 async def serve_unix(
-    path: Path, methods: Iterable[AnyMethod], calls_for: CallsFor, caller_of: Callable[[int], Caller]
+    path: Path, methods: Iterable[AnyMethod], calls_for: RouterLookup, caller_of: Callable[[int], Caller]
 ) -> AsyncIterator[None]:
     """Serve on a Unix socket for the duration of the block. `caller_of` maps the socket owner's user ID to a caller.
 
     A stale socket file is replaced. Raises Refused with api.socket.in_use if a daemon is listening there,
     api.socket.not_a_socket if the path is another kind of file, api.socket.path_too_long, or api.socket.unusable.
     """
-    _make_room(path)
+    _prepare_socket_path(path)
     caller = caller_of(os.geteuid())
     server = grpc.aio.server(options=OPTIONS, maximum_concurrent_rpcs=CALLS_LIMIT)
-    server.add_generic_rpc_handlers(grpc_handlers(methods, calls_for, lambda _context: caller, _limited()))
+    server.add_generic_rpc_handlers(grpc_handlers(methods, calls_for, lambda _context: caller, _stream_limiter()))
     _bind(server, path)
     await server.start()
     try:
@@ -75,7 +75,7 @@ async def serve_unix(
 
 def grpc_handlers(
     methods: Iterable[AnyMethod],
-    calls_for: CallsFor,
+    calls_for: RouterLookup,
     caller_of: Callable[[Any], Caller],
     room: Callable[[AnyMethod], AbstractContextManager[None]] = lambda _method: nullcontext(),
 ) -> tuple[Any, ...]:
@@ -88,32 +88,32 @@ def grpc_handlers(
     return tuple(grpc.method_handlers_generic_handler(f"stackd.v1.{name}", rpcs) for name, rpcs in services.items())
 
 
-def _limited() -> Callable[[AnyMethod], AbstractContextManager[None]]:
+def _stream_limiter() -> Callable[[AnyMethod], AbstractContextManager[None]]:
     """Return a limiter that allows at most STREAMS_LIMIT open streams, and raises Refused("api.streams.too_many") beyond that.
     Local methods are never rejected.
     """
-    number = 0
+    open_streams = 0
 
     @contextmanager
     def room(method: AnyMethod) -> Iterator[None]:
-        nonlocal number
-        if number >= STREAMS_LIMIT and not method.local:
+        nonlocal open_streams
+        if open_streams >= STREAMS_LIMIT and not method.local:
             hint = "stop some commands that follow logs or events, or that wait for a rollout"
             raise Refused(
                 "api.streams.too_many", f"too many open streams on this socket (the limit is {STREAMS_LIMIT})", hint=hint
             )
-        number += 1
+        open_streams += 1
         try:
             yield
         finally:
-            number -= 1
+            open_streams -= 1
 
     return room
 
 
 def _rpc(
     method: AnyMethod,
-    calls_for: CallsFor,
+    calls_for: RouterLookup,
     caller_of: Callable[[Any], Caller],
     room: Callable[[AnyMethod], AbstractContextManager[None]],
 ) -> Any:
@@ -171,7 +171,7 @@ async def _abort(context: Any, failure: tuple[grpc.StatusCode, Failure]) -> None
     await context.abort(code, content.code, ((codec.FAILURE_KEY, codec.encode(content)),))
 
 
-def _make_room(path: Path) -> None:
+def _prepare_socket_path(path: Path) -> None:
     """Check that a socket can be created at `path`, and remove a stale one."""
     if len(os.fsencode(path)) > SOCKET_PATH_BYTES:
         raise Refused(

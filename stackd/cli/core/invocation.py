@@ -20,7 +20,7 @@ from stackd.base.time import Instant
 
 if TYPE_CHECKING:
     from stackd.api.rpc.method import A, Q, Streaming, Unary
-    from stackd.api.transport.client import Incoming
+    from stackd.api.transport.client import ResponseStream
     from stackd.api.transport.mtls import TlsMaterial
 
 TCP = "tcp://"
@@ -30,7 +30,7 @@ class Daemon(Protocol):
     """The daemon client interface used by commands. Implemented by `stackd.api.transport.client.Client`."""
 
     def call(self, method: Unary[Q, A], request: Q) -> A: ...
-    def stream(self, method: Streaming[Q, A], request: Q) -> Incoming[A]: ...
+    def stream(self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]: ...
     def close(self) -> None: ...
 
 

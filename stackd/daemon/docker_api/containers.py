@@ -10,24 +10,24 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 
-from stackd.api.agent.task_request import HEAD, AnswerHead, TaskRequest, read_head
+from stackd.api.agent.task_request import HEAD, TaskRequest, TaskResponseHead, read_head
 from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecPiece, ExecRequest
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import Calls
+from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.daemon.docker_api.logs import RAW
 from stackd.http.messages import Hijack, Request, Response
 from stackd.http.stream import Stream
 
-_GOOD = 200
+_HTTP_OK = 200
 """The only HTTP status whose body may be large enough to need streaming."""
 
 
 @dataclass(frozen=True, slots=True)
-class Conversation:
+class ExecConnection:
     """The client side of one exec command or task request."""
 
-    calls: Calls
+    calls: RpcRouter
     caller: Caller
     session: str
     pieces: AsyncGenerator[ExecPiece, None]
@@ -39,7 +39,7 @@ class Conversation:
                 await self.calls.call(EXEC_INPUT, ExecInputRequest(session=self.session, data=data), self.caller)
             await self.calls.call(EXEC_INPUT, ExecInputRequest(session=self.session, end=True), self.caller)
 
-    async def head(self) -> AnswerHead:
+    async def head(self) -> TaskResponseHead:
         """Return the response head. Raises Refused if there is none, and Unavailable if the node disconnects."""
         async for piece in self.pieces:
             if piece.stream == HEAD:
@@ -58,46 +58,48 @@ class Conversation:
                     raise Unavailable("exec.failed", piece.error)
 
 
-async def converse(calls: Calls, caller: Caller, request: ExecRequest) -> Conversation:
+async def open_exec(calls: RpcRouter, caller: Caller, request: ExecRequest) -> ExecConnection:
     """Start an exec session. Raises StackdError on failure."""
     pieces = calls.stream(EXEC, request, caller)
-    return Conversation(calls, caller, (await anext(pieces)).session, pieces)
+    return ExecConnection(calls, caller, (await anext(pieces)).session, pieces)
 
 
-async def answered(calls: Calls, caller: Caller, task: str, question: TaskRequest, request: Request) -> Response | Hijack:
+async def forward_to_task(
+    calls: RpcRouter, caller: Caller, task: str, task_request: TaskRequest, request: Request
+) -> Response | Hijack:
     """Forward a client's request to a task and return the task's response. Raises StackdError."""
-    talk = await converse(calls, caller, ExecRequest(name=task, command=(), request=question.text))
-    if question.step == "attach":
-        return await _attached(talk, request)
-    feeding = asyncio.create_task(talk.feed(request.read), name="task input") if question.method == "PUT" else None
+    connection = await open_exec(calls, caller, ExecRequest(name=task, command=(), request=task_request.text))
+    if task_request.step == "attach":
+        return await _attach(connection, request)
+    feeding = asyncio.create_task(connection.feed(request.read), name="task input") if task_request.method == "PUT" else None
     try:
-        head = await talk.head()
-        if head.status != _GOOD or question.method in ("HEAD", "PUT"):
-            body = b"".join([piece async for piece in talk.body()])
+        head = await connection.head()
+        if head.status != _HTTP_OK or task_request.method in ("HEAD", "PUT"):
+            body = b"".join([piece async for piece in connection.body()])
             return Response(head.status, body, head.headers)
-        return Response(head.status, talk.body(), head.headers)
+        return Response(head.status, connection.body(), head.headers)
     except BaseException:
-        await talk.pieces.aclose()
+        await connection.pieces.aclose()
         raise
     finally:
         if feeding is not None:
             feeding.cancel()
 
 
-async def _attached(talk: Conversation, request: Request) -> Response | Hijack:
+async def _attach(connection: ExecConnection, request: Request) -> Response | Hijack:
     try:
-        head = await talk.head()
+        head = await connection.head()
     except BaseException:
-        await talk.pieces.aclose()
+        await connection.pieces.aclose()
         raise
-    if head.status != _GOOD:
-        return Response(head.status, b"".join([piece async for piece in talk.body()]), head.headers)
+    if head.status != _HTTP_OK:
+        return Response(head.status, b"".join([piece async for piece in connection.body()]), head.headers)
 
-    async def carry(client: Stream) -> None:
-        feeding = asyncio.create_task(talk.feed(client.read), name="task input")
+    async def relay(client: Stream) -> None:
+        feeding = asyncio.create_task(connection.feed(client.read), name="task input")
         try:
-            async with aclosing(talk.body()) as body:
-                await client.write(opening(request, head.headers.get("Content-Type", RAW)))
+            async with aclosing(connection.body()) as body:
+                await client.write(hijack_response_head(request, head.headers.get("Content-Type", RAW)))
                 async for data in body:
                     await client.write(data)
         except (StackdError, ConnectionError):
@@ -105,10 +107,10 @@ async def _attached(talk: Conversation, request: Request) -> Response | Hijack:
         finally:
             feeding.cancel()
 
-    return Hijack(carry)
+    return Hijack(relay)
 
 
-def opening(request: Request, kind: str = RAW) -> bytes:
+def hijack_response_head(request: Request, kind: str = RAW) -> bytes:
     """Return the HTTP response head that precedes a hijacked connection between the client and the task."""
     upgrade = b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"
     begin = upgrade if "upgrade" in request.head.headers else b"HTTP/1.1 200 OK\r\n"

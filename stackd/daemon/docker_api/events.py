@@ -10,13 +10,13 @@ QUEUE_EVENTS = 256
 """Maximum number of events buffered for a slow client. Beyond it, the sources block."""
 
 
-async def merged(*sources: AsyncGenerator[bytes, None], endless: bool) -> AsyncGenerator[bytes, None]:
+async def merge_streams(*sources: AsyncGenerator[bytes, None], endless: bool) -> AsyncGenerator[bytes, None]:
     """Yield items from all sources as they arrive, until all have ended. If the sources are `endless`, stop as soon as one
     ends, so that the client notices the failure.
     """
     queue: asyncio.Queue[bytes | None] = asyncio.Queue(QUEUE_EVENTS)
 
-    async def pour(source: AsyncGenerator[bytes, None]) -> None:
+    async def forward(source: AsyncGenerator[bytes, None]) -> None:
         try:
             async with aclosing(source) as pieces:
                 async for piece in pieces:
@@ -26,15 +26,15 @@ async def merged(*sources: AsyncGenerator[bytes, None], endless: bool) -> AsyncG
             raise
         await queue.put(None)
 
-    pouring = [asyncio.create_task(pour(source), name="events") for source in sources]
+    tasks = [asyncio.create_task(forward(source), name="events") for source in sources]
     try:
-        left = 1 if endless else len(pouring)
-        while left:
+        remaining = 1 if endless else len(tasks)
+        while remaining:
             if (piece := await queue.get()) is None:
-                left -= 1
+                remaining -= 1
             else:
                 yield piece
     finally:
-        for task in pouring:
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*pouring, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)

@@ -6,20 +6,20 @@ import asyncio
 from collections.abc import Callable
 
 from stackd.api.rpc.method import A, Caller, Q, Unary
-from stackd.api.rpc.router import Calls
+from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import Unavailable
 
 ELECTION_SECONDS = 20.0
 """Time limit for retries. An election takes less than this if the managers have a quorum."""
 
-_LOOK_SECONDS = 0.2
+_RETRY_SECONDS = 0.2
 
-_NOBODY_ASKED = ("manager.no_leader", "daemon.changing")
+_RETRYABLE_CODES = ("manager.no_leader", "daemon.changing")
 """Error codes which mean that the call was never executed, so it is safe to retry."""
 
 
 async def call_leader(
-    calls: Callable[[], Calls], method: Unary[Q, A], request: Q, caller: Caller, *, changes: bool = True
+    calls: Callable[[], RpcRouter], method: Unary[Q, A], request: Q, caller: Caller, *, changes: bool = True
 ) -> A:
     """Call the leader, retrying during an election. A call that `changes` state isn't retried if it may have been executed.
     Raises StackdError.
@@ -30,7 +30,7 @@ async def call_leader(
         try:
             return await calls().call(method, request, caller)
         except Unavailable as error:
-            is_open = error.code in _NOBODY_ASKED or (error.code == "manager.leader_lost" and not changes)
-            if not is_open or loop.time() > deadline:
+            can_retry = error.code in _RETRYABLE_CODES or (error.code == "manager.leader_lost" and not changes)
+            if not can_retry or loop.time() > deadline:
                 raise
-        await asyncio.sleep(_LOOK_SECONDS)
+        await asyncio.sleep(_RETRY_SECONDS)

@@ -12,7 +12,7 @@ from urllib.parse import quote
 from stackd.api.control.service import LogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.errors import StackdError
-from stackd.docker_api.request import Asked
+from stackd.docker_api.request import DockerApiRequest
 from stackd.http.messages import HttpError
 
 FRAMES = "application/vnd.docker.multiplexed-stream"
@@ -28,7 +28,7 @@ _FRACTION = 9
 
 
 @dataclass(frozen=True, slots=True)
-class LogForm:
+class LogFormat:
     """The log format that the client requested. With `has_terminal`, lines are sent raw, without frames."""
 
     streams: tuple[str, ...]
@@ -41,47 +41,47 @@ class LogForm:
         text = f"{line.line}\n"
         if self.details:  # the client resolves these IDs to the names that it prints
             origin = {"node.id": line.node, "service.id": self.service, "task.id": line.task}
-            told = ",".join(f"com.docker.swarm.{key}={quote(value)}" for key, value in origin.items())
-            text = f"{told} {text}"
+            attributes = ",".join(f"com.docker.swarm.{key}={quote(value)}" for key, value in origin.items())
+            text = f"{attributes} {text}"
         if self.timestamps:
             moment, _, rest = (line.at or "").rstrip("Z").partition(".")
             text = f"{moment}.{rest.ljust(_FRACTION, '0')}Z {text}"
         data = text.encode("utf-8", "surrogateescape")
-        return data if self.has_terminal else framed(line.stream, data)
+        return data if self.has_terminal else encode_frame(line.stream, data)
 
 
-def framed(stream: str, data: bytes) -> bytes:
+def encode_frame(stream: str, data: bytes) -> bytes:
     """Wrap data in a frame of Docker's multiplexed stream format."""
     return struct.pack(">BxxxI", _STREAMS.get(stream, 1), len(data)) + data
 
 
-def logs_request(name: str, asked: Asked) -> LogsRequest:
+def logs_request(name: str, request: DockerApiRequest) -> LogsRequest:
     """Build a `LogsRequest` from Docker's query parameters. Raises HttpError."""
-    tail = asked.query.get("tail") or "all"
+    tail = request.query.get("tail") or "all"
     if tail != "all" and not tail.isdigit():
         raise HttpError(400, f'invalid tail "{tail}": must be a number or "all"')
     lines = -1 if tail == "all" else int(tail)
     return LogsRequest(
-        name=name, follow=asked.says("follow"), tail=lines, since_ns=asked.moment("since"), blocks=True, by_id=True
+        name=name, follow=request.is_true("follow"), tail=lines, since_ns=request.timestamp("since"), blocks=True, by_id=True
     )
 
 
-def log_form(asked: Asked, shown: Mapping[str, Any]) -> LogForm:
-    """Return the requested log format. `shown` is the inspect JSON of the service or task. Raises HttpError."""
-    streams = tuple(name for name in ("stdout", "stderr") if asked.says(name))
+def parse_log_format(request: DockerApiRequest, inspected: Mapping[str, Any]) -> LogFormat:
+    """Return the requested log format. `inspected` is the inspect JSON of the service or task. Raises HttpError."""
+    streams = tuple(name for name in ("stdout", "stderr") if request.is_true(name))
     if not streams:
         raise HttpError(400, "Bad parameters: you must choose at least one stream")
-    task = shown["Spec"].get("TaskTemplate") or shown["Spec"]
-    return LogForm(
+    task = inspected["Spec"].get("TaskTemplate") or inspected["Spec"]
+    return LogFormat(
         streams=streams,
-        timestamps=asked.says("timestamps"),
-        details=asked.says("details"),
+        timestamps=request.is_true("timestamps"),
+        details=request.is_true("details"),
         has_terminal=bool(task.get("ContainerSpec", {}).get("TTY")),
-        service=shown.get("ServiceID") or shown["ID"],
+        service=inspected.get("ServiceID") or inspected["ID"],
     )
 
 
-async def log_frames(lines: AsyncGenerator[Any, None], form: LogForm) -> AsyncGenerator[bytes, None]:
+async def log_frames(lines: AsyncGenerator[Any, None], log_format: LogFormat) -> AsyncGenerator[bytes, None]:
     """Yield the frames of a log response. Unreachable nodes are reported in a final error frame."""
     missing: dict[str, None] = {}
     try:
@@ -89,9 +89,11 @@ async def log_frames(lines: AsyncGenerator[Any, None], form: LogForm) -> AsyncGe
             async for block in blocks:
                 found = (block,) if isinstance(block, LogLineView) else block
                 missing.update((f"{line.task}: {line.warning}", None) for line in found if line.warning and line.node)
-                if data := b"".join(form.frame(line) for line in found if not line.warning and line.stream in form.streams):
+                if data := b"".join(
+                    log_format.frame(line) for line in found if not line.warning and line.stream in log_format.streams
+                ):
                     yield data
     except StackdError as error:
         missing[error.message] = None
-    if missing and not form.has_terminal:
-        yield framed(_SYSTEM, f"incomplete log stream: {'; '.join(missing)}\n".encode())
+    if missing and not log_format.has_terminal:
+        yield encode_frame(_SYSTEM, f"incomplete log stream: {'; '.join(missing)}\n".encode())

@@ -15,23 +15,23 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from stackd.api.control.docker_api import DockerAnswer
+from stackd.api.control.docker_api import DockerResponse
 from stackd.api.node import ATTACH, DETACH, AttachRequest
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import Calls
+from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import SECOND
 from stackd.daemon.docker_api.responses import BODY_BYTES, json_response, response_of
 from stackd.daemon.engine_proxy import EngineWay
 from stackd.docker_api.objects import SWARM
-from stackd.docker_api.request import Asked, Filters
-from stackd.docker_api.spec_from_json import told_in
+from stackd.docker_api.request import DockerApiRequest, Filters
+from stackd.docker_api.spec_from_json import decode_json_object
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.spec import shorthand
 
-Answered = Response | Hijack
+HandlerResult = Response | Hijack
 
-_OWN_DATA = "stackd.data"
+_STACKD_LABEL = "stackd.data"
 """Label on the Docker networks that stackd itself has created."""
 
 _LOCAL = ("default", "bridge", "host", "none")
@@ -40,15 +40,15 @@ _LOCAL = ("default", "bridge", "host", "none")
 _MISSING = re.compile(r"network (\S+) not found")
 
 
-class Ask(Protocol):
+class SendToLeader(Protocol):
     """Function that sends a Docker API request to the leader. Raises StackdError, or HttpError for an error status."""
 
     async def __call__(
         self, request: Request, path: tuple[str, ...], body: bytes = b"", method: str = "", query: dict[str, str] | None = None
-    ) -> DockerAnswer: ...
+    ) -> DockerResponse: ...
 
 
-class NetworkDoor:
+class NetworkHandlers:
     """Handlers of Docker's network endpoints. `own` is the router of the local Node service, or None for remote clients.
     `engine` returns the proxy to the local Docker Engine, or None if there is none. `pass_on` forwards a request to the Docker
     Engine, along with its body if that was already read.
@@ -56,106 +56,110 @@ class NetworkDoor:
 
     def __init__(
         self,
-        own: Calls | None,
+        own: RpcRouter | None,
         engine: Callable[[], EngineWay | None],
-        ask: Ask,
+        ask: SendToLeader,
         pass_on: Callable[[Request, bytes | None], Awaitable[Hijack]],
     ) -> None:
-        self._own = own
+        self._local_router = own
         self._engine = engine
-        self._ask = ask
-        self._pass_on = pass_on
+        self._send_to_leader = ask
+        self._proxy = pass_on
 
-    async def answer(self, request: Request, path: tuple[str, ...], caller: Caller) -> Answered:
+    async def handle(self, request: Request, path: tuple[str, ...], caller: Caller) -> HandlerResult:
         """Handle a network request on a manager. Raises StackdError or HttpError."""
         match request.head.method, path:
             case "GET" | "HEAD", ("networks",):
-                return await self._all(request, path)
+                return await self._list(request, path)
             case "GET" | "HEAD", ("networks", _) if request.head.parameters.get("scope") not in (None, "", SWARM):
-                return await self._pass_on(request, None)
+                return await self._proxy(request, None)
             case "GET" | "HEAD" | "DELETE", ("networks", _):
-                return await self._one(request, path)
+                return await self._inspect_or_remove(request, path)
             case "POST", ("networks", "create"):
                 body = await request.body(BODY_BYTES)
-                told = told_in(body)
-                if told.get("Driver") == "overlay" or told.get("Scope") == SWARM or self._engine() is None:
-                    return response_of(await self._ask(request, path, body))
-                return await self._pass_on(request, body)
+                data = decode_json_object(body)
+                if data.get("Driver") == "overlay" or data.get("Scope") == SWARM or self._engine() is None:
+                    return response_of(await self._send_to_leader(request, path, body))
+                return await self._proxy(request, body)
             case "POST", ("networks", "prune"):
                 return await self._prune(request, path)
-            case "POST", ("networks", word, "connect" | "disconnect" as way):
-                return await self._connect(request, word, way, caller)
+            case "POST", ("networks", reference, "connect" | "disconnect" as action):
+                return await self._connect(request, reference, action, caller)
             case _:
-                return await self._pass_on(request, None)
+                return await self._proxy(request, None)
 
-    async def _all(self, request: Request, path: tuple[str, ...]) -> Response:
-        ours: list[Any] = msgspec.json.decode((await self._ask(request, path)).body)
+    async def _list(self, request: Request, path: tuple[str, ...]) -> Response:
+        ours: list[Any] = msgspec.json.decode((await self._send_to_leader(request, path)).body)
         engine = self._engine()
-        told = await engine.get(f"/networks?{request.head.query}") if engine is not None else []
-        return json_response([*ours, *(one for one in told if _OWN_DATA not in (one["Labels"] or {}))])
+        data = await engine.get(f"/networks?{request.head.query}") if engine is not None else []
+        return json_response([*ours, *(one for one in data if _STACKD_LABEL not in (one["Labels"] or {}))])
 
-    async def _one(self, request: Request, path: tuple[str, ...]) -> Answered:
+    async def _inspect_or_remove(self, request: Request, path: tuple[str, ...]) -> HandlerResult:
         try:
-            return response_of(await self._ask(request, path))
+            return response_of(await self._send_to_leader(request, path))
         except HttpError as error:
             if error.status != 404 or self._engine() is None or request.head.parameters.get("scope") == SWARM:
                 raise
-        return await self._pass_on(request, None)
+        return await self._proxy(request, None)
 
     async def _prune(self, request: Request, path: tuple[str, ...]) -> Response:
         """Remove unused networks from the cluster and the Docker Engine. Skip the Docker networks that stackd created, which it
         removes itself.
         """
-        asked = Asked(path=path, query=request.head.parameters)
-        filters = Filters(asked, "label", "label!", "until")
+        api_request = DockerApiRequest(path=path, query=request.head.parameters)
+        filters = Filters(api_request, "label", "label!", "until")
         labels = {name: list(filters.values(name)) for name in ("label", "label!")}
         ours = {"filters": json.dumps(labels), "until": _until(filters)}
-        told = msgspec.json.decode((await self._ask(request, path, query=ours)).body)
+        data = msgspec.json.decode((await self._send_to_leader(request, path, query=ours)).body)
         if (engine := self._engine()) is not None:
-            labels = {**labels, "label!": [*labels["label!"], _OWN_DATA], "until": list(filters.values("until"))}
+            labels = {**labels, "label!": [*labels["label!"], _STACKD_LABEL], "until": list(filters.values("until"))}
             query = urlencode({"filters": json.dumps({name: values for name, values in labels.items() if values})})
-            told += (await engine.get(f"/networks/prune?{query}", method="POST"))["NetworksDeleted"] or []
-        return json_response({"NetworksDeleted": told or None})
+            data += (await engine.get(f"/networks/prune?{query}", method="POST"))["NetworksDeleted"] or []
+        return json_response({"NetworksDeleted": data or None})
 
-    async def _connect(self, request: Request, word: str, way: str, caller: Caller) -> Answered:
+    async def _connect(self, request: Request, reference: str, action: str, caller: Caller) -> HandlerResult:
         """Connect a local Docker container to a cluster network, or disconnect it."""
         body = await request.body(BODY_BYTES)
         try:
-            network = msgspec.json.decode((await self._ask(request, ("networks", word), method="GET")).body)
+            network = msgspec.json.decode((await self._send_to_leader(request, ("networks", reference), method="GET")).body)
         except HttpError as error:
             if error.status != 404:
                 raise
-            return await self._pass_on(request, body)
-        if self._own is None:
+            return await self._proxy(request, body)
+        if self._local_router is None:
             raise HttpError(
                 403, "to connect a container to a cluster network, use stackd's docker.sock on the container's node"
             )
-        told = told_in(body)
-        wishes = told.get("EndpointConfig") or {}
-        if any((wishes.get("IPAMConfig") or {}).values()) or wishes.get("Aliases") or wishes.get("Links"):
+        data = decode_json_object(body)
+        endpoint_config = data.get("EndpointConfig") or {}
+        if (
+            any((endpoint_config.get("IPAMConfig") or {}).values())
+            or endpoint_config.get("Aliases")
+            or endpoint_config.get("Links")
+        ):
             raise HttpError(400, "custom IP addresses, aliases and links are not supported on cluster networks")
-        call = AttachRequest(network=network["Name"], container=str(told.get("Container") or ""))
-        if way == "connect":
-            await self._own.call(ATTACH, call, caller)
+        call = AttachRequest(network=network["Name"], container=str(data.get("Container") or ""))
+        if action == "connect":
+            await self._local_router.call(ATTACH, call, caller)
         else:
-            await self._own.call(DETACH, call, caller)
+            await self._local_router.call(DETACH, call, caller)
         return Response(200)
 
-    async def new_container(self, request: Request) -> Hijack:
+    async def create_container(self, request: Request) -> Hijack:
         """Forward a container create request to the Docker Engine. Raises HttpError if it names a cluster network, which Docker
         doesn't know and would only reject when the container starts.
         """
         body = await request.body(BODY_BYTES)
-        told = told_in(body)
-        mode = str((told.get("HostConfig") or {}).get("NetworkMode") or "default")
-        for name in dict.fromkeys((mode, *((told.get("NetworkingConfig") or {}).get("EndpointsConfig") or {}))):
-            is_plain = name in _LOCAL or name.startswith("container:") or await self._is_here(name)
-            if not is_plain and await self._is_clusters(request, name):
+        data = decode_json_object(body)
+        mode = str((data.get("HostConfig") or {}).get("NetworkMode") or "default")
+        for name in dict.fromkeys((mode, *((data.get("NetworkingConfig") or {}).get("EndpointsConfig") or {}))):
+            is_plain = name in _LOCAL or name.startswith("container:") or await self._is_local_network(name)
+            if not is_plain and await self._is_cluster_network(request, name):
                 text = f"{name} is a cluster network: start the container without it"
                 raise HttpError(400, f"{text}, then run `docker network connect {name} CONTAINER`")
-        return await self._pass_on(request, body)
+        return await self._proxy(request, body)
 
-    async def _is_here(self, name: str) -> bool:
+    async def _is_local_network(self, name: str) -> bool:
         """Return True if the local Docker Engine has the network."""
         engine = self._engine()
         try:
@@ -163,18 +167,18 @@ class NetworkDoor:
         except Unavailable:
             return False
 
-    async def _is_clusters(self, request: Request, name: str) -> bool:
+    async def _is_cluster_network(self, request: Request, name: str) -> bool:
         try:
-            return bool(await self._ask(request, ("networks", name), method="GET", query={}))
+            return bool(await self._send_to_leader(request, ("networks", name), method="GET", query={}))
         except (HttpError, StackdError):
             return False
 
-    async def explained(self, error: HttpError) -> HttpError:
+    async def explain_missing_network(self, error: HttpError) -> HttpError:
         """Return a clearer error if a service's "network not found" refers to a node-local network, and otherwise `error`
         itself.
         """
         missing = _MISSING.fullmatch(error.text)
-        if missing is None or not await self._is_here(missing[1]):
+        if missing is None or not await self._is_local_network(missing[1]):
             return error
         return HttpError(
             403, f"network {missing[1]} is local to this node: services can only use networks with the overlay driver"

@@ -23,29 +23,29 @@ class NodeSpec(msgspec.Struct, frozen=True, rename="pascal"):
     availability: str = ""
 
 
-def node_change(present: Any, version: str, body: bytes) -> UpdateNodeRequest:
-    """Return the request that updates a node from `present` (its inspect JSON) to the spec in `body`. Raises HttpError."""
+def node_change(current: Any, version: str, body: bytes) -> UpdateNodeRequest:
+    """Return the request that updates a node from `current` (its inspect JSON) to the spec in `body`. Raises HttpError."""
     try:
-        wanted = msgspec.json.decode(body, type=NodeSpec)
+        desired = msgspec.json.decode(body, type=NodeSpec)
     except msgspec.MsgspecError as error:
         raise HttpError(400, f"invalid node spec: {error}") from error
-    if version != str(present["Version"]["Index"]):
+    if version != str(current["Version"]["Index"]):
         raise HttpError(500, OUT_OF_SEQUENCE)
-    had, labels = present["Spec"]["Labels"], wanted.labels or {}
+    old_labels, labels = current["Spec"]["Labels"], desired.labels or {}
     return UpdateNodeRequest(
-        name=present["ID"],
-        availability=_changed(Availability, present["Spec"]["Availability"], wanted.availability),
-        role=_changed(Role, present["Spec"]["Role"], wanted.role),
-        labels={key: value for key, value in labels.items() if had.get(key) != value},
-        labels_removed=tuple(key for key in had if key not in labels),
+        name=current["ID"],
+        availability=_changed(Availability, current["Spec"]["Availability"], desired.availability),
+        role=_changed(Role, current["Spec"]["Role"], desired.role),
+        labels={key: value for key, value in labels.items() if old_labels.get(key) != value},
+        labels_removed=tuple(key for key in old_labels if key not in labels),
     )
 
 
-def _changed(kind: type[W], present: str, wanted: str) -> W | None:
+def _changed(kind: type[W], current: str, desired: str) -> W | None:
     """Parse the requested enum value, or return None if it equals the current one."""
-    if wanted == present:
+    if desired == current:
         return None
     try:
-        return kind(wanted)
+        return kind(desired)
     except ValueError:
-        raise HttpError(400, f'invalid {kind.__name__} "{wanted}": must be one of {", ".join(kind)}') from None
+        raise HttpError(400, f'invalid {kind.__name__} "{desired}": must be one of {", ".join(kind)}') from None

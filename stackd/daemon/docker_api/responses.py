@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.api.control.docker_api import DockerAnswer
+from stackd.api.control.docker_api import DockerResponse
 from stackd.docker_api.errors import error_body
 from stackd.http.messages import HttpError, Response
 
@@ -19,10 +19,10 @@ def json_response(value: object, status: int = 200) -> Response:
     return Response(status, msgspec.json.encode(value) + b"\n", JSON)
 
 
-def response_of(answer: DockerAnswer) -> Response:
+def response_of(response: DockerResponse) -> Response:
     """Convert the leader's Docker API response to an HTTP response."""
-    return Response(answer.status, answer.body, JSON if answer.body else {})
+    return Response(response.status, response.body, JSON if response.body else {})
 
 
-def refusal(error: HttpError) -> Response:
+def error_response(error: HttpError) -> Response:
     return Response(error.status, error_body(error), {**JSON, **error.headers})

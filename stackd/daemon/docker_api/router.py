@@ -18,47 +18,47 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from stackd import __version__
-from stackd.api.agent.task_request import TaskRequest, is_askable
+from stackd.api.agent.task_request import TaskRequest, is_task_request
 from stackd.api.cluster import REMOVE_NODE, UPDATE_NODE, RemoveNodeRequest
-from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerAnswer, DockerRequest
+from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerRequest, DockerResponse
 from stackd.api.control.service import LOGS
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import Calls
+from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import SECOND
-from stackd.daemon.docker_api.containers import answered
-from stackd.daemon.docker_api.events import merged
-from stackd.daemon.docker_api.exec import Execs
+from stackd.daemon.docker_api.containers import forward_to_task
+from stackd.daemon.docker_api.events import merge_streams
+from stackd.daemon.docker_api.exec import ExecInstances
 from stackd.daemon.docker_api.leader_retry import call_leader
-from stackd.daemon.docker_api.logs import FRAMES, RAW, log_form, log_frames, logs_request
-from stackd.daemon.docker_api.networks import NetworkDoor
+from stackd.daemon.docker_api.logs import FRAMES, RAW, log_frames, logs_request, parse_log_format
+from stackd.daemon.docker_api.networks import NetworkHandlers
 from stackd.daemon.docker_api.nodes import node_change
-from stackd.daemon.docker_api.responses import BODY_BYTES, json_response, refusal, response_of
-from stackd.daemon.docker_api.swarm import SwarmDoor
+from stackd.daemon.docker_api.responses import BODY_BYTES, error_response, json_response, response_of
+from stackd.daemon.docker_api.swarm import SwarmHandlers
 from stackd.daemon.engine_proxy import OLDEST, EngineWay
 from stackd.daemon.roles.base import IDLE, LOCKED, WORKER, Role
 from stackd.docker_api.containers import TASK_LABEL
 from stackd.docker_api.errors import http_error
 from stackd.docker_api.events import FILTERS
-from stackd.docker_api.request import Asked, Filters
-from stackd.docker_api.swarm import without_effect
+from stackd.docker_api.request import DockerApiRequest, Filters
+from stackd.docker_api.swarm import ignored_settings_warnings
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.http.server import Limits
 
-Answered = Response | Hijack
+HandlerResult = Response | Hijack
 
-NEWEST = "1.47"
+MAX_API_VERSION = "1.47"
 """API version reported on a node without a Docker Engine. Other nodes report their Docker Engine's version."""
 
 _PATH = re.compile(r"^(?:/v(\d+)\.(\d+))?/(.*)$")
-_OURS = ("swarm", "nodes", "services", "tasks", "configs", "secrets")
-_STEPS = ("json", "exec", "logs")
+_CLUSTER_ENDPOINTS = ("swarm", "nodes", "services", "tasks", "configs", "secrets")
+_CONTAINER_ENDPOINTS = ("json", "exec", "logs")
 """Container endpoints handled here, in addition to those that are sent to the task (`api.agent.task_request`)."""
 
 MANAGER_STATE = "active/manager"
 _STATES = {IDLE: "inactive", LOCKED: "locked", WORKER: "active/worker"}
 
-_FROM_PAGES = frozenset({"origin", "sec-fetch-mode", "sec-fetch-site"})
+_BROWSER_HEADERS = frozenset({"origin", "sec-fetch-mode", "sec-fetch-site"})
 """Headers that identify a request as coming from a browser."""
 
 _READS = ("GET", "HEAD")
@@ -83,7 +83,7 @@ class DockerApi:
         engine_address: Callable[[], str],
         caller: Callable[[Request], Caller],
         check_admin: Callable[[Caller], None] = lambda _: None,
-        own: Calls | None = None,
+        own: RpcRouter | None = None,
     ) -> None:
         """Create the API. `caller` authenticates a request, and `check_admin` rejects callers who may not use the Docker
         Engine; both raise Refused. `own` is the router of the local Node service, if clients may use it.
@@ -93,30 +93,30 @@ class DockerApi:
         self._node_id = node_id
         self._engine_address = engine_address
         self._caller = caller
-        self._way: EngineWay | None = None
-        self._execs = Execs()
-        self._swarm_door = SwarmDoor(own, lambda: self._role().calls)
-        self._network_door = NetworkDoor(own, self._engine_if_any, self._ask, self._pass)
+        self._engine_proxy: EngineWay | None = None
+        self._execs = ExecInstances()
+        self._swarm_handlers = SwarmHandlers(own, lambda: self._role().calls)
+        self._network_handlers = NetworkHandlers(own, self._engine_if_any, self._send_to_leader, self._proxy)
 
-    async def answer(self, request: Request) -> Answered:
+    async def handle(self, request: Request) -> HandlerResult:
         """Handle a request, converting errors to Docker's error format."""
         try:
-            answered = await self._answer(request)
+            answered = await self._route(request)
         except StackdError as error:
-            answered = refusal(http_error(error))
+            answered = error_response(http_error(error))
         except HttpError as error:
-            answered = refusal(error)
+            answered = error_response(error)
         if isinstance(answered, Hijack):
             return answered
-        return await self._headed(answered)
+        return await self._with_common_headers(answered)
 
-    async def _headed(self, response: Response) -> Response:
+    async def _with_common_headers(self, response: Response) -> Response:
         common = {"Api-Version": await self._api_version(), "Docker-Experimental": "false", "Ostype": "linux"}
         headers = {**common, "Server": f"stackd/{__version__} (linux)", **response.headers}
         return Response(response.status, response.body, headers)
 
-    async def _answer(self, request: Request) -> Answered:
-        if not _FROM_PAGES.isdisjoint(request.head.headers):
+    async def _route(self, request: Request) -> HandlerResult:
+        if not _BROWSER_HEADERS.isdisjoint(request.head.headers):
             raise HttpError(403, "requests from browsers are not allowed")
         found = _PATH.match(request.head.path)
         if found is None:
@@ -136,25 +136,25 @@ class DockerApi:
             case ("services" | "tasks", _, "logs"):
                 return await self._logs(request, path)
             case ("distribution", *_, "json") if self._state() == MANAGER_STATE and not _has_login(request):
-                return response_of(await self._ask(request, path))
+                return response_of(await self._send_to_leader(request, path))
             case ("containers", "create") if self._state() == MANAGER_STATE and self._has_engine(self._caller(request)):
-                return await self._network_door.new_container(request)
-            case ("containers", word, step) if step in _STEPS or is_askable(method, step):
+                return await self._network_handlers.create_container(request)
+            case ("containers", word, step) if step in _CONTAINER_ENDPOINTS or is_task_request(method, step):
                 return await self._container(request, path, word)
-            case ("exec", number, step) if number in self._execs:
-                return await self._exec(request, number, step)
+            case ("exec", exec_id, step) if exec_id in self._execs:
+                return await self._exec(request, exec_id, step)
             case ("networks", *_):
                 if self._state() != MANAGER_STATE:
-                    return await self._pass(request)
-                return await self._network_door.answer(request, path, self._caller(request))
+                    return await self._proxy(request)
+                return await self._network_handlers.handle(request, path, self._caller(request))
             case ("swarm", *_):
-                return await self._swarm_itself(request, path)
-            case (first, *_) if first in _OURS:
+                return await self._handle_swarm(request, path)
+            case (first, *_) if first in _CLUSTER_ENDPOINTS:
                 if request.head.method not in _READS:
                     return await self._change(request, path)
-                return response_of(await self._ask(request, path))
+                return response_of(await self._send_to_leader(request, path))
             case _:
-                return await self._pass(request)
+                return await self._proxy(request)
 
     # The local Docker Engine
 
@@ -163,11 +163,11 @@ class DockerApi:
         address = self._engine_address()
         if not address:
             raise Unavailable("docker.engine.none", "this node runs its tasks without a Docker Engine")
-        if self._way is None or self._way.address != address:
-            self._way = EngineWay(address)
-        return self._way
+        if self._engine_proxy is None or self._engine_proxy.address != address:
+            self._engine_proxy = EngineWay(address)
+        return self._engine_proxy
 
-    async def _pass(self, request: Request, body: bytes | None = None) -> Hijack:
+    async def _proxy(self, request: Request, body: bytes | None = None) -> Hijack:
         """Proxy a request to the Docker Engine. Raises Refused for non-admins, because Docker access equals root on this
         host.
         """
@@ -190,17 +190,17 @@ class DockerApi:
         if asked < OLDEST:
             text = f"client version {word} is too old. Minimum supported API version is {oldest}"
             raise HttpError(400, f"{text}, please upgrade your client to a newer version")
-        newest = NEWEST if self._engine_if_any() is None else (await self._engine_version()).get("ApiVersion")
+        newest = MAX_API_VERSION if self._engine_if_any() is None else (await self._engine_version()).get("ApiVersion")
         if newest and asked > tuple(map(int, newest.split("."))):
             raise HttpError(400, f"client version {word} is too new. Maximum supported API version is {newest}")
 
     async def _api_version(self) -> str:
-        return str((await self._engine_version()).get("ApiVersion") or NEWEST)
+        return str((await self._engine_version()).get("ApiVersion") or MAX_API_VERSION)
 
     async def _ping(self) -> Response:
         headers = {"Content-Type": "text/plain; charset=utf-8", "Builder-Version": "2", "Swarm": self._state()}
-        unkept = {"Cache-Control": "no-cache, no-store, must-revalidate", "Pragma": "no-cache"}
-        return Response(200, b"OK", {**headers, **unkept})
+        no_cache = {"Cache-Control": "no-cache, no-store, must-revalidate", "Pragma": "no-cache"}
+        return Response(200, b"OK", {**headers, **no_cache})
 
     def _state(self) -> str:
         try:
@@ -209,53 +209,53 @@ class DockerApi:
             return "pending"
 
     async def _version(self) -> dict[str, Any]:
-        told = await self._engine_version()
+        data = await self._engine_version()
         machine = os.uname()
         own = {"Name": "stackd", "Version": __version__, "Details": {}}
-        if not told:
-            told = {"Version": __version__, "ApiVersion": NEWEST, "Os": "linux", "Arch": machine.machine}
-            told |= {"KernelVersion": machine.release, "Platform": {"Name": "stackd"}}
-        return {**told, "MinAPIVersion": ".".join(map(str, OLDEST)), "Components": [*(told.get("Components") or ()), own]}
+        if not data:
+            data = {"Version": __version__, "ApiVersion": MAX_API_VERSION, "Os": "linux", "Arch": machine.machine}
+            data |= {"KernelVersion": machine.release, "Platform": {"Name": "stackd"}}
+        return {**data, "MinAPIVersion": ".".join(map(str, OLDEST)), "Components": [*(data.get("Components") or ()), own]}
 
     async def _info(self, request: Request) -> dict[str, Any]:
         """Return the Docker Engine's `/info`, with the Swarm section describing the stackd cluster."""
-        told = await self._engine().get("/info") if self._engine_address() else _host_info()
+        data = await self._engine().get("/info") if self._engine_address() else _host_info()
         swarm = await self._swarm(request)
-        idle = without_effect(swarm["Cluster"]["Spec"]) if "Cluster" in swarm else []
-        return {**told, "Swarm": swarm, "Warnings": [*(told.get("Warnings") or ()), *idle] or None}
+        idle = ignored_settings_warnings(swarm["Cluster"]["Spec"]) if "Cluster" in swarm else []
+        return {**data, "Swarm": swarm, "Warnings": [*(data.get("Warnings") or ()), *idle] or None}
 
     async def _swarm(self, request: Request) -> Any:
         state = self._state()
         if state == MANAGER_STATE:
-            answer = await self._ask(request, ("info",))
-            return msgspec.json.decode(answer.body)
+            response = await self._send_to_leader(request, ("info",))
+            return msgspec.json.decode(response.body)
         word = "active" if state == "active/worker" else state
         fields = {"NodeID": self._node_id() if word == "active" else "", "LocalNodeState": word, "ControlAvailable": False}
-        return {**fields, **await self._swarm_door.known(self._caller(request)), "Error": ""}
+        return {**fields, **await self._swarm_handlers.local_node_info(self._caller(request)), "Error": ""}
 
-    async def _swarm_itself(self, request: Request, path: tuple[str, ...]) -> Response:
+    async def _handle_swarm(self, request: Request, path: tuple[str, ...]) -> Response:
         caller = self._caller(request)
 
         async def read(word: str) -> Any:
-            return msgspec.json.decode((await self._ask(request, (word,), method="GET")).body)
+            return msgspec.json.decode((await self._send_to_leader(request, (word,), method="GET")).body)
 
         if request.head.method in _READS:
             if path == ("swarm", "unlockkey"):
-                return json_response(await self._swarm_door.unlock_key(caller))
-            answer = await self._ask(request, path)
-            return json_response(await self._swarm_door.shown(msgspec.json.decode(answer.body), caller))
-        asked = Asked(path=path, query=request.head.parameters)
-        answered = await self._swarm_door.change(asked, await request.body(BODY_BYTES), caller, read)
+                return json_response(await self._swarm_handlers.unlock_key(caller))
+            response = await self._send_to_leader(request, path)
+            return json_response(await self._swarm_handlers.with_join_tokens(msgspec.json.decode(response.body), caller))
+        asked = DockerApiRequest(path=path, query=request.head.parameters)
+        answered = await self._swarm_handlers.change(asked, await request.body(BODY_BYTES), caller, read)
         return Response(200) if answered is None else json_response(answered)
 
     # The cluster
 
-    async def _ask(
+    async def _send_to_leader(
         self, request: Request, path: tuple[str, ...], body: bytes = b"", method: str = "", query: dict[str, str] | None = None
-    ) -> DockerAnswer:
+    ) -> DockerResponse:
         """Send a Docker API request to the leader. Raises StackdError, or HttpError for an error status."""
         headers, method = request.head.headers, method or request.head.method
-        question = DockerRequest(
+        rpc_request = DockerRequest(
             method=method,
             path=path,
             query=request.head.parameters if query is None else query,
@@ -266,82 +266,86 @@ class DockerApi:
         )
         changes = method not in _READS
         call = WRITE_DOCKER if changes else READ_DOCKER
-        answer = await call_leader(lambda: self._role().calls, call, question, self._caller(request), changes=changes)
-        if answer.status >= 400:
-            raise HttpError(answer.status, msgspec.json.decode(answer.body)["message"])
-        return answer
+        response = await call_leader(lambda: self._role().calls, call, rpc_request, self._caller(request), changes=changes)
+        if response.status >= 400:
+            raise HttpError(response.status, msgspec.json.decode(response.body)["message"])
+        return response
 
     async def _logs(self, request: Request, path: tuple[str, ...]) -> Response:
         """Stream the logs of a service or task from all nodes."""
-        asked = Asked(path=path, query=request.head.parameters)
-        shown = msgspec.json.decode((await self._ask(request, path[:2], method="GET")).body)
-        form, question = log_form(asked, shown), logs_request(shown["ID"], asked)
-        lines = self._role().calls.stream(LOGS, question, self._caller(request))
+        asked = DockerApiRequest(path=path, query=request.head.parameters)
+        inspected = msgspec.json.decode((await self._send_to_leader(request, path[:2], method="GET")).body)
+        form, rpc_request = parse_log_format(asked, inspected), logs_request(inspected["ID"], asked)
+        lines = self._role().calls.stream(LOGS, rpc_request, self._caller(request))
         return Response(200, log_frames(lines, form), {"Content-Type": RAW if form.has_terminal else FRAMES})
 
     def _events(self, request: Request, path: tuple[str, ...]) -> Response:
         """Stream the events of the cluster and of the local Docker Engine."""
-        asked = Asked(path=path, query=request.head.parameters)
+        asked = DockerApiRequest(path=path, query=request.head.parameters)
         Filters(asked, *FILTERS)
-        _, until = asked.moment("since"), asked.moment("until")
+        _, until = asked.timestamp("since"), asked.timestamp("until")
         seconds = max(0.0, until / SECOND - time.time()) if until else None
-        question = DockerRequest(method="GET", path=path, query=request.head.parameters, seconds=seconds)
+        rpc_request = DockerRequest(method="GET", path=path, query=request.head.parameters, seconds=seconds)
         calls, caller = self._role().calls, self._caller(request)
 
         async def ours() -> AsyncGenerator[bytes, None]:
-            async with aclosing(calls.stream(FOLLOW_DOCKER, question, caller)) as answers:
-                async for answer in answers:
-                    yield answer.body
+            async with aclosing(calls.stream(FOLLOW_DOCKER, rpc_request, caller)) as responses:
+                async for response in responses:
+                    yield response.body
 
         engine = [self._engine().lines(f"/events?{request.head.query}")] if self._has_engine(caller) else []
-        body = merged(ours(), *engine, endless=seconds is None)
+        body = merge_streams(ours(), *engine, endless=seconds is None)
         return Response(200, body, {"Content-Type": "application/json"})
 
-    async def _container(self, request: Request, path: tuple[str, ...], word: str) -> Answered:
+    async def _container(self, request: Request, path: tuple[str, ...], word: str) -> HandlerResult:
         """Handle a container request, either through the local Docker Engine or for a task that Docker doesn't have."""
-        told = await self._task_elsewhere(request, word)
-        if told is None:
-            return await self._pass(request)
+        data = await self._find_remote_task(request, word)
+        if data is None:
+            return await self._proxy(request)
         match path[2]:
             case "json":
-                return json_response(told)
+                return json_response(data)
             case "logs":
-                return await self._logs(request, ("tasks", told["Config"]["Labels"][TASK_LABEL], "logs"))
+                return await self._logs(request, ("tasks", data["Config"]["Labels"][TASK_LABEL], "logs"))
             case "exec":
-                made = self._execs.create(told, await request.body(BODY_BYTES))
+                made = self._execs.create(data, await request.body(BODY_BYTES))
                 return Response(201, msgspec.json.encode(made) + b"\n", {"Content-Type": "application/json"})
             case step:
-                question = TaskRequest(request.head.method, step, request.head.parameters)
-                task = told["Config"]["Labels"][TASK_LABEL]
-                return await answered(self._role().calls, self._caller(request), task, question, request)
+                rpc_request = TaskRequest(request.head.method, step, request.head.parameters)
+                task = data["Config"]["Labels"][TASK_LABEL]
+                return await forward_to_task(self._role().calls, self._caller(request), task, rpc_request, request)
 
-    async def _task_elsewhere(self, request: Request, word: str) -> Any:
+    async def _find_remote_task(self, request: Request, word: str) -> Any:
         """Return the inspect JSON of the task that `word` refers to, or None if the local Docker Engine should handle the
         request. Docker is checked first because it also works while there is no leader.
         """
-        if self._state() != MANAGER_STATE or await self._is_here(word):
+        if self._state() != MANAGER_STATE or await self._is_local_container(word):
             return None
         try:
-            return msgspec.json.decode((await self._ask(request, ("containers", word), method="GET")).body)
+            return msgspec.json.decode((await self._send_to_leader(request, ("containers", word), method="GET")).body)
         except (HttpError, StackdError):
             return None
 
-    async def _is_here(self, word: str) -> bool:
+    async def _is_local_container(self, word: str) -> bool:
         try:
             return bool(await self._engine().get(f"/containers/{quote(word, safe='')}/json"))
         except Unavailable:
             return False
 
-    async def _exec(self, request: Request, number: str, step: str) -> Answered:
-        calls, caller, asked = self._role().calls, self._caller(request), Asked(path=(), query=request.head.parameters)
+    async def _exec(self, request: Request, exec_id: str, step: str) -> HandlerResult:
+        calls, caller, asked = (
+            self._role().calls,
+            self._caller(request),
+            DockerApiRequest(path=(), query=request.head.parameters),
+        )
         match step:
             case "start":
-                return await self._execs.start(calls, caller, number, request)
+                return await self._execs.start(calls, caller, exec_id, request)
             case "resize":
-                await self._execs.resize(calls, caller, number, asked.number("h"), asked.number("w"))
+                await self._execs.resize(calls, caller, exec_id, asked.number("h"), asked.number("w"))
                 return Response(200)
             case "json":
-                return json_response(self._execs.shown(number))
+                return json_response(self._execs.inspect(exec_id))
             case _:
                 raise HttpError(404, "page not found")
 
@@ -353,27 +357,27 @@ class DockerApi:
             return False
         return bool(self._engine_address())
 
-    async def _change(self, request: Request, path: tuple[str, ...]) -> Answered:
+    async def _change(self, request: Request, path: tuple[str, ...]) -> HandlerResult:
         """Handle a request that modifies the cluster."""
         body = await request.body(BODY_BYTES)
         if path[0] == "nodes":
             return await self._change_node(request, path, body)
         try:
-            return response_of(await self._ask(request, path, body))
+            return response_of(await self._send_to_leader(request, path, body))
         except HttpError as error:
-            raise await self._network_door.explained(error) from None
+            raise await self._network_handlers.explain_missing_network(error) from None
 
     async def _change_node(self, request: Request, path: tuple[str, ...], body: bytes) -> Response:
         caller, query = self._caller(request), request.head.parameters
         match request.head.method, path:
             case "POST", ("nodes", word, "update"):
-                present = msgspec.json.decode((await self._ask(request, ("nodes", word), method="GET")).body)
-                change = node_change(present, query.get("version", ""), body)
+                current = msgspec.json.decode((await self._send_to_leader(request, ("nodes", word), method="GET")).body)
+                change = node_change(current, query.get("version", ""), body)
                 await call_leader(lambda: self._role().calls, UPDATE_NODE, change, caller)
             case "DELETE", ("nodes", word):
-                present = msgspec.json.decode((await self._ask(request, ("nodes", word), method="GET")).body)
-                force = Asked(path=path, query=query).says("force")
-                removal = RemoveNodeRequest(name=present["ID"], force=force)
+                current = msgspec.json.decode((await self._send_to_leader(request, ("nodes", word), method="GET")).body)
+                force = DockerApiRequest(path=path, query=query).is_true("force")
+                removal = RemoveNodeRequest(name=current["ID"], force=force)
                 await call_leader(lambda: self._role().calls, REMOVE_NODE, removal, caller)
             case _:
                 raise HttpError(404, "page not found")

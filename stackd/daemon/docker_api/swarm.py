@@ -39,15 +39,15 @@ from stackd.api.node import (
     UnlockRequest,
 )
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import Calls
+from stackd.api.rpc.router import RpcRouter
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND
 from stackd.daemon.docker_api.leader_retry import call_leader
 from stackd.daemon.roles.base import LOCKED, MANAGER, WORKER
 from stackd.docker_api import swarm
-from stackd.docker_api.request import Asked
-from stackd.docker_api.spec_from_json import told_in
+from stackd.docker_api.request import DockerApiRequest
+from stackd.docker_api.spec_from_json import decode_json_object
 from stackd.engine.state.values import Availability, Role
 from stackd.http.messages import HttpError
 
@@ -65,16 +65,16 @@ LEAVE_SECONDS = 20.0
 """Timeout of the clean attempt in a forced leave. After it, the node leaves without the managers' consent."""
 
 
-class SwarmDoor:
+class SwarmHandlers:
     """Handlers of Docker's swarm endpoints. `own` is the router of the local Node service, or None for remote clients.
     `cluster` returns the router for cluster calls, and raises StackdError if there is none.
     """
 
-    def __init__(self, own: Calls | None, cluster: Callable[[], Calls]) -> None:
-        self._own = own
+    def __init__(self, own: RpcRouter | None, cluster: Callable[[], RpcRouter]) -> None:
+        self._local_router = own
         self._cluster = cluster
 
-    async def shown(self, body: Any, caller: Caller) -> Any:
+    async def with_join_tokens(self, body: Any, caller: Caller) -> Any:
         """Add the join tokens to the swarm's JSON, if the caller may see them. Raises StackdError."""
         tokens = {}
         for role in Role:
@@ -89,70 +89,70 @@ class SwarmDoor:
             tokens[role.capitalize()] = token
         return {**body, "JoinTokens": tokens}
 
-    async def known(self, caller: Caller) -> Any:
+    async def local_node_info(self, caller: Caller) -> Any:
         """Return the node's own address and its known managers, for `docker info` on a non-manager."""
-        if self._own is None:
+        if self._local_router is None:
             return {"NodeAddr": "", "RemoteManagers": None}
-        here = await self._own.call(LOCAL_NODE, Empty(), caller)
-        managers = [{"NodeID": "", "Addr": address} for address in here.managers]
-        own = ManagerAddress.parse(here.advertise).host if here.advertise else ""
+        local_node = await self._local_router.call(LOCAL_NODE, Empty(), caller)
+        managers = [{"NodeID": "", "Addr": address} for address in local_node.managers]
+        own = ManagerAddress.parse(local_node.advertise).host if local_node.advertise else ""
         return {"NodeAddr": own, "RemoteManagers": managers or None}
 
     async def unlock_key(self, caller: Caller) -> Any:
         return {"UnlockKey": (await call_leader(self._cluster, UNLOCK_KEY, Empty(), caller)).key}
 
-    async def change(self, asked: Asked, body: bytes, caller: Caller, read: Read) -> Any:
+    async def change(self, api_request: DockerApiRequest, body: bytes, caller: Caller, read: Read) -> Any:
         """Handle a request that modifies the swarm, and return the response body, or None. Raises HttpError or StackdError."""
-        match asked.path[1:]:
+        match api_request.path[1:]:
             case ("init",):
-                return await self._init(_read(body, swarm.InitRequest), caller, read)
+                return await self._init(_decode_body(body, swarm.InitRequest), caller, read)
             case ("join",):
-                await self._join(_read(body, swarm.JoinRequest), caller)
+                await self._join(_decode_body(body, swarm.JoinRequest), caller)
             case ("leave",):
-                await self._leave(caller, force=asked.says("force"))
+                await self._leave(caller, force=api_request.is_true("force"))
             case ("unlock",):
-                key = _read(body, swarm.UnlockRequest).unlock_key
-                await self._here("unlock").call(UNLOCK, UnlockRequest(key=key), caller)
+                key = _decode_body(body, swarm.UnlockRequest).unlock_key
+                await self._require_local("unlock").call(UNLOCK, UnlockRequest(key=key), caller)
             case ("update",):
-                await self._update(asked, body, caller, read)
+                await self._update(api_request, body, caller, read)
             case _:
                 raise HttpError(404, "page not found")
         return None
 
-    def _here(self, command: str) -> Calls:
-        if self._own is None:
+    def _require_local(self, command: str) -> RpcRouter:
+        if self._local_router is None:
             raise HttpError(
                 403, f"this command only works locally: run `docker swarm {command}` on the node, using stackd's docker.sock"
             )
-        return self._own
+        return self._local_router
 
-    async def _init(self, given: swarm.InitRequest, caller: Caller, read: Read) -> str:
-        own, availability = self._here("init"), _availability(given.availability)
-        if given.force_new_cluster and (here := await own.call(LOCAL_NODE, Empty(), caller)).state in _IN_A_CLUSTER:
-            if here.state == MANAGER and not await self._others(caller, here.node_id):
-                return here.node_id
+    async def _init(self, options: swarm.InitRequest, caller: Caller, read: Read) -> str:
+        own, availability = self._require_local("init"), _availability(options.availability)
+        if options.force_new_cluster and (local_node := await own.call(LOCAL_NODE, Empty(), caller)).state in _IN_A_CLUSTER:
+            if local_node.state == MANAGER and not await self._has_other_managers(caller, local_node.node_id):
+                return local_node.node_id
             text = "to recover from a lost quorum, run `stackd cluster force-new`"
             raise HttpError(400, f"{text} while the manager's daemon is stopped")
-        swarm.check_data_path(given)
-        change = swarm.swarm_change(swarm.NEW, given.spec)
-        request = InitRequest(listen=_listen(given.listen_addr), advertise=given.advertise_addr)
+        swarm.check_data_path(options)
+        change = swarm.swarm_change(swarm.DEFAULT_SPEC, options.spec)
+        request = InitRequest(listen=_listen(options.listen_addr), advertise=options.advertise_addr)
         node = (await own.call(INIT_CLUSTER, request, caller)).node_id
         networks = ClusterRequest(
-            address_pools=given.default_addr_pool or None,
-            subnet_bits=given.subnet_size if given.subnet_size not in (0, swarm.USUAL_SUBNET) else None,
+            address_pools=options.default_addr_pool or None,
+            subnet_bits=options.subnet_size if options.subnet_size not in (0, swarm.DEFAULT_SUBNET_BITS) else None,
         )
-        if given.default_addr_pool:
-            networks = msgspec.structs.replace(networks, subnet_bits=given.subnet_size or swarm.USUAL_SUBNET)
+        if options.default_addr_pool:
+            networks = msgspec.structs.replace(networks, subnet_bits=options.subnet_size or swarm.DEFAULT_SUBNET_BITS)
         if networks != ClusterRequest():
             await call_leader(self._cluster, UPDATE_CLUSTER, networks, caller)
-        await self._carry_out(change, caller)
-        if given.auto_lock_managers and not change.autolock:
+        await self._apply_change(change, caller)
+        if options.auto_lock_managers and not change.autolock:
             await call_leader(self._cluster, SET_AUTOLOCK, AutolockRequest(on=True), caller)
         if availability is not Availability.ACTIVE:
             await call_leader(self._cluster, UPDATE_NODE, UpdateNodeRequest(name=node, availability=availability), caller)
         return node
 
-    async def _others(self, caller: Caller, me: str) -> bool:
+    async def _has_other_managers(self, caller: Caller, me: str) -> bool:
         """Return True if the cluster has other managers, or if that is unknown because there is no leader."""
         try:
             nodes = (await self._cluster().call(NODES, Empty(), caller)).items
@@ -160,29 +160,29 @@ class SwarmDoor:
             return True
         return any(node.role == Role.MANAGER and node.id != me for node in nodes)
 
-    async def _join(self, given: swarm.JoinRequest, caller: Caller) -> None:
-        own, availability = self._here("join"), _availability(given.availability)
-        swarm.check_data_path(given)
-        if not given.remote_addrs:
+    async def _join(self, options: swarm.JoinRequest, caller: Caller) -> None:
+        own, availability = self._require_local("join"), _availability(options.availability)
+        swarm.check_data_path(options)
+        if not options.remote_addrs:
             raise HttpError(400, "at least one manager address is required to join")
-        for place, manager in enumerate(given.remote_addrs, 1):
+        for attempt, manager in enumerate(options.remote_addrs, 1):
             request = JoinClusterRequest(
-                token=given.join_token,
+                token=options.join_token,
                 manager=manager,
-                listen=_listen(given.listen_addr),
-                advertise=given.advertise_addr,
+                listen=_listen(options.listen_addr),
+                advertise=options.advertise_addr,
                 availability=availability,
             )
             try:
                 await own.call(JOIN_CLUSTER, request, caller)
                 return
             except StackdError as error:
-                if error.code != "api.manager.unreachable" or place == len(given.remote_addrs):
+                if error.code != "api.manager.unreachable" or attempt == len(options.remote_addrs):
                     raise
 
     async def _leave(self, caller: Caller, *, force: bool) -> None:
         """Leave the cluster. Docker requires --force for managers, so a forced leave first tries to leave cleanly."""
-        own = self._here("leave")
+        own = self._require_local("leave")
         if force and (await own.call(LOCAL_NODE, Empty(), caller)).state not in ("alone", "idle"):
             with contextlib.suppress(StackdError, TimeoutError):
                 async with asyncio.timeout(LEAVE_SECONDS):
@@ -198,23 +198,26 @@ class SwarmDoor:
             text = f"{error.message}: removing the last manager erases all current state of the swarm"
             raise HttpError(503, f"{text}. Use `--force` to do that") from error
 
-    async def _update(self, asked: Asked, body: bytes, caller: Caller, read: Read) -> None:
-        shown = await read("swarm")
-        swarm.check_version(shown, asked.query.get("version", ""))
-        change = swarm.swarm_change(shown["Spec"], told_in(body) if body.strip() not in (b"", b"null") else {})
+    async def _update(self, api_request: DockerApiRequest, body: bytes, caller: Caller, read: Read) -> None:
+        current = await read("swarm")
+        swarm.check_version(current, api_request.query.get("version", ""))
+        change = swarm.swarm_change(current["Spec"], decode_json_object(body) if body.strip() not in (b"", b"null") else {})
         names = {Role.WORKER: "rotateWorkerToken", Role.MANAGER: "rotateManagerToken"}
-        roles, new_key = [role for role, name in names.items() if asked.flag(name)], asked.flag("rotateManagerUnlockKey")
-        if new_key and not (change.autolock or shown["Spec"]["EncryptionConfig"]["AutoLockManagers"]):
+        roles, new_key = (
+            [role for role, name in names.items() if api_request.flag(name)],
+            api_request.flag("rotateManagerUnlockKey"),
+        )
+        if new_key and not (change.autolock or current["Spec"]["EncryptionConfig"]["AutoLockManagers"]):
             raise HttpError(
                 400, "autolock is off, so there is no unlock key: enable it with `docker swarm update --autolock=true`"
             )
-        await self._carry_out(change, caller)
+        await self._apply_change(change, caller)
         for role in roles:
             await call_leader(self._cluster, ROTATE_TOKEN, JoinTokenRequest(role=role), caller)
         if new_key:
             await call_leader(self._cluster, SET_AUTOLOCK, AutolockRequest(on=True, rotate=True), caller)
 
-    async def _carry_out(self, change: swarm.SwarmChange, caller: Caller) -> None:
+    async def _apply_change(self, change: swarm.SwarmChange, caller: Caller) -> None:
         if change.history is not None or change.kept is not None:
             settings = ClusterRequest(history=change.history, docker_settings=change.kept)
             await call_leader(self._cluster, UPDATE_CLUSTER, settings, caller)
@@ -229,18 +232,18 @@ class SwarmDoor:
             )
 
 
-def _read(body: bytes, form: type[T]) -> T:
+def _decode_body(body: bytes, form: type[T]) -> T:
     """Decode a JSON request body, ignoring null fields. Raises HttpError(400)."""
-    told = {name: value for name, value in told_in(body).items() if value is not None}
+    data = {name: value for name, value in decode_json_object(body).items() if value is not None}
     try:
-        return msgspec.convert(told, form)
+        return msgspec.convert(data, form)
     except msgspec.ValidationError as error:
         raise HttpError(400, f"invalid request: {error}") from error
 
 
 def _listen(address: str) -> str:
     """Return the listen address, or "" for Docker's default, so that the daemon's own options apply."""
-    return "" if address == swarm.LISTENS_EVERYWHERE else address
+    return "" if address == swarm.DEFAULT_LISTEN_ADDRESS else address
 
 
 def _availability(text: str) -> Availability:

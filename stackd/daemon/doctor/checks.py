@@ -12,21 +12,21 @@ from dataclasses import dataclass
 
 from stackd.api.views import NetworkNodeView
 from stackd.base.errors import StackdError
-from stackd.daemon.doctor.facts import Engine, HostFacts, PortWay, Room
+from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortMode
 from stackd.gitops.git import check_version
 
 GIGABYTE = 1_000_000_000
-SCARCE_BYTES = 2 * GIGABYTE
+LOW_DISK_BYTES = 2 * GIGABYTE
 """Free space below which to warn. It fits an image or two and the state of a large cluster."""
-TOO_FEW_BYTES = GIGABYTE // 10
+CRITICAL_DISK_BYTES = GIGABYTE // 10
 """Free space below which to report a problem. The Raft log alone may need this much between snapshots."""
-SCARCE_INODES = 20_000
+LOW_INODES = 20_000
 """Free inodes below which to warn. An image has several thousand files."""
-TOO_FEW_INODES = 500
+CRITICAL_INODES = 500
 
-SCARCE_FILES = 4096
+LOW_FILE_LIMIT = 4096
 """Open file limit below which to warn. A manager has a connection per node, and each watched task uses several descriptors."""
-SCARCE_PROCESSES = 1024
+LOW_PROCESS_LIMIT = 1024
 
 
 class Level(enum.StrEnum):
@@ -48,7 +48,7 @@ class Finding:
     matters: bool = False
 
 
-def examine(facts: HostFacts) -> tuple[Finding, ...]:
+def run_checks(facts: HostFacts) -> tuple[Finding, ...]:
     """Run all checks and return their findings in a fixed order."""
     return (
         _daemon(facts),
@@ -67,13 +67,13 @@ def examine(facts: HostFacts) -> tuple[Finding, ...]:
     )
 
 
-def complaints(findings: Sequence[Finding]) -> tuple[Finding, ...]:
+def startup_findings(findings: Sequence[Finding]) -> tuple[Finding, ...]:
     """Return the findings to show at a node's first start: problems, then important warnings."""
     problems = [one for one in findings if one.level is Level.PROBLEM]
     return (*problems, *(one for one in findings if one.level is Level.WARNING and one.matters))
 
 
-def in_words(finding: Finding) -> str:
+def format_finding(finding: Finding) -> str:
     """Format a finding and its fix as one line."""
     return f"{finding.message} (fix: {finding.remedy})" if finding.remedy else finding.message
 
@@ -97,43 +97,43 @@ def _engine(facts: HostFacts) -> Finding:
     needed = Level.PROBLEM if facts.executor == "docker" else Level.WARNING
     where = facts.engine_address.removeprefix("unix://")
     match facts.engine:
-        case Engine.UNASKED:
+        case DockerState.UNASKED:
             return _ok("docker", "not checked: tasks are configured to run as processes")
-        case Engine.ANSWERS:
+        case DockerState.ANSWERS:
             runs = "tasks run as containers" if facts.uses_docker else "this node was set up to run tasks as processes"
             return _ok("docker", f"Docker {facts.engine_version} is running: {runs}")
-        case Engine.DENIED:
+        case DockerState.DENIED:
             return Finding(
                 name="docker",
                 level=needed,
-                message=f"Docker is installed, but this user has no permission to use {where}: {_instead(facts)}",
+                message=f"Docker is installed, but this user has no permission to use {where}: {_effect_without_docker(facts)}",
                 remedy="sudo usermod -aG docker $USER, then log in again",
                 matters=True,
             )
-        case Engine.SILENT:
+        case DockerState.SILENT:
             return Finding(
                 name="docker",
                 level=needed,
-                message=f"Docker is not responding at {where} ({facts.engine_error}): {_instead(facts)}",
+                message=f"Docker is not responding at {where} ({facts.engine_error}): {_effect_without_docker(facts)}",
                 remedy=_as_root(facts, "systemctl restart docker"),
                 matters=True,
             )
-        case Engine.NONE:
+        case DockerState.NONE:
             return Finding(
                 name="docker",
                 level=needed,
-                message=f"Docker Engine not found: {_instead(facts)}",
+                message=f"Docker Engine not found: {_effect_without_docker(facts)}",
                 remedy=_install(facts, "docker.io", "Docker"),
                 matters=True,
             )
 
 
-def _instead(facts: HostFacts) -> str:
+def _effect_without_docker(facts: HostFacts) -> str:
     """Describe how tasks are affected when Docker is unavailable."""
     if facts.executor == "docker":
         return "this node runs tasks as containers, so it cannot start or stop any"
-    if facts.images_trouble:
-        return f"tasks run as host processes and cannot use images: {facts.images_trouble}"
+    if facts.images_error:
+        return f"tasks run as host processes and cannot use images: {facts.images_error}"
     return "tasks run as host processes; to run an image, set `x-stackd: {executor: container}`"
 
 
@@ -170,14 +170,14 @@ def _kernel(facts: HostFacts) -> Finding:
 
 
 def _limits(facts: HostFacts) -> Finding:
-    if not facts.groups and facts.uses_docker:
+    if not facts.cgroup_version and facts.uses_docker:
         return _ok("limits", "enforced by Docker")
-    if not facts.groups:
+    if not facts.cgroup_version:
         text = "no writable cgroups: tasks with resource limits are rejected"
         if facts.confined or not facts.root:
             return _ok("limits", text)  # the kernel finding already warns about this
         return Finding(name="limits", level=Level.WARNING, message=text, remedy="mount /sys/fs/cgroup read-write")
-    version = f"cgroup v{facts.groups}"
+    version = f"cgroup v{facts.cgroup_version}"
     if facts.unlimited:
         return Finding(
             name="limits",
@@ -191,23 +191,23 @@ def _limits(facts: HostFacts) -> Finding:
 def _publishing(facts: HostFacts) -> Finding:
     if facts.uses_docker:
         return _ok("publishing", "published ports are forwarded to containers")
-    match facts.port_way:
-        case PortWay.RULES:
+    match facts.port_mode:
+        case PortMode.RULES:
             return _ok("publishing", f"published ports: {facts.port_reason}")
-        case PortWay.RELAY:
+        case PortMode.RELAY:
             return Finding(
                 name="publishing",
                 level=Level.WARNING,
                 message=f"published ports use a userspace relay: {facts.port_reason}",
                 remedy="" if facts.has_nftables else _install(facts, "nftables", "nftables"),
             )
-        case PortWay.DIRECT:
+        case PortMode.DIRECT:
             return _ok("publishing", f"published ports: {facts.port_reason}")
 
 
 def _ports(facts: HostFacts) -> Iterator[Finding]:
     if not facts.taken_ports:
-        yield _ok("ports", f"the ports that stackd needs are not used by other programs ({facts.ports_seen} checked)")
+        yield _ok("ports", f"the ports that stackd needs are not used by other programs ({facts.ports_checked} checked)")
     for taken in facts.taken_ports:
         port, holder = taken.port, f" by {taken.holder}" if taken.holder else ""
         name = f"port {port.number}/{port.protocol}"
@@ -225,7 +225,7 @@ def _networks(facts: HostFacts) -> Iterator[Finding]:
     """Report which networks containers use, and whether the tasks' interfaces are configured correctly."""
     if facts.uses_docker and facts.engine_networks:
         yield _ok("networks", f"using Docker's networks: {facts.engine_networks}")
-    elif facts.uses_docker and facts.engine is Engine.ANSWERS and facts.has_nftables:
+    elif facts.uses_docker and facts.engine is DockerState.ANSWERS and facts.has_nftables:
         yield _ok("containers", "use stackd's networks; a stackd entrypoint holds each container until its network is ready")
     if facts.interfaces and not facts.network_faults:
         yield _ok("networks", f"all task interfaces are configured correctly ({facts.interfaces} checked)")
@@ -235,7 +235,7 @@ def _networks(facts: HostFacts) -> Iterator[Finding]:
         yield Finding(name="networks", level=Level.WARNING, message=f"{fault}{after}", remedy=remedy)
 
 
-def of_networks(nodes: Sequence[NetworkNodeView]) -> tuple[Finding, ...]:
+def check_cluster_networks(nodes: Sequence[NetworkNodeView]) -> tuple[Finding, ...]:
     """Return findings about the cluster's networks on all nodes. The result is empty if there are no networks or the nodes
     couldn't be queried.
     """
@@ -267,7 +267,10 @@ def _disk(facts: HostFacts) -> Finding:
         return Finding(
             name="disk", level=Level.PROBLEM, message=text, remedy="choose another directory with --data-dir, or run as root"
         )
-    levels = (_room(facts.disk_bytes, SCARCE_BYTES, TOO_FEW_BYTES), _room(facts.inodes, SCARCE_INODES, TOO_FEW_INODES))
+    levels = (
+        _capacity_level(facts.disk_bytes, LOW_DISK_BYTES, CRITICAL_DISK_BYTES),
+        _capacity_level(facts.inodes, LOW_INODES, CRITICAL_INODES),
+    )
     files = f" and {facts.inodes.free} inodes" if facts.inodes.whole else ""
     text = f"{facts.disk_bytes.free / GIGABYTE:.1f} GB{files} free in {facts.data_dir}"
     level = max(levels, key=list(Level).index)
@@ -277,14 +280,14 @@ def _disk(facts: HostFacts) -> Finding:
     return Finding(name="disk", level=level, message=f"only {text}", remedy=remedy, matters=True)
 
 
-def _room(room: Room, scarce: int, too_few: int) -> Level:
-    if not room.whole or room.free >= scarce:
+def _capacity_level(capacity: DiskCapacity, low: int, critical: int) -> Level:
+    if not capacity.whole or capacity.free >= low:
         return Level.OK
-    return Level.WARNING if room.free >= too_few else Level.PROBLEM
+    return Level.WARNING if capacity.free >= critical else Level.PROBLEM
 
 
 def _files(facts: HostFacts) -> Finding:
-    if 0 <= facts.open_files < SCARCE_FILES:
+    if 0 <= facts.open_files < LOW_FILE_LIMIT:
         text = f"the open file limit is {facts.open_files}, too low for a manager of many nodes"
         return Finding(
             name="files",
@@ -292,19 +295,19 @@ def _files(facts: HostFacts) -> Finding:
             message=text,
             remedy="set LimitNOFILE=65536 in the systemd unit, or raise `ulimit -n`",
         )
-    return _ok("files", f"open file limit: {_number(facts.open_files)}")
+    return _ok("files", f"open file limit: {_format_limit(facts.open_files)}")
 
 
 def _processes(facts: HostFacts) -> Finding:
-    if 0 <= facts.processes < SCARCE_PROCESSES:
+    if 0 <= facts.processes < LOW_PROCESS_LIMIT:
         text = f"this user's process limit is only {facts.processes}, including tasks"
         return Finding(
             name="processes", level=Level.WARNING, message=text, remedy="raise TasksMax= in the systemd unit, or `ulimit -u`"
         )
-    return _ok("processes", f"process limit for this user: {_number(facts.processes)}")
+    return _ok("processes", f"process limit for this user: {_format_limit(facts.processes)}")
 
 
-def _number(limit: int) -> str:
+def _format_limit(limit: int) -> str:
     return "unlimited" if limit < 0 else str(limit)
 
 

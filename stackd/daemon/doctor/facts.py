@@ -6,7 +6,7 @@ import enum
 from dataclasses import dataclass
 
 
-class Engine(enum.Enum):
+class DockerState(enum.Enum):
     """The state of the Docker Engine for the current user. It is UNASKED if the process executor was selected."""
 
     UNASKED = "unasked"
@@ -16,7 +16,7 @@ class Engine(enum.Enum):
     ANSWERS = "answers"
 
 
-class PortWay(enum.Enum):
+class PortMode(enum.Enum):
     """The mechanism that forwards published ports to process tasks."""
 
     RULES = "rules"
@@ -25,7 +25,7 @@ class PortWay(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Room:
+class DiskCapacity:
     """The free and total amount of a filesystem resource. `whole` is 0 if the filesystem doesn't track it."""
 
     free: int
@@ -33,7 +33,7 @@ class Room:
 
 
 @dataclass(frozen=True, slots=True)
-class WantedPort:
+class RequiredPort:
     """A port that a service publishes or, if `service` is "", a port that stackd itself needs for `use`."""
 
     number: int
@@ -43,10 +43,10 @@ class WantedPort:
 
 
 @dataclass(frozen=True, slots=True)
-class TakenPort:
+class PortConflict:
     """A required port that another process is using. `holder` is "" if that process is unknown."""
 
-    port: WantedPort
+    port: RequiredPort
     holder: str = ""
 
 
@@ -57,11 +57,11 @@ class HostFacts:
     - `executor`: the node's executor, or "" if there is no node yet.
     - `confined`: root can't create namespaces, as in most containers.
     - `isolation`: why tasks can't have their own network, or "" if they can.
-    - `images_trouble`: why process tasks can't run images.
+    - `images_error`: why process tasks can't run images.
     - `port_reason`: why the port forwarding mode was chosen.
     - `groups`: the cgroup version, or 0 if none is writable. `unlimited` lists the resources that it can't limit.
     - `open_files`, `processes`: the hard limits, or -1 for unlimited.
-    - `ports_seen`: the number of ports checked.
+    - `ports_checked`: the number of ports checked.
     - `interfaces`: the number of network interfaces that tasks should have. `network_faults` lists their faults.
     - `engine_networks`: why containers use Docker's networks, or "" if they use stackd's.
     """
@@ -71,29 +71,29 @@ class HostFacts:
     is_debian: bool = True
     kernel: str = ""
     executor: str = ""
-    engine: Engine = Engine.NONE
+    engine: DockerState = DockerState.NONE
     engine_address: str = ""
     engine_version: str = ""
     engine_error: str = ""
     confined: bool = False
     isolation: str = ""
-    images_trouble: str = ""
-    port_way: PortWay = PortWay.RULES
+    images_error: str = ""
+    port_mode: PortMode = PortMode.RULES
     port_reason: str = ""
     has_nftables: bool = True
-    groups: int = 2
+    cgroup_version: int = 2
     unlimited: tuple[str, ...] = ()
     clock_synchronized: bool | None = True
     data_dir: str = "/var/lib/stackd"
     writable: bool = True
-    disk_bytes: Room = Room(0, 0)
-    inodes: Room = Room(0, 0)
+    disk_bytes: DiskCapacity = DiskCapacity(0, 0)
+    inodes: DiskCapacity = DiskCapacity(0, 0)
     open_files: int = -1
     processes: int = -1
     git: str = ""
     haproxy: str = ""
-    ports_seen: int = 0
-    taken_ports: tuple[TakenPort, ...] = ()
+    ports_checked: int = 0
+    taken_ports: tuple[PortConflict, ...] = ()
     interfaces: int = 0
     network_faults: tuple[str, ...] = ()
     engine_networks: str = ""
@@ -103,4 +103,4 @@ class HostFacts:
     @property
     def uses_docker(self) -> bool:
         """Return True if tasks run, or would run, as Docker containers."""
-        return self.executor == "docker" or (not self.executor and self.engine is Engine.ANSWERS)
+        return self.executor == "docker" or (not self.executor and self.engine is DockerState.ANSWERS)

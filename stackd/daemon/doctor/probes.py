@@ -26,7 +26,7 @@ from stackd.agent.executor.process.cgroups import CGROUP_ROOT, detect
 from stackd.agent.executor.process.plan.rootless import trouble_with_images
 from stackd.api.transport.addresses import DEFAULT_PORT
 from stackd.base.errors import StackdError, TaskFault
-from stackd.daemon.doctor.facts import Engine, HostFacts, PortWay, Room, TakenPort, WantedPort
+from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortConflict, PortMode, RequiredPort
 from stackd.daemon.executors import docker_host
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity, load_identity
@@ -44,14 +44,14 @@ _TIME_ERROR = 5
 
 
 OWN_PORTS = (
-    WantedPort(DEFAULT_PORT, "tcp", "", "manager API for nodes and users"),
-    WantedPort(DEFAULT_PORT + 1, "tcp", "", "Raft between managers"),
-    WantedPort(DEFAULT_PORT + 2, "tcp", "", "manager port for joining nodes"),
+    RequiredPort(DEFAULT_PORT, "tcp", "", "manager API for nodes and users"),
+    RequiredPort(DEFAULT_PORT + 1, "tcp", "", "Raft between managers"),
+    RequiredPort(DEFAULT_PORT + 2, "tcp", "", "manager port for joining nodes"),
 )
 
 
-def look(
-    data_dir: Path, *, docker_address: str | None = "", wanted: Iterable[WantedPort] = (), daemon_version: str = ""
+def probe_host(
+    data_dir: Path, *, docker_address: str | None = "", wanted: Iterable[RequiredPort] = (), daemon_version: str = ""
 ) -> HostFacts:
     """Collect the facts about this host for a node in `data_dir`.
 
@@ -60,17 +60,17 @@ def look(
     """
     identity = _identity(data_dir)
     address = docker_host(UpOptions(data_dir=data_dir, docker_host=docker_address or ""), identity)
-    engine, version, error = (Engine.UNASKED, "", "") if docker_address is None else _engine(address)
-    way, reason = way_of_ports()
+    engine, version, error = (DockerState.UNASKED, "", "") if docker_address is None else _engine(address)
+    port_mode, reason = way_of_ports()
     root = os.geteuid() == 0
-    isolated = way != PortWay.DIRECT.value
+    isolated = port_mode != PortMode.DIRECT.value
     groups = detect("stackd-doctor") if isolated else None
     ports = [*wanted, *(() if daemon_version else OWN_PORTS)]
-    place = _existing(data_dir)
-    disk = os.statvfs(place)
+    directory = _nearest_directory(data_dir)
+    disk = os.statvfs(directory)
     system, is_debian = _system()
     executor = identity.executor if identity else ""
-    uses_docker = executor == "docker" or (not executor and engine is Engine.ANSWERS)
+    uses_docker = executor == "docker" or (not executor and engine is DockerState.ANSWERS)
     interfaces, faults = look_at_networks(data_dir / ("docker" if uses_docker else "process")) if isolated else (0, [])
     return HostFacts(
         root=root,
@@ -83,27 +83,27 @@ def look(
         engine_version=version,
         engine_error=error,
         confined=root and not isolated,
-        isolation=_why_not_isolated() if isolated else "",
-        images_trouble=trouble_with_images(place),
-        port_way=PortWay(way),
+        isolation=_probe_isolation() if isolated else "",
+        images_error=trouble_with_images(directory),
+        port_mode=PortMode(port_mode),
         port_reason=reason,
         has_nftables=open_nft() is not None,
-        groups=0 if groups is None else 2 if (CGROUP_ROOT / "cgroup.controllers").is_file() else 1,
+        cgroup_version=0 if groups is None else 2 if (CGROUP_ROOT / "cgroup.controllers").is_file() else 1,
         unlimited=tuple(filter(None, groups.lacking(_ANY_LIMIT).split(", "))) if groups else (),
         clock_synchronized=_is_clock_synchronized(),
         data_dir=str(data_dir),
-        writable=os.access(place, os.W_OK | os.X_OK),
-        disk_bytes=Room(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize),
-        inodes=Room(disk.f_favail, disk.f_files),
+        writable=os.access(directory, os.W_OK | os.X_OK),
+        disk_bytes=DiskCapacity(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize),
+        inodes=DiskCapacity(disk.f_favail, disk.f_files),
         open_files=resource.getrlimit(resource.RLIMIT_NOFILE)[1],
         processes=resource.getrlimit(resource.RLIMIT_NPROC)[1],
         git=_git(),
         haproxy=find_haproxy() or "",
-        ports_seen=len(ports),
-        taken_ports=tuple(TakenPort(port, listener(port.protocol, port.number)) for port in ports if _is_taken(port)),
+        ports_checked=len(ports),
+        taken_ports=tuple(PortConflict(port, listener(port.protocol, port.number)) for port in ports if _is_in_use(port)),
         interfaces=interfaces,
         network_faults=tuple(faults),
-        engine_networks=_engine_networks(address, place) if engine is Engine.ANSWERS else "",
+        engine_networks=_engine_networks(address, directory) if engine is DockerState.ANSWERS else "",
         version=__version__,
         daemon_version=daemon_version,
     )
@@ -116,37 +116,37 @@ def _identity(data_dir: Path) -> Identity | None:
         return None  # unreadable for this user, or corrupt, which the daemon reports at startup
 
 
-def _engine(address: str) -> tuple[Engine, str, str]:
+def _engine(address: str) -> tuple[DockerState, str, str]:
     """Probe the Docker Engine, and return its state, its version and any connection error."""
     if address.startswith("unix://"):
         path = address.removeprefix("unix://")
         try:
             if not stat.S_ISSOCK(os.stat(path).st_mode):
-                return Engine.NONE, "", ""
+                return DockerState.NONE, "", ""
         except PermissionError:
-            return Engine.DENIED, "", ""
+            return DockerState.DENIED, "", ""
         except OSError:
-            return Engine.NONE, "", ""
+            return DockerState.NONE, "", ""
         if not os.access(path, os.R_OK | os.W_OK):
-            return Engine.DENIED, "", ""
+            return DockerState.DENIED, "", ""
     from stackd.agent.executor.docker import engine_version
 
     try:
-        return Engine.ANSWERS, engine_version(address), ""
+        return DockerState.ANSWERS, engine_version(address), ""
     except TaskFault as fault:
-        return Engine.SILENT, "", fault.message
+        return DockerState.SILENT, "", fault.message
 
 
-def _engine_networks(address: str, place: Path) -> str:
+def _engine_networks(address: str, directory: Path) -> str:
     from stackd.agent.executor.docker import way_of_networks
 
     try:
-        return way_of_networks(address, place)
+        return way_of_networks(address, directory)
     except TaskFault as fault:
         return fault.message
 
 
-def _why_not_isolated() -> str:
+def _probe_isolation() -> str:
     """Create a task network in a temporary namespace. Return the error, or "" on success."""
     failed: list[str] = []
 
@@ -180,13 +180,13 @@ def _system() -> tuple[str, bool]:
 
 
 def _is_clock_synchronized() -> bool | None:
-    answer = ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))
-    return None if answer < 0 else answer != _TIME_ERROR
+    result = ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))
+    return None if result < 0 else result != _TIME_ERROR
 
 
-def _existing(path: Path) -> Path:
+def _nearest_directory(path: Path) -> Path:
     """Return `path` if it is a directory, or else its nearest existing ancestor."""
-    return next(place for place in (path.absolute(), *path.absolute().parents) if place.is_dir())
+    return next(directory for directory in (path.absolute(), *path.absolute().parents) if directory.is_dir())
 
 
 def _git() -> str:
@@ -199,7 +199,7 @@ def _git() -> str:
     return done.stdout.strip()
 
 
-def _is_taken(port: WantedPort) -> bool:
+def _is_in_use(port: RequiredPort) -> bool:
     """Return True if the port is in use. A privileged port that this user can't bind doesn't count as in use."""
     if port.protocol not in _SOCKETS:
         return False

@@ -16,12 +16,12 @@ from dataclasses import dataclass
 
 from stackd.api.node import INVITE, Invitation, InviteRequest
 from stackd.api.rpc.method import A, Caller, Q, Streaming, Unary
-from stackd.api.rpc.router import Calls, answers
+from stackd.api.rpc.router import RpcRouter, handles
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId
 from stackd.base.time import Clock
-from stackd.daemon.listeners.server_certificate import OwnCertificate
+from stackd.daemon.listeners.server_certificate import ServerCertificate
 from stackd.daemon.roles.base import NOT_A_MANAGER
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
@@ -33,24 +33,24 @@ from stackd.security.tls import server_context
 from stackd.web.server import Site
 from stackd.web.sessions import Place, SignIn
 
-HOME = "page"
+DASHBOARD_PATH = "page"
 """URL path of the dashboard. It doesn't have to be secret, because the session cookie applies to the whole host."""
 
 CODE_SECONDS = 3600.0
 """Lifetime of an unused invitation, which allows time to deliver it."""
 
 _LIMITS = Limits(connections=512, head_bytes=16 * 1024, idle_seconds=60.0)
-_ASK = "ask an admin to create a link with `stackd ui invite NAME`"
-_EVERYWHERE = ("", "0.0.0.0", "::")  # wildcard addresses
+_INVITE_HINT = "ask an admin to create a link with `stackd ui invite NAME`"
+_WILDCARD_HOSTS = ("", "0.0.0.0", "::")  # wildcard addresses
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Node:
+class DashboardDeps:
     """The dashboard's dependencies on the node that serves it. `calls`, `view` and `issuer` raise StackdError while the node
     isn't a manager. `places` returns the addresses and host names at which users reach it.
     """
 
-    calls: Callable[[], Calls]
+    calls: Callable[[], RpcRouter]
     view: Callable[[], View]
     issuer: Callable[[], Issuer]
     node_id: Callable[[], NodeId]
@@ -58,10 +58,10 @@ class Node:
     clock: Clock
 
 
-class AsUser:
+class UserClient:
     """A client that calls the cluster through this manager as a given user. Implements `web.cluster_client.Cluster`."""
 
-    def __init__(self, node: Node, name: str) -> None:
+    def __init__(self, node: DashboardDeps, name: str) -> None:
         self._node = node
         self._name = name
 
@@ -81,17 +81,17 @@ class AsUser:
                 yield item
 
 
-class PagePort:
+class DashboardListener:
     """The dashboard's listener. `address` is HOST:PORT, or "" to disable it. `url` is its public URL, if that differs."""
 
-    def __init__(self, node: Node, address: str, url: str = "") -> None:
+    def __init__(self, node: DashboardDeps, address: str, url: str = "") -> None:
         self._node = node
         self._address = address
         self._url = url.rstrip("/")
         self._port = 0
-        self._signin = SignIn(Place(origins=self.origins, ask=_ASK, home=HOME), time.monotonic)
+        self._signin = SignIn(Place(origins=self.origins, ask=_INVITE_HINT, home=DASHBOARD_PATH), time.monotonic)
 
-    @answers(INVITE)
+    @handles(INVITE)
     async def invite(self, request: InviteRequest, caller: Caller) -> Invitation:
         """Create a sign-in link for a user. Raises Refused("daemon.ui.none") or NotFound("cluster.user.unknown")."""
         if not self._port:
@@ -101,7 +101,7 @@ class PagePort:
         if user is None:
             hint = f"create the user with `stackd cluster ca user {request.user}`"
             raise NotFound("cluster.user.unknown", f'user "{request.user}" not found', hint=hint)
-        link = self._signin.invite(AsUser(self._node, user.name), request.stay_seconds, CODE_SECONDS)
+        link = self._signin.invite(UserClient(self._node, user.name), request.stay_seconds, CODE_SECONDS)
         return Invitation(url=link, role=user.role.value)
 
     def origins(self) -> tuple[str, ...]:
@@ -117,7 +117,7 @@ class PagePort:
 
     def _names(self) -> tuple[str, ...]:
         own = (ManagerAddress.parse(self._address).host, *self._node.places())
-        return tuple(dict.fromkeys(name for name in own if name not in _EVERYWHERE))
+        return tuple(dict.fromkeys(name for name in own if name not in _WILDCARD_HOSTS))
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[int]:
@@ -127,17 +127,19 @@ class PagePort:
         if not self._address:
             yield 0
             return
-        place, node = ManagerAddress.parse(self._address), self._node
-        own = OwnCertificate(
+        listen_address, node = ManagerAddress.parse(self._address), self._node
+        own = ServerCertificate(
             node.issuer, node.node_id, self._names, node.clock, lambda material: server_context(lambda: material)
         )
         tls = None if self._is_behind_proxy else own.context
-        async with serve_tcp(place.host, place.port, Site(self._signin), tls=tls, limits=_LIMITS) as self._port:
+        async with serve_tcp(
+            listen_address.host, listen_address.port, Site(self._signin), tls=tls, limits=_LIMITS
+        ) as self._port:
             yield self._port
         self._port = 0
 
 
-def page_port(supervisor: Supervisor, address: str, url: str) -> PagePort:
+def build_dashboard_listener(supervisor: Supervisor, address: str, url: str) -> DashboardListener:
     """Create a dashboard listener that follows the node's current role."""
 
     def role() -> ManagerRole:
@@ -146,19 +148,21 @@ def page_port(supervisor: Supervisor, address: str, url: str) -> PagePort:
         return supervisor.role
 
     def places() -> tuple[str, ...]:
-        known = supervisor.home.known
+        known = supervisor.data_dir.saved_identity
         advertised = ManagerAddress.parse(known.advertise).host if known is not None and known.advertise else ""
         return advertised, socket.gethostname(), "127.0.0.1", "localhost"
 
-    node = Node(
+    node = DashboardDeps(
         calls=lambda: role().calls,
         view=lambda: role().manager.writer.view,
         issuer=lambda: role().manager.issuer,
-        node_id=lambda: supervisor.home.known.node_id if supervisor.home.known is not None else NodeId(""),
+        node_id=lambda: (
+            supervisor.data_dir.saved_identity.node_id if supervisor.data_dir.saved_identity is not None else NodeId("")
+        ),
         places=places,
         clock=supervisor.clock,
     )
-    return PagePort(node, address, url)
+    return DashboardListener(node, address, url)
 
 
 def _is_loopback(host: str) -> bool:

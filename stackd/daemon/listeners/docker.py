@@ -7,12 +7,12 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import Calls
+from stackd.api.rpc.router import RpcRouter
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.transport.paths import docker_socket_path
 from stackd.base.ids import NodeId
 from stackd.daemon.docker_api.router import LIMITS, DockerApi
-from stackd.daemon.executors import engine_of
+from stackd.daemon.executors import docker_address_of
 from stackd.daemon.listeners.docker_tls import PORT, DockerPort
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.base import NOT_A_MANAGER
@@ -21,21 +21,21 @@ from stackd.daemon.roles.supervisor import Supervisor
 from stackd.http.server import serve_tcp, serve_unix
 from stackd.manager.manager import Manager
 
-_EVERYWHERE = ("", "0.0.0.0", "::")  # wildcard addresses
+_WILDCARD_HOSTS = ("", "0.0.0.0", "::")  # wildcard addresses
 
 
 @asynccontextmanager
-async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Caller, own: Calls) -> AsyncIterator[None]:
+async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Caller, own: RpcRouter) -> AsyncIterator[None]:
     """Serve the Docker-compatible API for the duration of the block. `owner` is the caller on the Unix socket, and `own` is the
     router of the local Node service. Raises Refused("api.listen.failed").
     """
 
     def node_id() -> NodeId:
-        known = supervisor.home.known
+        known = supervisor.data_dir.saved_identity
         return known.node_id if known is not None else NodeId("")
 
     def engine_address() -> str:
-        return engine_of(options, supervisor.home.known)
+        return docker_address_of(options, supervisor.data_dir.saved_identity)
 
     def manager() -> Manager:
         role = supervisor.role
@@ -43,20 +43,20 @@ async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Call
             raise NOT_A_MANAGER
         return role.manager
 
-    near = DockerApi(lambda: supervisor.role, node_id, engine_address, lambda _: owner, own=own)
-    async with serve_unix(docker_socket_path(options.data_dir), near.answer, limits=LIMITS):
+    local_api = DockerApi(lambda: supervisor.role, node_id, engine_address, lambda _: owner, own=own)
+    async with serve_unix(docker_socket_path(options.data_dir), local_api.handle, limits=LIMITS):
         if not (address := options.docker_address):
             yield
             return
-        place = ManagerAddress.parse(address if ":" in address else f"{address}:{PORT}")
+        listen_address = ManagerAddress.parse(address if ":" in address else f"{address}:{PORT}")
 
-        def places() -> tuple[str, ...]:
-            known = supervisor.home.known
+        def host_names() -> tuple[str, ...]:
+            known = supervisor.data_dir.saved_identity
             advertised = ManagerAddress.parse(known.advertise).host if known is not None and known.advertise else ""
-            names = ("127.0.0.1", "localhost", socket.gethostname(), place.host, advertised)
-            return tuple(dict.fromkeys(name for name in names if name not in _EVERYWHERE))
+            names = ("127.0.0.1", "localhost", socket.gethostname(), listen_address.host, advertised)
+            return tuple(dict.fromkeys(name for name in names if name not in _WILDCARD_HOSTS))
 
-        port = DockerPort(lambda: manager().issuer, lambda: manager().access, node_id, places, supervisor.clock)
-        far = DockerApi(lambda: supervisor.role, node_id, engine_address, port.caller, port.check_admin)
-        async with serve_tcp(place.host, place.port, far.answer, tls=port.context, limits=LIMITS):
+        port = DockerPort(lambda: manager().issuer, lambda: manager().access, node_id, host_names, supervisor.clock)
+        remote_api = DockerApi(lambda: supervisor.role, node_id, engine_address, port.caller, port.check_admin)
+        async with serve_tcp(listen_address.host, listen_address.port, remote_api.handle, tls=port.context, limits=LIMITS):
             yield

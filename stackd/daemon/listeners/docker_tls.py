@@ -13,7 +13,7 @@ from stackd.api.rpc.method import Caller
 from stackd.api.transport.mtls import Peer
 from stackd.base.ids import NodeId
 from stackd.base.time import Clock
-from stackd.daemon.listeners.server_certificate import OwnCertificate
+from stackd.daemon.listeners.server_certificate import ServerCertificate
 from stackd.http.messages import Request
 from stackd.manager.auth.authorization import Access
 from stackd.manager.auth.issuer import Issuer
@@ -38,7 +38,7 @@ class DockerPort:
         clock: Clock,
     ) -> None:
         self._access = access
-        own = OwnCertificate(issuer, node_id, places, clock, lambda material: mutual_context(material, server=True))
+        own = ServerCertificate(issuer, node_id, places, clock, lambda material: mutual_context(material, server=True))
         self.context = own.context
 
     def caller(self, request: Request) -> Caller:

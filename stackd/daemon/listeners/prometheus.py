@@ -24,7 +24,7 @@ from stackd.http.routes import Route, Routes
 from stackd.http.server import Limits, serve_tcp
 from stackd.raft.consensus import Member
 
-UNDER_WAY = frozenset({RolloutState.UPDATING, RolloutState.ROLLBACK_STARTED})
+ACTIVE_ROLLOUT_STATES = frozenset({RolloutState.UPDATING, RolloutState.ROLLBACK_STARTED})
 
 SLICE_ROWS = 2_000
 """Number of rows to count before yielding to the event loop, which takes about a millisecond."""
@@ -76,7 +76,9 @@ def gather_manager(role: ManagerRole, members: Sequence[Member], gauges: Gauges)
     dispatcher = manager.role.dispatcher
     agents = dispatcher.agents if dispatcher is not None else 0
     gauges.number("stackd_agents", "Number of nodes that have a session with this manager.", agents)
-    settled = [(str(share), dispatcher.settle_seconds(share) if dispatcher is not None else 0.0) for share in (0.5, 0.99)]
+    settled = [
+        (str(quantile), dispatcher.settle_seconds(quantile) if dispatcher is not None else 0.0) for quantile in (0.5, 0.99)
+    ]
     text = "Time until a network or published-port change is applied on all nodes, over the last 1,000 changes."
     gauges.by("stackd_networks_settle_seconds", text, "quantile", settled)
 
@@ -94,9 +96,9 @@ async def gather_state(view: View, gauges: Gauges) -> None:
     gauges.by("stackd_nodes", "Nodes by state.", "state", nodes)
     rollouts = await _count(view.rollouts.values(), lambda row: str(row.state))
     gauges.by("stackd_rollouts", "Rolling updates by state.", "state", rollouts)
-    under_way = [row for row in view.rollouts.values() if row.state in UNDER_WAY]
-    done, total = sum(row.done for row in under_way), sum(row.total for row in under_way)
-    slots = (("done", done), ("left", max(0, total - done)), ("failed", sum(len(row.failed) for row in under_way)))
+    active = [row for row in view.rollouts.values() if row.state in ACTIVE_ROLLOUT_STATES]
+    done, total = sum(row.done for row in active), sum(row.total for row in active)
+    slots = (("done", done), ("left", max(0, total - done)), ("failed", sum(len(row.failed) for row in active)))
     gauges.by("stackd_rollout_tasks", "Tasks in running rolling updates, by progress.", "state", slots)
     frozen = sum(1 for row in view.services.values() if row.frozen)
     gauges.number("stackd_services_frozen", "Number of services frozen after a decision engine error.", frozen)
@@ -104,13 +106,13 @@ async def gather_state(view: View, gauges: Gauges) -> None:
 
 async def scrape(metrics: Metrics, node: Supervisor) -> bytes:
     """Return all of this node's metrics in Prometheus text format. Only managers report the cluster state."""
-    gauges, role = Gauges(), node.present
+    gauges, role = Gauges(), node.current_role
     gauges.by("stackd_node_role", "Always 1; the node's role is a label.", "role", [(role.state if role else "changing", 1)])
-    mended = CounterMetricFamily("stackd_networks_mended", "Number of repairs to this node's network configuration.")
-    mended.add_metric([], node.mended)
-    gauges.families.append(mended)
+    repairs = CounterMetricFamily("stackd_networks_mended", "Number of repairs to this node's network configuration.")
+    repairs.add_metric([], node.network_repairs)
+    gauges.families.append(repairs)
     text = "Time from receiving a route change until the ingress proxy serves it, over the last 1,000 changes."
-    served = [(str(share), node.names_seconds(share)) for share in (0.5, 0.99)]
+    served = [(str(quantile), node.ingress_apply_seconds(quantile)) for quantile in (0.5, 0.99)]
     gauges.by("stackd_names_apply_seconds", text, "quantile", served)
     if isinstance(role, ManagerRole):
         try:
@@ -138,10 +140,10 @@ async def serve_metrics(host: str, port: int, read: Callable[[], Awaitable[bytes
     """
     scrapes = asyncio.Lock()
 
-    async def answer(_request: Request) -> Response:
+    async def handle(_request: Request) -> Response:
         async with scrapes:  # one at a time: a second scraper waits instead of doubling the work
             return Response(body=await read(), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
-    routes = Routes(Route("GET", "/metrics", answer), not_found_message="the only path is /metrics")
+    routes = Routes(Route("GET", "/metrics", handle), not_found_message="the only path is /metrics")
     async with serve_tcp(host, port, routes, limits=_LIMITS) as bound:
         yield bound

@@ -14,11 +14,11 @@ from stackd.base.time import DAY, Clock, Duration, Instant, after
 from stackd.manager.auth.issuer import Issuer
 from stackd.security.identity import NodeKey
 
-LIFE = Duration(7 * DAY)
+LIFETIME = Duration(7 * DAY)
 """Lifetime of a server certificate. It is renewed after half of that."""
 
 
-class OwnCertificate:
+class ServerCertificate:
     """An automatically renewed server certificate.
 
     `issuer` comes from the local manager, and raises StackdError while the node isn't a manager. `places` returns the addresses
@@ -35,22 +35,22 @@ class OwnCertificate:
     ) -> None:
         self._issuer = issuer
         self._node_id = node_id
-        self._places = places
+        self._host_names = places
         self._clock = clock
         self._context_of = context_of
-        self._present: tuple[tuple[object, ...], Instant, ssl.SSLContext] | None = None
+        self._cached: tuple[tuple[object, ...], Instant, ssl.SSLContext] | None = None
 
     def context(self) -> ssl.SSLContext:
         """Return the TLS context for the next connection. If no certificate can be issued, return a context that fails every
         handshake.
         """
         try:
-            issuer, places, now = self._issuer(), self._places(), self._clock.now()
-            if self._present is None or self._present[0] != (issuer.roots, places) or now > self._present[1]:
+            issuer, places, now = self._issuer(), self._host_names(), self._clock.now()
+            if self._cached is None or self._cached[0] != (issuer.roots, places) or now > self._cached[1]:
                 key = NodeKey.create()
-                certificate = issuer.issue_listener(key.request(), self._node_id(), places, LIFE)
+                certificate = issuer.issue_listener(key.request(), self._node_id(), places, LIFETIME)
                 context = self._context_of(TlsMaterial(certificate, key.pem(), issuer.roots))
-                self._present = (issuer.roots, places), after(now, LIFE // 2), context
-            return self._present[2]
+                self._cached = (issuer.roots, places), after(now, LIFETIME // 2), context
+            return self._cached[2]
         except StackdError:
             return ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -31,7 +31,7 @@ from stackd.http.server import Limits, serve_tcp
 
 log = logging.getLogger(__name__)
 
-MOST_BYTES = 25 * 1024 * 1024
+MAX_PAYLOAD_BYTES = 25 * 1024 * 1024
 """Maximum payload size, which is GitHub's limit. The payload is read but not stored."""
 
 RENEWAL_SECONDS = 60.0
@@ -41,69 +41,69 @@ _LIMITS = Limits(connections=256, head_bytes=16 * 1024, idle_seconds=30.0, stall
 _REFUSAL = HttpError(403, "unknown webhook or invalid signature")
 
 
-class Hooks:
+class WebhookHandler:
     """The webhook request handler. `role` returns the node's current role."""
 
     def __init__(self, role: Callable[[], Role | None]) -> None:
         self._role = role
-        self._waiting: dict[str, asyncio.Task[SourceView]] = {}
+        self._queued_polls: dict[str, asyncio.Task[SourceView]] = {}
         """The queued poll of each source, which hasn't started yet."""
-        self._looks: set[asyncio.Task[SourceView]] = set()
-        self._turns: dict[str, asyncio.Lock] = {}
+        self._polls: set[asyncio.Task[SourceView]] = set()
+        self._locks: dict[str, asyncio.Lock] = {}
         self._caller = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name=f"hook@{socket.gethostname()}"))
 
-    async def answer(self, request: Request, name: str) -> Response:
+    async def handle(self, request: Request, name: str) -> Response:
         """Trigger a poll and return 202 immediately, because git hosts time out after a few seconds. With `?wait`, return the
         poll's result.
         """
         role = self._role()
         if not isinstance(role, ManagerRole):
             raise HttpError(503, "this node is not currently a manager")
-        await self._check(role, request, name)
-        look = self._look(role, name)
+        await self._authenticate(role, request, name)
+        poll = self._queue_poll(role, name)
         if "wait" not in request.head.parameters:
             return Response(202, b"sync triggered\n")
         try:
-            source = await asyncio.shield(look)
+            source = await asyncio.shield(poll)
         except StackdError as error:
             return _json(409, {"code": error.code, "message": error.message})
         return _json(200, {"commit": source.seen, "revision": source.label, "state": source.standing})
 
     async def close(self) -> None:
-        for look in self._looks:
-            look.cancel()
-        await asyncio.gather(*self._looks, return_exceptions=True)
+        for poll in self._polls:
+            poll.cancel()
+        await asyncio.gather(*self._polls, return_exceptions=True)
 
-    async def _check(self, role: ManagerRole, request: Request, name: str) -> None:
+    async def _authenticate(self, role: ManagerRole, request: Request, name: str) -> None:
         """Raise HttpError unless the request is authenticated with the source's webhook secret."""
         signature, size = WebhookSignature(role.manager.hook_secret(name), request.head.headers), 0
         while piece := await request.read():
             signature.update(piece)
-            if (size := size + len(piece)) > MOST_BYTES:
-                raise HttpError(413, f"the request body is larger than {MOST_BYTES} bytes")
+            if (size := size + len(piece)) > MAX_PAYLOAD_BYTES:
+                raise HttpError(413, f"the request body is larger than {MAX_PAYLOAD_BYTES} bytes")
         if not signature.is_valid():
             log.warning("webhook rejected: source=%s address=%s", name, request.address)
             raise _REFUSAL
 
-    def _look(self, role: ManagerRole, name: str) -> asyncio.Task[SourceView]:
+    def _queue_poll(self, role: ManagerRole, name: str) -> asyncio.Task[SourceView]:
         """Return a poll that starts after this call. Concurrent webhooks share one poll, which follows the running one."""
-        if (look := self._waiting.get(name)) is None:
-            look = self._waiting[name] = asyncio.create_task(self._sync(role, name), name=f"webhook of {name}")
-            self._looks.add(look)
-            look.add_done_callback(self._looks.discard)
-            look.add_done_callback(_tell)
-        return look
+        if (poll := self._queued_polls.get(name)) is None:
+            poll = self._queued_polls[name] = asyncio.create_task(self._sync(role, name), name=f"webhook of {name}")
+            self._polls.add(poll)
+            poll.add_done_callback(self._polls.discard)
+            poll.add_done_callback(_log_failure)
+        return poll
 
     async def _sync(self, role: ManagerRole, name: str) -> SourceView:
-        async with self._turns.setdefault(name, asyncio.Lock()):
-            del self._waiting[name]
+        async with self._locks.setdefault(name, asyncio.Lock()):
+            del self._queued_polls[name]
             status = await role.calls.call(SYNC, SyncRequest(source=name, only_news=True), self._caller)
         return next(source for source in status.sources if source.name == name)
 
 
-def _tell(look: asyncio.Task[SourceView]) -> None:
+def _log_failure(poll: asyncio.Task[SourceView]) -> None:
     """Log a failed poll, because no request may be waiting for its result."""
-    if not look.cancelled() and (error := look.exception()) is not None:
+    if not poll.cancelled() and (error := poll.exception()) is not None:
         log.warning("failed to sync after a webhook: %s", error)
 
 
@@ -120,14 +120,14 @@ async def serve_hooks(
     Raises Refused("api.listen.failed"), or Refused("api.hooks.certificate") without a usable certificate. TLS is required
     because GitLab sends the secret itself.
     """
-    hooks = Hooks(role)
+    hooks = WebhookHandler(role)
     tls = _context(certificate, key) if certificate is not None else None
     if tls is None and not _is_loopback(host):
         hint = "pass one with --hooks-cert, or listen on 127.0.0.1 behind a TLS proxy"
         raise Refused("api.hooks.certificate", f"the webhook listener on {host} requires a TLS certificate", hint=hint)
-    routes = Routes(Route("POST", "/hooks/{name}", hooks.answer), not_found_message="the only path is /hooks/NAME")
+    routes = Routes(Route("POST", "/hooks/{name}", hooks.handle), not_found_message="the only path is /hooks/NAME")
     async with serve_tcp(host, port, routes, tls=tls, limits=_LIMITS) as bound:
-        renewing = asyncio.create_task(_renew(tls, certificate, key), name="hooks' certificate")
+        renewing = asyncio.create_task(_reload_certificate(tls, certificate, key), name="hooks' certificate")
         try:
             yield bound
         finally:
@@ -148,7 +148,7 @@ def _context(certificate: Path, key: Path | None) -> ssl.SSLContext:
     return context
 
 
-async def _renew(tls: ssl.SSLContext | None, certificate: Path | None, key: Path | None) -> None:
+async def _reload_certificate(tls: ssl.SSLContext | None, certificate: Path | None, key: Path | None) -> None:
     """Reload the certificate whenever its file changes."""
     if tls is None or certificate is None:
         return

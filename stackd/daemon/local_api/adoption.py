@@ -20,11 +20,11 @@ if TYPE_CHECKING:
     from stackd.agent.executor.docker.executor import DockerExecutor
 
 
-_ONE_A_NODE = range(1)
+_GLOBAL_SLOTS = range(1)
 """The only slot of a global service's tasks, which is 0."""
 
 
-async def take_in_place(executor: Executor | None, request: InPlaceRequest) -> InPlaceView:
+async def plan_adoption(executor: Executor | None, request: InPlaceRequest) -> InPlaceView:
     """Compare the stacks with their existing containers, and return what would happen to each container. Raises
     Refused("daemon.in_place") without the Docker executor, and Unavailable while Docker is unreachable.
     """
@@ -73,7 +73,7 @@ def _tasks(stack: StackSpec) -> Iterator[TaskContext]:
     for service in stack.services:
         slots = {
             ServiceMode.REPLICATED: range(1, service.settings.replicas + 1),
-            ServiceMode.GLOBAL: _ONE_A_NODE,
+            ServiceMode.GLOBAL: _GLOBAL_SLOTS,
         }
         for slot in slots.get(service.settings.mode, ()):
             task = TaskId(f"{service.name}.{slot}")

@@ -29,33 +29,33 @@ async def attach(supervisor: Supervisor, request: AttachRequest, caller: Caller)
     docker = _docker(supervisor)
     if why := docker.why_no_guests:
         raise Refused("network.attach.refused", f"containers on this node cannot join cluster networks: {why}")
-    node = supervisor.home.identity.node_id
+    node = supervisor.data_dir.identity.node_id
     id, name = await docker.guests.find(request.container)
-    question = AttachContainerRequest(network=request.network, container=id, name=name, node=node)
-    view = await _ask(supervisor, ATTACH_CONTAINER, question, caller)
+    cluster_request = AttachContainerRequest(network=request.network, container=id, name=name, node=node)
+    view = await _call_cluster(supervisor, ATTACH_CONTAINER, cluster_request, caller)
     try:
         await docker.guests.wait_until_on(id, NetworkId(view.network_id))
     except Refused:
-        back = DetachContainerRequest(network=request.network, container=id, node=node)
-        await _ask(supervisor, DETACH_CONTAINER, back, caller)
+        undo = DetachContainerRequest(network=request.network, container=id, node=node)
+        await _call_cluster(supervisor, DETACH_CONTAINER, undo, caller)
         raise
     return view
 
 
 async def detach(supervisor: Supervisor, request: AttachRequest, caller: Caller) -> Empty:
     """Detach a container from one or all networks. The container doesn't have to exist any more."""
-    node = supervisor.home.known
-    question = DetachContainerRequest(
+    node = supervisor.data_dir.saved_identity
+    cluster_request = DetachContainerRequest(
         network=request.network, container=request.container, node=node.node_id if node is not None else ""
     )
-    return await _ask(supervisor, DETACH_CONTAINER, question, caller)
+    return await _call_cluster(supervisor, DETACH_CONTAINER, cluster_request, caller)
 
 
-async def _ask(supervisor: Supervisor, method: Unary[Q, A], request: Q, caller: Caller) -> A:
+async def _call_cluster(supervisor: Supervisor, method: Unary[Q, A], request: Q, caller: Caller) -> A:
     """Call the cluster. A worker calls a manager with its own node certificate."""
     role, membership = supervisor.role, supervisor.membership
     if role.state == WORKER and membership is not None:
-        return await membership.reach.ask(method, request)
+        return await membership.manager_client.call(method, request)
     return await role.calls.call(method, request, caller)
 
 

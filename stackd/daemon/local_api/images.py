@@ -28,13 +28,13 @@ from stackd.api.local_images import (
     SaveImageRequest,
 )
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import rfc3339
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import SECOND, Instant
 from stackd.daemon.executors import PROCESS
 from stackd.daemon.roles.base import NO_CLUSTER
-from stackd.daemon.state.data_dir import Home, NodeMode
+from stackd.daemon.state.data_dir import DataDir, NodeMode
 
 if TYPE_CHECKING:
     from stackd.images.logins import RegistryLogin
@@ -42,33 +42,33 @@ if TYPE_CHECKING:
     from stackd.images.store import ImageStore, ProgressCallback, StoredImage
 
 
-class NodeImages:
+class ImageHandlers:
     """Handlers of the Image service (`api.local_images`)."""
 
-    def __init__(self, home: Home, login_for: Callable[[str], RegistryLogin | None]) -> None:
+    def __init__(self, data_dir: DataDir, login_for: Callable[[str], RegistryLogin | None]) -> None:
         """Create the handlers. `login_for` returns the cluster's registry login for an image, if this node has it."""
-        self._home = home
+        self._data_dir = data_dir
         self._login_for = login_for
 
-    @answers(LIST_IMAGES)
+    @handles(LIST_IMAGES)
     async def list(self, request: Empty, caller: Caller) -> Images:
         return Images(items=tuple(map(_view, await asyncio.to_thread(self._store().list_images))))
 
-    @answers(LOAD_IMAGE)
+    @handles(LOAD_IMAGE)
     async def load(self, request: LoadImageRequest, caller: Caller) -> AsyncIterator[ImageProgress]:
         from stackd.images import archive
         from stackd.images.model import parse_platform
 
         store = self._store()
 
-        def work(tell: ProgressCallback) -> tuple[Image, ...]:
-            with _opened(request.file) as file:
-                return archive.load(store, file, parse_platform("", os.uname().machine), request.name, tell)
+        def work(report: ProgressCallback) -> tuple[Image, ...]:
+            with _open_archive(request.file) as file:
+                return archive.load(store, file, parse_platform("", os.uname().machine), request.name, report)
 
-        async for progress in _carried_out(store, work):
+        async for progress in _run_with_progress(store, work):
             yield progress
 
-    @answers(PULL_IMAGE)
+    @handles(PULL_IMAGE)
     async def pull(self, request: PullImageRequest, caller: Caller) -> AsyncIterator[ImageProgress]:
         from stackd.images import registry
         from stackd.images.model import parse_platform
@@ -76,52 +76,52 @@ class NodeImages:
         store, platform = self._store(), parse_platform("", os.uname().machine)
         login = self._login_for(request.image)
 
-        def work(tell: ProgressCallback) -> tuple[Image, ...]:
+        def work(report: ProgressCallback) -> tuple[Image, ...]:
             try:
-                return (registry.pull(store, request.image, platform, tell, login=login),)
+                return (registry.pull(store, request.image, platform, report, login=login),)
             except StackdError as error:
-                if error.code != "image.registry.denied" or login is not None or self._home.mode is not NodeMode.WORKER:
+                if error.code != "image.registry.denied" or login is not None or self._data_dir.mode is not NodeMode.WORKER:
                     raise
                 hint = (
                     "run `docker login` on this node; a worker only has the cluster's login while its tasks use that registry"
                 )
                 raise StackdError(error.code, error.message, hint=hint) from error
 
-        async for progress in _carried_out(store, work):
+        async for progress in _run_with_progress(store, work):
             yield progress
 
-    @answers(SAVE_IMAGE)
+    @handles(SAVE_IMAGE)
     async def save(self, request: SaveImageRequest, caller: Caller) -> AsyncIterator[ImageProgress]:
         """Save an image to an archive. Raises NotFound("image.unknown")."""
         from stackd.images.packing import save
 
         store = self._store()
 
-        def work(tell: ProgressCallback) -> tuple[Image, ...]:
+        def work(report: ProgressCallback) -> tuple[Image, ...]:
             image = store.find(request.image)
             if image is None:
                 hint = "run `stackd image ls` to list the images"
                 raise NotFound("image.unknown", f'image "{request.image}" not found on this node', hint=hint)
-            with _opened(request.file, "wb") as file:
-                save(store, image, file, tell)
+            with _open_archive(request.file, "wb") as file:
+                save(store, image, file, report)
             return (image,)
 
-        async for progress in _carried_out(store, work):
+        async for progress in _run_with_progress(store, work):
             yield progress
 
-    @answers(REMOVE_IMAGE)
+    @handles(REMOVE_IMAGE)
     async def remove(self, request: RemoveImageRequest, caller: Caller) -> ImageView:
         image = await asyncio.to_thread(self._store().remove, request.image)
         return ImageView(name=image.name, id=image.id, digest=image.digest, platform=image.platform, loaded=image.is_loaded)
 
-    @answers(PRUNE_IMAGES)
+    @handles(PRUNE_IMAGES)
     async def prune(self, request: PruneImagesRequest, caller: Caller) -> PrunedImages:
         images, freed = await asyncio.to_thread(lambda: self._store().prune(loaded=request.loaded))
         return PrunedImages(images=tuple(image.name for image in images), freed_bytes=freed)
 
     def _store(self) -> ImageStore:
         """Return the node's image store. Raises Refused with daemon.no_cluster, image.engine or image.needs_root."""
-        identity = self._home.known
+        identity = self._data_dir.saved_identity
         if identity is None:
             raise NO_CLUSTER
         if identity.executor != PROCESS:
@@ -130,38 +130,40 @@ class NodeImages:
         from stackd.agent.executor.process.images import store_in
         from stackd.agent.executor.process.plan.rootless import trouble_with_images
 
-        place = self._home.path / PROCESS
-        if trouble := trouble_with_images(place):
-            text = f"cannot run images without root on this host: {trouble}"
+        directory = self._data_dir.path / PROCESS
+        if problem := trouble_with_images(directory):
+            text = f"cannot run images without root on this host: {problem}"
             raise Refused("image.needs_root", text, hint="run the daemon as root, or use Docker")
-        return store_in(place)
+        return store_in(directory)
 
 
-def _opened(path: str, mode: Literal["rb", "wb"] = "rb") -> BinaryIO:
+def _open_archive(path: str, mode: Literal["rb", "wb"] = "rb") -> BinaryIO:
     try:
         return open(path, mode)
     except OSError as error:
         raise StackdError("image.archive.bad", f"the daemon cannot open the archive: {error.strerror}") from error
 
 
-async def _carried_out(store: ImageStore, work: Callable[[ProgressCallback], Iterable[Image]]) -> AsyncIterator[ImageProgress]:
+async def _run_with_progress(
+    store: ImageStore, work: Callable[[ProgressCallback], Iterable[Image]]
+) -> AsyncIterator[ImageProgress]:
     """Run a slow image operation in a thread, and yield its progress followed by the resulting images. The operation continues
     if the client disconnects.
     """
-    loop, said = asyncio.get_running_loop(), asyncio.Queue[str | None]()
+    loop, messages = asyncio.get_running_loop(), asyncio.Queue[str | None]()
 
-    def tell(text: str | None) -> None:
-        loop.call_soon_threadsafe(said.put_nowait, text)
+    def report(text: str | None) -> None:
+        loop.call_soon_threadsafe(messages.put_nowait, text)
 
     def run() -> set[str]:
         try:
-            return {image.name for image in work(tell)}
+            return {image.name for image in work(report)}
         finally:
-            tell(None)
+            report(None)
 
     working = asyncio.ensure_future(asyncio.to_thread(run))
     working.add_done_callback(lambda done: done.cancelled() or done.exception())  # retrieve it even if the client left
-    while (text := await said.get()) is not None:
+    while (text := await messages.get()) is not None:
         yield ImageProgress(message=text)
     names = await working
     for kept in await asyncio.to_thread(store.list_images):

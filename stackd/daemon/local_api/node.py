@@ -37,17 +37,17 @@ from stackd.api.node import (
     UnlockRequest,
 )
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.transport.addresses import DEFAULT_PORT, ManagerAddress
-from stackd.api.transport.join_protocol import JoinAnswer, JoinRequest, join
+from stackd.api.transport.join_protocol import JoinRequest, JoinResponse, join
 from stackd.api.views import AttachmentView, rfc3339
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.daemon.local_api.adoption import release, take_in_place
+from stackd.daemon.local_api.adoption import plan_adoption, release
 from stackd.daemon.local_api.attached_containers import attach, detach
 from stackd.daemon.roles import base as roles
-from stackd.daemon.roles.listen_addresses import Addresses, check_free, chosen
+from stackd.daemon.roles.listen_addresses import Addresses, check_free, resolve_addresses
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.daemon.state.identity import Identity
@@ -65,35 +65,35 @@ from stackd.security.tokens import JoinToken
 
 log = logging.getLogger(__name__)
 
-SETTLE_SECONDS = 20.0
+READY_TIMEOUT_SECONDS = 20.0
 """Timeout for the node to become ready in its new role. The role change continues after the timeout."""
 
-DISMISSAL_SECONDS = 50.0
+REMOVAL_TIMEOUT_SECONDS = 50.0
 """Timeout for a leaving manager to be removed from Raft. A leader has to transfer leadership first."""
 
 
-_LOOK_SECONDS = 0.02
-_ANYWHERE = "0.0.0.1"
+_POLL_INTERVAL_SECONDS = 0.02
+_PLACEHOLDER_ADDRESS = "0.0.0.1"
 """Placeholder for the address that a manager will see for this node. It allows validating the other addresses before
 joining.
 """
 
 
-class LocalNode:
+class NodeHandlers:
     """Handlers of the Node service (`api.node`)."""
 
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
-        self._home = supervisor.home
-        self._turn = asyncio.Lock()
-        self._doing = ""
+        self._data_dir = supervisor.data_dir
+        self._command_lock = asyncio.Lock()
+        self._progress = ""
         """Progress of the running command."""
 
-    @answers(LOCAL_NODE)
+    @handles(LOCAL_NODE)
     async def info(self, request: Empty, caller: Caller) -> LocalNodeView:
-        identity, role = self._home.known, self._supervisor.present
-        credentials = self._home.credentials
-        state = role.state if role is not None else str(self._home.mode)
+        identity, role = self._data_dir.saved_identity, self._supervisor.current_role
+        credentials = self._data_dir.credentials
+        state = role.state if role is not None else str(self._data_dir.mode)
         belongs = identity is not None and state != roles.IDLE
         return LocalNodeView(
             node_id=identity.node_id if identity and belongs else "",
@@ -103,14 +103,14 @@ class LocalNode:
             advertise=identity.advertise if identity else "",
             managers=identity.managers if identity else (),
             certificate_until=rfc3339(credentials.presented.not_after) if credentials else None,
-            message=await self._lacks(role) if role is not None else "its role change to finish",
-            doing=self._doing,
+            message=await self._waiting_for(role) if role is not None else "its role change to finish",
+            doing=self._progress,
         )
 
-    async def _lacks(self, role: roles.Role) -> str:
+    async def _waiting_for(self, role: roles.Role) -> str:
         """Describe what the node is waiting for. A missing leader takes precedence, because it causes all other problems."""
         membership = self._supervisor.membership
-        if membership is not None and membership.reach.is_outcast:
+        if membership is not None and membership.manager_client.is_removed:
             return "a cluster to join: the managers report that this node was removed"
         if isinstance(role, ManagerRole) and not role.manager.managers.leader:
             with contextlib.suppress(StackdError):  # the Raft member is shutting down
@@ -119,51 +119,51 @@ class LocalNode:
                 reached = sum(member.is_connected for member in members)
                 which = f", but not {missed}" if missed else ""
                 return f"a leader: it can reach {reached} of {len(members)} managers, including itself{which}"
-        return role.message or self._supervisor.trouble
+        return role.message or self._supervisor.agent_message
 
-    @answers(INIT_CLUSTER)
+    @handles(INIT_CLUSTER)
     async def init(self, request: InitRequest, caller: Caller) -> LocalNodeView:
         """Make this node the first manager of a joinable cluster. Raises Refused with daemon.in_cluster,
         daemon.advertise.unclear or api.listen.failed, or the error for an invalid root CA.
         """
-        async with self._turn:
+        async with self._command_lock:
             state = self._supervisor.role.state
             if state not in (roles.IDLE, roles.ALONE):
                 raise _in_cluster("run `stackd cluster join-token worker` to see how other nodes can join it")
-            addresses = chosen(*self._asked(request.listen, request.advertise))
+            addresses = resolve_addresses(*self._requested_addresses(request.listen, request.advertise))
             check_free(addresses.listen)
             if request.root:
                 check_root(request.root, request.key, self._supervisor.clock.now())
             if state == roles.IDLE:
-                self._supervisor.found()
-                await self._take_up(self._is_founded)
-                await self._bind_deployers(caller)
-            await self._open_up(addresses, request, caller)
+                self._supervisor.create_cluster()
+                await self._switch_role(self._is_initialized)
+                await self._restrict_host_access(caller)
+            await self._make_joinable(addresses, request, caller)
         return await self.info(Empty(), caller)
 
-    @answers(JOIN_CLUSTER)
+    @handles(JOIN_CLUSTER)
     async def join(self, request: JoinClusterRequest, caller: Caller) -> LocalNodeView:
         """Join a cluster. Raises Refused("daemon.in_cluster"), or the errors of `api.transport.join_protocol.join`."""
         async with self._command():
             if self._supervisor.role.state != roles.IDLE:
                 raise _in_cluster("run `stackd cluster leave` to leave that cluster first")
-            asked = self._asked(request.listen, request.advertise)
-            chosen(*asked, seen_as=_ANYWHERE)
-            key = self._home.joining_key()
-            answer = await self._ask_to_join(request, key)
-            addresses = chosen(*asked, seen_as=answer.peer)
-            self._home.enter(
-                self._supervisor.named(_identity_in(answer, addresses)),
-                answer.certificate,
+            requested = self._requested_addresses(request.listen, request.advertise)
+            resolve_addresses(*requested, seen_as=_PLACEHOLDER_ADDRESS)
+            key = self._data_dir.joining_key()
+            response = await self._request_join(request, key)
+            addresses = resolve_addresses(*requested, seen_as=response.peer)
+            self._data_dir.save_membership(
+                self._supervisor.with_executor(_identity_in(response, addresses)),
+                response.certificate,
                 key,
-                answer.roots,
+                response.roots,
                 self._supervisor.clock.now(),
             )
-            self._doing = "joined, connecting to the leader"
-            await self._take_up(lambda: self._supervisor.welcomed.is_set() and self._has_its_role())
+            self._progress = "joined, connecting to the leader"
+            await self._switch_role(lambda: self._supervisor.welcomed.is_set() and self._has_its_role())
         return await self.info(Empty(), caller)
 
-    @answers(LEAVE_CLUSTER)
+    @handles(LEAVE_CLUSTER)
     async def leave(self, request: LeaveClusterRequest, caller: Caller) -> LocalNodeView:
         """Leave the cluster. Raises Refused("daemon.no_cluster"). Without `force`, also raises the cluster's refusal, or
         Unavailable if no manager is reachable.
@@ -173,70 +173,70 @@ class LocalNode:
             if role.state == roles.IDLE:
                 raise roles.NO_CLUSTER
             if not request.force:
-                self._doing = "asking the managers to remove this node"
-                await self._ask_to_leave(role)
-            self._doing = "stopping its tasks"
+                self._progress = "asking the managers to remove this node"
+                await self._request_leave(role)
+            self._progress = "stopping its tasks"
             changes = self._supervisor.changes
-            self._supervisor.vacate()
+            self._supervisor.leave_cluster()
             await self._supervisor.wait_past(changes)
         return await self.info(Empty(), caller)
 
-    @answers(TAKE_IN_PLACE)
+    @handles(TAKE_IN_PLACE)
     async def take_in_place(self, request: InPlaceRequest, caller: Caller) -> InPlaceView:
         """Preview or offer the adoption of existing containers. Raises Refused("daemon.in_place")."""
-        return await take_in_place(self._supervisor.executor, request)
+        return await plan_adoption(self._supervisor.executor, request)
 
-    @answers(RELEASE)
+    @handles(RELEASE)
     async def release(self, request: ReleaseRequest, caller: Caller) -> ReleaseView:
         """Release a stack's adopted containers. Raises Refused("daemon.in_place")."""
         return await release(self._supervisor.executor, request)
 
-    @answers(ATTACH)
+    @handles(ATTACH)
     async def attach(self, request: AttachRequest, caller: Caller) -> AttachmentView:
         """Attach a container to a cluster network. Raises Refused or NotFound."""
         return await attach(self._supervisor, request, caller)
 
-    @answers(DETACH)
+    @handles(DETACH)
     async def detach(self, request: AttachRequest, caller: Caller) -> Empty:
         return await detach(self._supervisor, request, caller)
 
-    @answers(UNLOCK)
+    @handles(UNLOCK)
     async def unlock(self, request: UnlockRequest, caller: Caller) -> LocalNodeView:
         """Unlock an autolocked manager. Raises Refused("daemon.not_locked"), or the error for a wrong key."""
-        async with self._turn:
+        async with self._command_lock:
             if self._supervisor.role.state != roles.LOCKED:
                 raise Refused("daemon.not_locked", "this node is not locked")
-            self._home.open_keys(request.key)
+            self._data_dir.open_keys(request.key)
             self._supervisor.unlock_key = request.key
-            await self._take_up(lambda: True)
+            await self._switch_role(lambda: True)
         return await self.info(Empty(), caller)
 
-    def _asked(self, listen: str, advertise: str) -> tuple[str, str]:
+    def _requested_addresses(self, listen: str, advertise: str) -> tuple[str, str]:
         """Return the command's listen and advertise addresses, defaulting to the daemon's options."""
         return listen or self._supervisor.options.listen, advertise or self._supervisor.options.advertise
 
     @contextlib.asynccontextmanager
     async def _command(self) -> AsyncIterator[None]:
         """Hold the command lock, and clear the progress text afterwards."""
-        async with self._turn:
+        async with self._command_lock:
             try:
                 yield
             finally:
-                self._doing = ""
+                self._progress = ""
 
     # Joining
 
-    async def _ask_to_join(self, request: JoinClusterRequest, key: NodeKey) -> JoinAnswer:
+    async def _request_join(self, request: JoinClusterRequest, key: NodeKey) -> JoinResponse:
         """Send the join request and return the response. The user may give either the manager's join port or its base port."""
         token = JoinToken.parse(request.token)
-        question = JoinRequest(
+        join_request = JoinRequest(
             secret=token.secret, request=key.request(), hostname=socket.gethostname(), availability=request.availability
         )
         last: StackdError | None = None
-        for address in _places(request.manager):
-            self._doing = f"contacting {address}"
+        for address in _join_addresses(request.manager):
+            self._progress = f"contacting {address}"
             try:
-                return await join(address, token, question)
+                return await join(address, token, join_request)
             except StackdError as error:
                 if error.code not in ("api.manager.unreachable", "api.message.malformed"):
                     raise
@@ -246,27 +246,27 @@ class LocalNode:
 
     # Creating a cluster
 
-    async def _bind_deployers(self, caller: Caller) -> None:
+    async def _restrict_host_access(self, caller: Caller) -> None:
         """Apply the default host policy of a new cluster, in which only admins have unrestricted host access."""
         role = self._supervisor.role
         assert isinstance(role, ManagerRole)
         command = UpdateCluster(principal=caller.principal, allow=DATA_FOLDERS, disallow=EVERYTHING)
         accepted(await role.manager.writer.submit(command))
 
-    def _is_founded(self) -> bool:
+    def _is_initialized(self) -> bool:
         """Return True once this node is a single-node cluster whose state is at the current feature level."""
         role = self._supervisor.role
         cluster = role.manager.writer.view.cluster if isinstance(role, ManagerRole) and role.state == roles.ALONE else None
         return cluster is not None and cluster.feature_level == FEATURE_LEVEL
 
-    async def _open_up(self, addresses: Addresses, request: InitRequest, caller: Caller) -> None:
+    async def _make_joinable(self, addresses: Addresses, request: InitRequest, caller: Caller) -> None:
         """Make a single-node cluster joinable: create the CA, record the address, issue a certificate and start the
         listeners.
         """
         role = self._supervisor.role
         assert isinstance(role, ManagerRole)
-        identity, manager, now = self._home.identity, role.manager, self._supervisor.clock.now()
-        authority = self._authority(self._home.open_keys(self._supervisor.unlock_key), request)
+        identity, manager, now = self._data_dir.identity, role.manager, self._supervisor.clock.now()
+        authority = self._authority(self._data_dir.open_keys(self._supervisor.unlock_key), request)
         accepted(await manager.writer.submit(CreateAuthority(authority=authority, principal=caller.principal)))
         await role.member.add(identity.node_id, addresses.advertise.consensus)
         key = NodeKey.create()
@@ -274,25 +274,25 @@ class LocalNode:
         named = msgspec.structs.replace(
             identity, listen=str(addresses.listen), advertise=str(addresses.advertise), managers=(str(addresses.advertise),)
         )
-        self._home.enter(named, certificate, key, manager.issuer.roots, now)
-        await self._take_up(self._leads)
+        self._data_dir.save_membership(named, certificate, key, manager.issuer.roots, now)
+        await self._switch_role(self._is_leader)
 
     def _authority(self, keys: NodeKeys, request: InitRequest) -> CertificateAuthority:
         return new_authority(
             keys.cluster.sealer(Purpose.AUTHORITY),
-            self._home.identity.cluster_id,
+            self._data_dir.identity.cluster_id,
             self._supervisor.clock.now(),
             root=request.root,
             key=request.key,
         )
 
-    def _leads(self) -> bool:
-        role = self._supervisor.present
+    def _is_leader(self) -> bool:
+        role = self._supervisor.current_role
         return isinstance(role, ManagerRole) and role.state == roles.MANAGER and role.manager.role.dispatcher is not None
 
     # Leaving
 
-    async def _ask_to_leave(self, role: roles.Role) -> None:
+    async def _request_leave(self, role: roles.Role) -> None:
         """Ask the cluster to remove this node. Raises the cluster's refusal, or Unavailable."""
         membership = self._supervisor.membership
         if membership is None:
@@ -303,20 +303,20 @@ class LocalNode:
             )
         changes = self._supervisor.changes
         if isinstance(role, ManagerRole) and role.manager.managers.leads:
-            me = Caller(principal=Principal(kind=PrincipalKind.NODE, name=self._home.identity.node_id))
+            me = Caller(principal=Principal(kind=PrincipalKind.NODE, name=self._data_dir.identity.node_id))
             await role.manager.cluster.leave(LeaveRequest(), me)
         else:
             try:
-                await membership.reach.ask(LEAVE, LeaveRequest())
+                await membership.manager_client.call(LEAVE, LeaveRequest())
             except StackdError as error:
                 error.hint = error.hint or "run `stackd cluster leave --force` to leave without contacting the managers"
                 raise
         if isinstance(role, ManagerRole):
-            await self._until_dismissed(changes)
+            await self._wait_until_removed(changes)
 
-    async def _until_dismissed(self, changes: int) -> None:
+    async def _wait_until_removed(self, changes: int) -> None:
         try:
-            async with asyncio.timeout(DISMISSAL_SECONDS):
+            async with asyncio.timeout(REMOVAL_TIMEOUT_SECONDS):
                 await self._supervisor.wait_past(changes)
         except TimeoutError:
             hint = "try again, or use --force to leave without waiting"
@@ -324,44 +324,44 @@ class LocalNode:
 
     # Waiting
 
-    async def _take_up(self, settled: Callable[[], bool]) -> None:
+    async def _switch_role(self, settled: Callable[[], bool]) -> None:
         """Tell the supervisor to start the next role, and wait for it. Then wait up to a timeout for `settled`. Raises the
         error if the role can't start.
         """
         changes = self._supervisor.changes
-        self._supervisor.turn()
+        self._supervisor.switch_role()
         await self._supervisor.wait_past(changes)
         try:
-            async with asyncio.timeout(SETTLE_SECONDS):
+            async with asyncio.timeout(READY_TIMEOUT_SECONDS):
                 while not settled():
                     self._supervisor.check()
-                    await asyncio.sleep(_LOOK_SECONDS)
+                    await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         except TimeoutError:
-            log.warning("timed out waiting for the node to become ready: seconds=%s", SETTLE_SECONDS)
+            log.warning("timed out waiting for the node to become ready: seconds=%s", READY_TIMEOUT_SECONDS)
 
     def _has_its_role(self) -> bool:
         """Return True once a joined node has the role in its certificate and, if it is a manager, knows the leader."""
-        role, credentials = self._supervisor.present, self._home.credentials
+        role, credentials = self._supervisor.current_role, self._data_dir.credentials
         if credentials is None or credentials.presented.node.role is Role.WORKER:
             return role is not None
         return isinstance(role, ManagerRole) and role.manager.managers.leader_address != ""
 
 
-def _places(text: str) -> tuple[str, ...]:
+def _join_addresses(text: str) -> tuple[str, ...]:
     address = ManagerAddress.parse(text)
     if address.port == DEFAULT_PORT:
         return (address.joiners,)
     return (str(address), address.joiners)
 
 
-def _identity_in(answer: JoinAnswer, addresses: Addresses) -> Identity:
+def _identity_in(response: JoinResponse, addresses: Addresses) -> Identity:
     return Identity(
-        node_id=NodeId(answer.node_id),
-        cluster_id=answer.cluster,
+        node_id=NodeId(response.node_id),
+        cluster_id=response.cluster,
         executor="",
         listen=str(addresses.listen),
         advertise=str(addresses.advertise),
-        managers=answer.managers,
+        managers=response.managers,
     )
 
 

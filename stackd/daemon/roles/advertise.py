@@ -16,14 +16,14 @@ from collections.abc import Callable
 from stackd.api.cluster import MOVE_MANAGER, MoveManagerRequest
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.transport.mtls import TlsMaterial
-from stackd.api.transport.node_client import ask
+from stackd.api.transport.node_client import call_manager
 from stackd.base.errors import StackdError, Unavailable
 from stackd.manager.core.peers import Managers
 from stackd.raft.consensus import Cluster
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS = 5.0
+CHECK_INTERVAL_SECONDS = 5.0
 """Interval between checks, even after a failure: the other managers have more urgent work until they have a leader."""
 
 
@@ -35,22 +35,22 @@ async def keep_address(
         known = managers.address_of(managers.me)
         if known is not None and known != advertise:
             try:
-                await _tell(managers, consensus, advertise, material())
+                await _publish_address(managers, consensus, advertise, material())
                 log.info("address changed: from=%s to=%s", known, advertise)
             except StackdError as error:
                 log.warning(
                     "failed to publish this manager's new address: old=%s code=%s reason=%s", known, error.code, error.message
                 )
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(CHECK_INTERVAL_SECONDS)
 
 
-async def _tell(managers: Managers, consensus: Cluster, advertise: ManagerAddress, material: TlsMaterial) -> None:
+async def _publish_address(managers: Managers, consensus: Cluster, advertise: ManagerAddress, material: TlsMaterial) -> None:
     leader = managers.elsewhere()
     if leader is None:
         await consensus.add(managers.me, advertise.consensus)
         return
     try:
-        async with asyncio.timeout(LOOK_SECONDS):  # the leader's own published address may be stale
-            await ask(str(leader), material, MOVE_MANAGER, MoveManagerRequest(address=str(advertise)))
+        async with asyncio.timeout(CHECK_INTERVAL_SECONDS):  # the leader's own published address may be stale
+            await call_manager(str(leader), material, MOVE_MANAGER, MoveManagerRequest(address=str(advertise)))
     except TimeoutError:
         raise Unavailable("api.manager.unreachable", f"the manager at {leader} is not responding") from None

@@ -13,10 +13,10 @@ from typing import Protocol
 from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.control.service import DOWN, VERSION, DownProgress, DownRequest, VersionResponse
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import Calls, answers
+from stackd.api.rpc.router import RpcRouter, handles
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import Refused, Unavailable
-from stackd.daemon.roles.manager_client import Reach
+from stackd.daemon.roles.manager_client import ManagerClient
 
 IDLE = "idle"
 LOCKED = "locked"
@@ -34,7 +34,7 @@ class Role(Protocol):
         ...
 
     @property
-    def calls(self) -> Calls:
+    def calls(self) -> RpcRouter:
         """Return the router for Control and Cluster calls. It rejects the calls that this role can't handle."""
         ...
 
@@ -47,12 +47,12 @@ class Role(Protocol):
         """Open a dispatcher stream for the node's agent. Raises StackdError."""
         ...
 
-    async def over(self) -> None:
+    async def wait_ended(self) -> None:
         """Wait until the role ends by itself. Raises StackdError if the daemon can't continue."""
         ...
 
 
-class Bystander:
+class NonManagerHandlers:
     """Control handlers of a node that isn't a manager: `Version` and `Down`. Other calls are rejected with `why`."""
 
     def __init__(self, why: Refused, version: VersionResponse, stop: Callable[[], Awaitable[None]]) -> None:
@@ -60,11 +60,11 @@ class Bystander:
         self._version = version
         self._stop = stop
 
-    @answers(VERSION)
+    @handles(VERSION)
     async def version(self, _request: Empty, _caller: Caller) -> VersionResponse:
         return self._version
 
-    @answers(DOWN)
+    @handles(DOWN)
     async def down(self, request: DownRequest, _caller: Caller) -> AsyncIterator[DownProgress]:
         """Stop the daemon. A request to remove tasks is rejected, because only a manager can do that."""
         if request.remove:
@@ -91,20 +91,20 @@ REMOVED = Refused(
 IS_LOCKED = Refused("daemon.locked", "this manager is locked", hint="run `stackd cluster unlock`")
 
 
-class Waiting:
+class WaitingRole:
     """The idle or locked role, which lasts until a user command ends it. A locked manager's agent keeps running."""
 
-    def __init__(self, state: str, why: Refused, calls: Calls, reach: Reach | None = None) -> None:
+    def __init__(self, state: str, why: Refused, calls: RpcRouter, manager_client: ManagerClient | None = None) -> None:
         self.state = state
         self.calls = calls
         self.message = f"{why.message}: {why.hint}"
         self._why = why
-        self._reach = reach
+        self._manager_client = manager_client
 
     async def connect(self) -> Stream[FromManager, FromAgent]:
-        if self._reach is None:
+        if self._manager_client is None:
             raise Unavailable(self._why.code, self._why.message)
-        return await self._reach.stream()
+        return await self._manager_client.stream()
 
-    async def over(self) -> None:
+    async def wait_ended(self) -> None:
         await asyncio.Event().wait()

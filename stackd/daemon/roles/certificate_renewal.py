@@ -12,23 +12,23 @@ import asyncio
 import logging
 from collections.abc import Callable
 
-from stackd.api.agent.messages import Standing
+from stackd.api.agent.messages import NodeConfig
 from stackd.api.cluster import RENEW, RenewRequest
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.transport.join_protocol import RenewalRequest, renew_expired
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import Entropy
 from stackd.base.time import SECOND, Clock, Instant
-from stackd.daemon.roles.manager_client import Reach
+from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.state.credentials import Credentials
-from stackd.daemon.state.data_dir import Home
+from stackd.daemon.state.data_dir import DataDir
 from stackd.engine.state.values import NodeCertificate
 from stackd.security.identity import NodeKey, renew_at, retry_after
 from stackd.util.retry import wait_event
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS = 300.0
+CLOCK_CHECK_SECONDS = 300.0
 """Maximum sleep before checking the clock again, which may have jumped, or the machine may have been suspended."""
 
 EXPIRED_SECONDS = 15.0
@@ -37,50 +37,50 @@ any moment. A thousand nodes retrying at this rate cost the managers half a CPU.
 """
 
 
-class Renewal:
-    """Renews the node's certificate in the background (`run`). `renewed` is called after each renewal. `renew_alone` self-signs
+class CertificateRenewer:
+    """Renews the node's certificate in the background (`run`). `renewed` is called after each renewal. `renew_with_ca_copy` self-signs
     a replacement for an expired certificate, if this node is able to.
     """
 
     def __init__(
         self,
-        home: Home,
+        data_dir: DataDir,
         credentials: Credentials,
-        reach: Reach,
+        manager_client: ManagerClient,
         clock: Clock,
         entropy: Entropy,
         renewed: Callable[[], None],
         renew_alone: Callable[[], None],
     ) -> None:
-        self._home = home
+        self._data_dir = data_dir
         self._credentials = credentials
-        self._reach = reach
+        self._manager_client = manager_client
         self._clock = clock
         self._entropy = entropy
         self._renewed = renewed
         self._renew_alone = renew_alone
-        self._asked_for: Instant | None = None
+        self._requested_at: Instant | None = None
         self._changed = asyncio.Event()
         self._seed = entropy.getrandbits(32)
 
     def certificate(self) -> NodeCertificate:
         """Return the summary of the current certificate that is reported to managers."""
-        shown = self._credentials.presented
-        return NodeCertificate(role=shown.node.role, issuer=shown.issuer_key, until=shown.not_after)
+        presented = self._credentials.presented
+        return NodeCertificate(role=presented.node.role, issuer=presented.issuer_key, until=presented.not_after)
 
-    def heed(self, standing: Standing) -> None:
+    def apply_config(self, config: NodeConfig) -> None:
         """Apply the manager addresses, CA roots and renewal request that a manager sent."""
         try:
-            self._home.remember_managers(standing.managers)
-            if standing.roots and self._credentials.trust(standing.roots):
+            self._data_dir.save_managers(config.managers)
+            if config.roots and self._credentials.trust(config.roots):
                 log.info("trusted CA roots updated")
         except (StackdError, OSError) as error:
             log.error("failed to save manager addresses or CA roots: reason=%s", error)
-        if standing.renew_within_ns is None:
-            self._asked_for = None
-        elif self._asked_for is None:
+        if config.renew_within_ns is None:
+            self._requested_at = None
+        elif self._requested_at is None:
             share = self._entropy.getrandbits(16) / 2**16
-            self._asked_for = Instant(self._clock.now() + int(standing.renew_within_ns * share))
+            self._requested_at = Instant(self._clock.now() + int(config.renew_within_ns * share))
         self._changed.set()
 
     async def run(self) -> None:
@@ -94,15 +94,15 @@ class Renewal:
             except (StackdError, OSError) as error:  # OSError: the disk is full; keep the current certificate
                 failures += 1
                 log.warning("failed to renew the node certificate: reason=%s", error)
-                await asyncio.sleep(self._pause_after(failures) / SECOND)
+                await asyncio.sleep(self._retry_delay(failures) / SECOND)
 
     @property
     def due(self) -> Instant:
         """Return the time of the next renewal."""
         by_age = renew_at(self._credentials.presented, self._seed)
-        return by_age if self._asked_for is None else min(by_age, self._asked_for)
+        return by_age if self._requested_at is None else min(by_age, self._requested_at)
 
-    def _pause_after(self, failures: int) -> int:
+    def _retry_delay(self, failures: int) -> int:
         """Return the retry delay in nanoseconds. It never extends past the certificate's expiry, when renewal becomes urgent
         and other methods apply.
         """
@@ -112,16 +112,16 @@ class Renewal:
     async def _wait_until_due(self) -> None:
         while (left := (self.due - self._clock.now()) / SECOND) > 0:
             self._changed.clear()
-            await wait_event(self._changed, min(left, LOOK_SECONDS))
+            await wait_event(self._changed, min(left, CLOCK_CHECK_SECONDS))
 
     async def _renew(self) -> None:
         if self._has_expired():
             await self._renew_expired()
         else:
             key = NodeKey.create()
-            answer = await self._reach.ask(RENEW, RenewRequest(request=key.request()))
-            self._take(answer.certificate, key, answer.roots, answer.managers)
-        self._asked_for = None
+            response = await self._manager_client.call(RENEW, RenewRequest(request=key.request()))
+            self._install(response.certificate, key, response.roots, response.managers)
+        self._requested_at = None
         log.info("certificate renewed: role=%s", self._credentials.presented.node.role)
         self._renewed()
 
@@ -133,7 +133,7 @@ class Renewal:
         fail.
         """
         try:
-            await self._ask_joiners()
+            await self._renew_over_join_port()
         except Refused:
             raise
         except StackdError:
@@ -141,7 +141,7 @@ class Renewal:
             if self._has_expired():
                 raise
 
-    async def _ask_joiners(self) -> None:
+    async def _renew_over_join_port(self) -> None:
         """Request a renewal from each manager's join port in turn, reusing the current key as proof of identity.
 
         A manager whose own certificate has expired, possibly this one, can't be verified and is skipped. Raises Refused if the
@@ -149,21 +149,21 @@ class Renewal:
         """
         material = self._credentials.material()
         key = NodeKey.load(material.key)
-        question = RenewalRequest(certificate=material.certificate, request=key.request())
+        request = RenewalRequest(certificate=material.certificate, request=key.request())
         last: StackdError = Unavailable("daemon.no_manager", "this node has no known manager addresses")
-        for address in tuple(self._reach.managers()):
+        for address in tuple(self._manager_client.managers()):
             try:
-                answer = await renew_expired(ManagerAddress.parse(address).joiners, material.roots, question)
+                response = await renew_expired(ManagerAddress.parse(address).joiners, material.roots, request)
             except Refused:
                 raise
             except StackdError as error:
                 last = error
             else:
-                self._take(answer.certificate, key, answer.roots, answer.managers)
+                self._install(response.certificate, key, response.roots, response.managers)
                 return
         raise last
 
-    def _take(self, certificate: bytes, key: NodeKey, roots: bytes, managers: tuple[str, ...]) -> None:
+    def _install(self, certificate: bytes, key: NodeKey, roots: bytes, managers: tuple[str, ...]) -> None:
         self._credentials.trust(roots)
         self._credentials.renew(certificate, key, self._clock.now())
-        self._home.remember_managers(managers)
+        self._data_dir.save_managers(managers)

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 from stackd import __version__
 from stackd.api.control.service import DOWN, DownProgress, DownRequest, VersionResponse
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.metrics import Called
-from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.rpc.metrics import CallObserver
+from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.base.errors import Refused, Unavailable
 from stackd.daemon.options import UpOptions
-from stackd.daemon.roles.base import Bystander
+from stackd.daemon.roles.base import NonManagerHandlers
 from stackd.daemon.roles.sources import Following
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import Identity
@@ -35,10 +35,10 @@ LEAD_SECONDS = 15.0
 class NodeControl(Control):
     """A manager's Control handlers, which allow `down` to remove everything only in a single-node cluster."""
 
-    @answers(DOWN)
+    @handles(DOWN)
     async def down(self, request: DownRequest, caller: Caller) -> AsyncIterator[DownProgress]:
         if request.remove and len(self._view.nodes) <= 1:
-            await self._wait_until_known()
+            await self._wait_for_leadership()
         nodes = len(self._view.nodes)
         if request.remove and nodes > 1:
             hint = "remove the stacks with `stackd stack rm`, or remove this node with `stackd cluster leave`"
@@ -50,7 +50,7 @@ class NodeControl(Control):
         async for progress in super().down(request, caller):
             yield progress
 
-    async def _wait_until_known(self) -> None:
+    async def _wait_for_leadership(self) -> None:
         """Wait for leadership, because only then does a newly started manager know all nodes and tasks. Raises Unavailable on
         timeout.
         """
@@ -91,12 +91,12 @@ class ControlFactory:
             tags=tags,
         )
 
-    def bystander(self, why: Refused, node_id: str = "") -> Calls:
+    def non_manager_router(self, why: Refused, node_id: str = "") -> RpcRouter:
         """Build the router of a node that isn't a manager, which rejects cluster calls with `why`."""
         version = VersionResponse(version=__version__, data_dir=str(self.options.data_dir), pid=os.getpid(), node_id=node_id)
-        return Calls(handlers_of(Bystander(why, version, self.stop)), otherwise=why, called=self.called)
+        return RpcRouter(handlers_of(NonManagerHandlers(why, version, self.stop)), otherwise=why, called=self.called)
 
     @property
-    def called(self) -> Called | None:
+    def called(self) -> CallObserver | None:
         """Return the callback that records each RPC call, or None if metrics are disabled."""
         return self.metrics.called if self.metrics is not None else None

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from stackd.api.cluster import NAME_SOURCE, NameSourceRequest
 from stackd.api.control.sources import MAIN
 from stackd.api.transport.mtls import TlsMaterial
-from stackd.api.transport.node_client import ask
+from stackd.api.transport.node_client import call_manager
 from stackd.base.errors import Retry, StackdError
 from stackd.base.ids import NodeId
 from stackd.daemon.options import UpOptions
@@ -28,11 +28,11 @@ from stackd.manager.core.writer import Writer
 
 log = logging.getLogger(__name__)
 
-AGAIN_SECONDS = 1.0
+RETRY_SECONDS = 1.0
 """Retry interval for registering the source. An election may be in progress, or the disk may be full."""
 
 
-def asked_source(options: UpOptions, node_id: NodeId) -> Source | None:
+def source_from_options(options: UpOptions, node_id: NodeId) -> Source | None:
     """Return the source given on the command line, or None. A path is made absolute, because a later start may have another
     working directory. Raises StackdError `source.url.*`.
     """
@@ -51,7 +51,7 @@ def asked_source(options: UpOptions, node_id: NodeId) -> Source | None:
     return None
 
 
-class Naming:
+class InitialSourceRegistration:
     """Registers the command line's source, `asked`. `done` is set once it is stored, or immediately if there is no source."""
 
     def __init__(self, asked: Source | None) -> None:
@@ -70,14 +70,14 @@ class Naming:
                 if error.retry is Retry.NEVER:
                     raise
                 log.info("failed to store the source, retrying: source=%s code=%s", self.asked.name, error.code)
-                await asyncio.sleep(AGAIN_SECONDS)
+                await asyncio.sleep(RETRY_SECONDS)
 
-    async def tell(self, managers: Managers, material: Callable[[], TlsMaterial]) -> None:
+    async def send_to_leader(self, managers: Managers, material: Callable[[], TlsMaterial]) -> None:
         """Send the source to the leader, retrying while another manager leads."""
         while self.asked is not None and not self.done.is_set():
             try:
                 if (leader := managers.elsewhere()) is not None:
-                    await ask(str(leader), material(), NAME_SOURCE, _request(self.asked))
+                    await call_manager(str(leader), material(), NAME_SOURCE, _request(self.asked))
                     self.done.set()
                     return
             except StackdError as error:
@@ -87,7 +87,7 @@ class Naming:
                     error.code,
                     error.message,
                 )
-            await asyncio.sleep(AGAIN_SECONDS)
+            await asyncio.sleep(RETRY_SECONDS)
 
 
 def _request(source: Source) -> NameSourceRequest:

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from stackd.api.transport.addresses import DEFAULT_PORT, ManagerAddress
 from stackd.base.errors import Refused
 
-EVERYWHERE = "0.0.0.0"
+ALL_INTERFACES = "0.0.0.0"
 """The default listen address. Managers serve other hosts, and certificates control access."""
-_FAR_AWAY = ("192.0.2.1", 9)
+_ROUTE_PROBE_ADDRESS = ("192.0.2.1", 9)
 """A documentation address (RFC 5737) used to find the default route's source address. No packet is sent to it."""
 _SIOCGIFADDR = 0x8915
 
@@ -28,23 +28,25 @@ class Addresses:
     advertise: ManagerAddress
 
 
-def chosen(listen: str, advertise: str, seen_as: str = "") -> Addresses:
+def resolve_addresses(listen: str, advertise: str, seen_as: str = "") -> Addresses:
     """Resolve the requested listen and advertise addresses (HOST[:PORT], or "" for the default). HOST may be an interface name.
 
     `seen_as` is this host's address as seen by another manager. Raises StackdError("api.address.bad") or
     Refused("daemon.advertise.unclear").
     """
-    here = _placed(ManagerAddress.parse(listen)) if listen else ManagerAddress(EVERYWHERE, DEFAULT_PORT)
+    listen_address = (
+        _resolve_interface(ManagerAddress.parse(listen)) if listen else ManagerAddress(ALL_INTERFACES, DEFAULT_PORT)
+    )
     if not advertise:
-        host = seen_as or (_own_address() if _is_any(here.host) else here.host)
-        return Addresses(here, ManagerAddress(host, here.port))
-    there = _placed(ManagerAddress.parse(advertise, here.port))
-    if _is_any(there.host):
-        raise Refused("daemon.advertise.unclear", f"cannot advertise the wildcard address {there.host}", hint=_HINT)
-    return Addresses(here, there)
+        host = seen_as or (_own_address() if _is_wildcard(listen_address.host) else listen_address.host)
+        return Addresses(listen_address, ManagerAddress(host, listen_address.port))
+    advertise_address = _resolve_interface(ManagerAddress.parse(advertise, listen_address.port))
+    if _is_wildcard(advertise_address.host):
+        raise Refused("daemon.advertise.unclear", f"cannot advertise the wildcard address {advertise_address.host}", hint=_HINT)
+    return Addresses(listen_address, advertise_address)
 
 
-def changed(former: Addresses, listen: str, advertise: str) -> Addresses:
+def update_addresses(former: Addresses, listen: str, advertise: str) -> Addresses:
     """Return `former` updated with new addresses (HOST[:PORT], or "" to keep one). A node that listened only on its advertise
     address listens on the new one. Raises the same errors as `resolve_addresses`.
     """
@@ -52,13 +54,13 @@ def changed(former: Addresses, listen: str, advertise: str) -> Addresses:
         return former
     if not advertise:
         port = ManagerAddress.parse(listen).port
-        return chosen(listen, str(ManagerAddress(former.advertise.host, port)))
+        return resolve_addresses(listen, str(ManagerAddress(former.advertise.host, port)))
     if not listen and former.listen.host == former.advertise.host:
-        return chosen(str(ManagerAddress(ManagerAddress.parse(advertise).host, former.listen.port)), advertise)
-    return chosen(listen or str(former.listen), advertise)
+        return resolve_addresses(str(ManagerAddress(ManagerAddress.parse(advertise).host, former.listen.port)), advertise)
+    return resolve_addresses(listen or str(former.listen), advertise)
 
 
-def is_here(host: str) -> bool:
+def is_local_address(host: str) -> bool:
     """Return True if `host` is a local IP address, or is a host name, which can't be checked."""
     try:
         version = ipaddress.ip_address(host).version
@@ -79,7 +81,7 @@ def _own_address() -> str:
     """Return this host's outbound address: the default route's source address, or else its only address."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         with contextlib.suppress(OSError):
-            probe.connect(_FAR_AWAY)
+            probe.connect(_ROUTE_PROBE_ADDRESS)
             return str(probe.getsockname()[0])
         found = sorted(set(_addresses(probe)))
     if len(found) == 1:
@@ -99,13 +101,13 @@ def _addresses(probe: socket.socket) -> Iterator[str]:
 def _address_of(probe: socket.socket, interface: str) -> str:
     """Return the interface's IPv4 address, or "" if it has none (netdevice(7))."""
     try:
-        answer = fcntl.ioctl(probe.fileno(), _SIOCGIFADDR, struct.pack("256s", interface.encode()[:15]))
+        result = fcntl.ioctl(probe.fileno(), _SIOCGIFADDR, struct.pack("256s", interface.encode()[:15]))
     except OSError:
         return ""
-    return socket.inet_ntoa(answer[20:24])
+    return socket.inet_ntoa(result[20:24])
 
 
-def _placed(address: ManagerAddress) -> ManagerAddress:
+def _resolve_interface(address: ManagerAddress) -> ManagerAddress:
     """Replace an interface name in `address` with that interface's IP address. Raises Refused("daemon.advertise.unclear")."""
     if address.host not in (name for _, name in socket.if_nameindex()):
         return address
@@ -116,7 +118,7 @@ def _placed(address: ManagerAddress) -> ManagerAddress:
     return ManagerAddress(host, address.port)
 
 
-def _is_any(host: str) -> bool:
+def _is_wildcard(host: str) -> bool:
     try:
         return ipaddress.ip_address(host).is_unspecified
     except ValueError:

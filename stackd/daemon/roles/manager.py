@@ -18,8 +18,8 @@ from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
 from stackd.api.cluster import CLUSTER_METHODS
 from stackd.api.content import CONTENT_METHODS, HOLD_CONTENTS, ContentsHeld, HoldContentsRequest
 from stackd.api.control.service import METHODS
-from stackd.api.rpc.metrics import Called
-from stackd.api.rpc.router import Calls, handlers_of
+from stackd.api.rpc.metrics import CallObserver
+from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.rpc.stream import Stream, memory_pair
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.transport.agent_stream import dispatcher_handlers
@@ -27,7 +27,7 @@ from stackd.api.transport.forwarding import by_certificate
 from stackd.api.transport.join_protocol import serve_joiners
 from stackd.api.transport.leader_route import LeaderRoute
 from stackd.api.transport.mtls import peer_of, serve_tls
-from stackd.api.transport.node_client import ask
+from stackd.api.transport.node_client import call_manager
 from stackd.api.transport.server import grpc_handlers
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.levels import FEATURE_LEVEL
@@ -36,12 +36,12 @@ from stackd.content.carrier import ContentFetcher
 from stackd.daemon.roles.advertise import keep_address
 from stackd.daemon.roles.base import ALONE, MANAGER, REMOVED
 from stackd.daemon.roles.control_factory import ControlFactory
-from stackd.daemon.roles.manager_client import Reach
+from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.roles.sources import Following
-from stackd.daemon.roles.tag_lookup import TagAsking
-from stackd.daemon.state.ca_copy import AuthorityCopy, renew_if_expired
+from stackd.daemon.roles.tag_lookup import RegistryTagLookup
+from stackd.daemon.state.ca_copy import CaCopy, renew_if_expired
 from stackd.daemon.state.credentials import Credentials
-from stackd.daemon.state.data_dir import Home
+from stackd.daemon.state.data_dir import DataDir
 from stackd.engine.state.model import Node as NodeRecord
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
@@ -74,7 +74,7 @@ class Network:
     """Credentials and addresses with which a manager serves other nodes. A standalone manager has none."""
 
     credentials: Credentials
-    reach: Reach
+    reach: ManagerClient
     listen: ManagerAddress
     advertise: ManagerAddress
 
@@ -91,7 +91,7 @@ class ManagerRole:
         group: asyncio.TaskGroup,
         network: Network | None,
         renew_expired: Callable[[], None],
-        called: Called | None,
+        called: CallObserver | None,
     ) -> None:
         """`called` is invoked for each RPC. `renew_expired` renews this node's expired certificate without contacting a
         peer.
@@ -106,7 +106,7 @@ class ManagerRole:
         self._route = None
         if network is not None:
             self._route = LeaderRoute(self._leader_elsewhere, network.credentials.material, group)
-        self.calls = Calls(
+        self.calls = RpcRouter(
             control.handlers
             | handlers_of(manager.cluster, contents, PushDesk(contents, manager.writer), GuestDesk(manager.writer)),
             access=manager.access,
@@ -123,7 +123,7 @@ class ManagerRole:
         try:
             address = self.manager.managers.elsewhere()
         except Unavailable:
-            if self._network is not None and self._network.reach.is_outcast:
+            if self._network is not None and self._network.reach.is_removed:
                 raise REMOVED from None
             raise
         if address is None and not self.manager.writer.leads:
@@ -174,7 +174,7 @@ class ManagerRole:
         while self.manager.managers.me not in writer.view.node_statuses:
             await writer.applied.wait_past(writer.applied.index)
 
-    async def over(self) -> None:
+    async def wait_ended(self) -> None:
         error = await self.member.wait_failed()
         if error.code != _REMOVED:
             raise error
@@ -206,10 +206,15 @@ class ManagerRole:
 
 @asynccontextmanager
 async def managing(
-    home: Home, keys: NodeKeys, network: Network | None, clock: SteadyClock, controls: ControlFactory, carrier: ContentFetcher
+    home: DataDir,
+    keys: NodeKeys,
+    network: Network | None,
+    clock: SteadyClock,
+    controls: ControlFactory,
+    carrier: ContentFetcher,
 ) -> AsyncIterator[ManagerRole]:
     """Run a manager inside the block. `carrier` fetches content to this node. Raises StackdError if startup fails."""
-    copy = AuthorityCopy(home.path)
+    copy = CaCopy(home.path)
 
     def renew_expired() -> None:
         if network is not None:
@@ -230,8 +235,8 @@ async def managing(
             key_file=keys,
         )
         following = Following(controls.options, foundation.node_id, keys.cluster, clock)
-        asking = TagAsking(home, lambda: manager.writer.view, keys.cluster.open_blob)
-        tags = Tags(lambda: manager.writer.view, asking.ask)
+        asking = RegistryTagLookup(home, lambda: manager.writer.view, keys.cluster.open_blob)
+        tags = Tags(lambda: manager.writer.view, asking.resolve)
         controllers = (following.controller, tags.controller)
         manager = Manager(foundation, clock, random.SystemRandom(), controllers=controllers, meter=controls.metrics)
         contents = Contents(carrier, manager.writer, member, manager.managers, _holding(network))
@@ -257,7 +262,7 @@ def _holding(network: Network | None) -> Hold:
 
     async def hold(address: str, request: HoldContentsRequest) -> ContentsHeld:
         assert network is not None
-        return await ask(address, network.credentials.material(), HOLD_CONTENTS, request)
+        return await call_manager(address, network.credentials.material(), HOLD_CONTENTS, request)
 
     return hold
 
@@ -272,7 +277,7 @@ async def _live(manager: Manager, contents: Contents, network: Network | None, f
             address = keep_address(manager.managers, manager.consensus, network.advertise, network.credentials.material)
             group.create_task(address, name="advertise address")
             group.create_task(
-                following.naming.tell(manager.managers, network.credentials.material), name="forward initial source"
+                following.naming.send_to_leader(manager.managers, network.credentials.material), name="forward initial source"
             )
 
 
@@ -296,7 +301,7 @@ class _State:
         return self.store.view
 
 
-def _member(home: Home, keys: NodeKeys, network: Network | None, state: _State, elsewhere: Sequence[str]) -> ClusterMember:
+def _member(home: DataDir, keys: NodeKeys, network: Network | None, state: _State, elsewhere: Sequence[str]) -> ClusterMember:
     """Create the Raft member. `elsewhere` lists extra addresses (HOST[:PORT]) at which to look for peers.
 
     Raises the errors of opening the log, or StackdError("raft.address.unusable").

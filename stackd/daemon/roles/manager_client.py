@@ -15,51 +15,51 @@ from stackd.api.content import FETCH_CONTENT, FetchContentRequest
 from stackd.api.rpc.method import A, Q, Unary
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.mtls import TlsMaterial
-from stackd.api.transport.node_client import ask, open_node_stream, stream
+from stackd.api.transport.node_client import call_manager, open_node_stream, stream
 from stackd.base.errors import NotFound, StackdError, Unavailable
 from stackd.content.carrier import ContentChunk
 from stackd.daemon.state.credentials import Credentials
-from stackd.daemon.state.data_dir import Home
+from stackd.daemon.state.data_dir import DataDir
 
 ACCESS_DENIED = "api.access.denied"
 """Error code with which a manager rejects a node that isn't in its cluster."""
 
 
-class Reach:
+class ManagerClient:
     """A client for the managers of this node's cluster, with failover between them."""
 
-    def __init__(self, home: Home, credentials: Credentials, told: tuple[str, ...] = ()) -> None:
+    def __init__(self, data_dir: DataDir, credentials: Credentials, told: tuple[str, ...] = ()) -> None:
         """Create the client. `told` are manager addresses from the command line. They stay in use alongside the published ones,
         which may be stale until every moved manager has published its new address.
         """
-        self._home = home
-        self._told = told
+        self._data_dir = data_dir
+        self._configured = told
         self._credentials = credentials
         self._leader = ""
-        self.is_outcast = False
+        self.is_removed = False
         """True if the last manager to respond said that this node isn't in the cluster."""
 
     def redirect(self, leader: str) -> None:
         """Record the leader's address ("" if it is unknown)."""
         self._leader = leader
 
-    def dismissed(self, goodbye: Goodbye) -> None:
+    def on_goodbye(self, goodbye: Goodbye) -> None:
         """Record the reason and the leader's address from a manager that ended the session."""
         self._leader = goodbye.leader
-        self.is_outcast = goodbye.code == ACCESS_DENIED
+        self.is_removed = goodbye.code == ACCESS_DENIED
 
-    def welcomed(self) -> None:
+    def on_welcome(self) -> None:
         """Record that a manager has accepted this node."""
-        self.is_outcast = False
+        self.is_removed = False
 
     def managers(self, but: str = "") -> Iterator[str]:
         """Return the manager addresses to try, leader first, excluding this node's own (`but`)."""
-        known = dict.fromkeys((self._leader, *self._home.identity.managers, *self._told))
+        known = dict.fromkeys((self._leader, *self._data_dir.identity.managers, *self._configured))
         return (address for address in known if address and address != but)
 
     async def stream(self, but: str = "") -> Stream[FromManager, FromAgent]:
         """Open an agent stream to the first reachable manager. Raises Unavailable."""
-        last: StackdError = _nobody_known()
+        last: StackdError = _no_manager_error()
         for address in tuple(self.managers(but)):
             try:
                 return await open_node_stream(address, self._material())
@@ -69,14 +69,14 @@ class Reach:
                 self._leader = ""
         raise last
 
-    async def ask(self, method: Unary[Q, A], request: Q) -> A:
+    async def call(self, method: Unary[Q, A], request: Q) -> A:
         """Call a unary method on the first reachable manager. Raises the manager's error, or Unavailable if none is
         reachable.
         """
-        last: StackdError = _nobody_known()
+        last: StackdError = _no_manager_error()
         for address in tuple(self.managers()):
             try:
-                return await ask(address, self._material(), method, request)
+                return await call_manager(address, self._material(), method, request)
             except Unavailable as error:
                 last = error
         raise last
@@ -106,5 +106,5 @@ class Reach:
         return self._credentials.material()
 
 
-def _nobody_known() -> Unavailable:
+def _no_manager_error() -> Unavailable:
     return Unavailable("daemon.no_manager", "this node has no known manager addresses")

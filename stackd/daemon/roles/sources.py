@@ -17,7 +17,7 @@ from stackd.base.time import SECOND, Clock, Instant
 from stackd.content.archive import pack
 from stackd.content.store import ContentStore
 from stackd.daemon.options import UpOptions
-from stackd.daemon.roles.initial_source import Naming, asked_source
+from stackd.daemon.roles.initial_source import InitialSourceRegistration, source_from_options
 from stackd.engine.admit.inputs import SuspendSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.policy import EVERYTHING, HOST, variables_of
@@ -96,7 +96,7 @@ class Following:
     """
 
     def __init__(self, options: UpOptions, node_id: NodeId, key: RootKey, clock: Clock) -> None:
-        self.naming = Naming(asked_source(options, node_id))
+        self.naming = InitialSourceRegistration(source_from_options(options, node_id))
         self._options = options
         self._node_id = node_id
         self._key = key

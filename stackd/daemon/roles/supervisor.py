@@ -21,7 +21,7 @@ from stackd.agent.executor.base import Executor
 from stackd.agent.routing_mesh import PortMesh
 from stackd.agent.tasks.mounted_files import FetchedFiles
 from stackd.agent.tasks.state_store import TaskFiles
-from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, Standing
+from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, NodeConfig
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
@@ -30,15 +30,15 @@ from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.executors import DOCKER, build_executor, choose_executor, docker_host, import_executor
 from stackd.daemon.options import UpOptions
-from stackd.daemon.roles.base import ALONE, IDLE, IS_LOCKED, LOCKED, NO_CLUSTER, NOT_A_MANAGER, Role, Waiting
-from stackd.daemon.roles.certificate_renewal import Renewal
+from stackd.daemon.roles.base import ALONE, IDLE, IS_LOCKED, LOCKED, NO_CLUSTER, NOT_A_MANAGER, Role, WaitingRole
+from stackd.daemon.roles.certificate_renewal import CertificateRenewer
 from stackd.daemon.roles.control_factory import ControlFactory
-from stackd.daemon.roles.listen_addresses import Addresses, changed, is_here
+from stackd.daemon.roles.listen_addresses import Addresses, is_local_address, update_addresses
 from stackd.daemon.roles.manager import ManagerRole, Network, managing
-from stackd.daemon.roles.manager_client import Reach
-from stackd.daemon.roles.worker import Worker
+from stackd.daemon.roles.manager_client import ManagerClient
+from stackd.daemon.roles.worker import WorkerRole
 from stackd.daemon.state.credentials import Credentials
-from stackd.daemon.state.data_dir import Home, NodeMode
+from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.daemon.state.identity import Identity, new_identity
 from stackd.engine.state.values import NodeCertificate
 from stackd.engine.state.values import Role as NodeRole
@@ -53,12 +53,12 @@ log = logging.getLogger(__name__)
 _LOCKED = ("security.key.locked", "security.key.wrong_unlock_key")
 
 
-class Membership:
+class ClusterMembership:
     """The state of a member of a multi-node cluster: its certificate, the certificate's renewer and the manager client."""
 
-    def __init__(self, credentials: Credentials, reach: Reach, renewal: Renewal) -> None:
+    def __init__(self, credentials: Credentials, manager_client: ManagerClient, renewal: CertificateRenewer) -> None:
         self.credentials = credentials
-        self.reach = reach
+        self.manager_client = manager_client
         self.renewal = renewal
 
 
@@ -66,30 +66,30 @@ class Supervisor:
     """Runs the node's roles in sequence, from `run` until `stop`."""
 
     def __init__(
-        self, options: UpOptions, home: Home, stop: Callable[[], Awaitable[None]], metrics: Metrics | None = None
+        self, options: UpOptions, data_dir: DataDir, stop: Callable[[], Awaitable[None]], metrics: Metrics | None = None
     ) -> None:
         """Create the supervisor. `stop` is called when a client asks to stop the daemon."""
         self.options = options
-        self.home = home
+        self.data_dir = data_dir
         self.clock = SystemClock()
         self.entropy = random.SystemRandom()
         self.unlock_key = ""
         """The manager's unlock key, if known. It is kept so that role changes don't require entering it again."""
-        self.present: Role | None = None
+        self.current_role: Role | None = None
         """The current role, or None during a role change."""
-        self.membership: Membership | None = None
+        self.membership: ClusterMembership | None = None
         self._controls = ControlFactory(options, self.wait_idle, stop, metrics)
         self._changes = Watermark()
-        self._turn = asyncio.Event()
+        self._switch_requested = asyncio.Event()
         self._stopping = False
         self._leaving = False
-        self._tasks = TaskFiles(home.path / "agent")
+        self._tasks = TaskFiles(data_dir.path / "agent")
         self._agent: Agent | None = None
-        self.contents = ContentFetcher(ContentStore(home.contents), self._fetch)
+        self.contents = ContentFetcher(ContentStore(data_dir.contents), self._fetch)
         """Downloads blobs from the managers to this node."""
         self.executor: Executor | None = None
         """The executor of this node's tasks, or None while the node is in no cluster."""
-        self._lives: list[asyncio.Task[None]] = []
+        self._background_tasks: list[asyncio.Task[None]] = []
         """The agent and certificate renewal tasks, which keep running across role changes."""
         self.welcomed = asyncio.Event()
         """Set once a manager has sent this node its configuration."""
@@ -101,9 +101,9 @@ class Supervisor:
     @property
     def role(self) -> Role:
         """Return the current role. Raises Unavailable during a role change."""
-        if self.present is None:
+        if self.current_role is None:
             raise Unavailable("daemon.changing", "this node is changing its role", hint="try again in a moment")
-        return self.present
+        return self.current_role
 
     @property
     def changes(self) -> int:
@@ -120,19 +120,19 @@ class Supervisor:
         if self._failure is not None:
             raise self._failure.with_traceback(None)
 
-    def turn(self) -> None:
+    def switch_role(self) -> None:
         """Switch to the role that the changed data directory now specifies."""
-        self._turn.set()
+        self._switch_requested.set()
 
-    def vacate(self) -> None:
+    def leave_cluster(self) -> None:
         """Leave the cluster, removing all tasks and cluster data from this host."""
         self._leaving = True
-        self._turn.set()
+        self._switch_requested.set()
 
     def stop(self) -> None:
         """Stop the node, leaving its tasks running."""
         self._stopping = True
-        self._turn.set()
+        self._switch_requested.set()
 
     async def wait_idle(self) -> None:
         """Wait until no task is left on this host."""
@@ -140,28 +140,28 @@ class Supervisor:
             await self._agent.wait_idle()
 
     @property
-    def trouble(self) -> str:
+    def agent_message(self) -> str:
         """Return a description of what the node's agent is waiting for, or ""."""
         return self._agent.message if self._agent is not None else ""
 
-    def named(self, identity: Identity) -> Identity:
+    def with_executor(self, identity: Identity) -> Identity:
         """Return `identity` with this node's executor filled in. Raises Refused("daemon.executor.changed")."""
-        known = self.home.known
+        known = self.data_dir.saved_identity
         executor = choose_executor(self.options, known, tasks_known=bool(self._tasks.load()))
         host = docker_host(self.options, known) if executor == DOCKER else ""
         return msgspec.structs.replace(identity, executor=executor, docker_host=host)
 
-    def found(self) -> None:
+    def create_cluster(self) -> None:
         """Initialize the data directory as a single-node cluster. Propagates errors from creating the keys and the log."""
-        self.home.remember(self.named(self.home.known or new_identity(self.entropy, "")))
-        self.home.open_log(self.home.open_keys())
+        self.data_dir.save(self.with_executor(self.data_dir.saved_identity or new_identity(self.entropy, "")))
+        self.data_dir.open_log(self.data_dir.open_keys())
 
     @property
-    def mended(self) -> int:
+    def network_repairs(self) -> int:
         """Return the number of repairs to this node's network configuration."""
         return self._agent.mended if self._agent is not None else 0
 
-    def names_seconds(self, share: float) -> float:
+    def ingress_apply_seconds(self, share: float) -> float:
         """Return the given quantile of the time taken to apply recent ingress route changes, in seconds."""
         return self._agent.names_seconds(share) if self._agent is not None else 0.0
 
@@ -171,9 +171,9 @@ class Supervisor:
         """Run the node until it is stopped. Raises an ExceptionGroup if a role fails to start or continue, or an error from
         `_apply_address_options` before that.
         """
-        self._take_addresses()
+        self._apply_address_options()
         try:
-            await self._be_what_it_is()
+            await self._run_roles()
         except ExceptionGroup as errors:
             self._end(
                 reason_of(errors)
@@ -185,58 +185,60 @@ class Supervisor:
     def _end(self, why: StackdError) -> None:
         """Record why the supervisor stopped, and wake all waiters."""
         self._failure = why
-        self.present = None
+        self.current_role = None
         self._changes.advance(self._changes.index + 1)
 
-    async def _be_what_it_is(self) -> None:
+    async def _run_roles(self) -> None:
         """Run one role after another until stopped."""
         async with asyncio.TaskGroup() as group:
             while not self._stopping:
-                self._turn.clear()
+                self._switch_requested.clear()
                 if self._leaving:
-                    await self._clear_out()
+                    await self._remove_cluster_data()
                 async with self._next_role() as role:
-                    self._employ(group)
-                    self.present = role
-                    await self._until_taken_up(role)
+                    self._start_background_tasks(group)
+                    self.current_role = role
+                    await self._wait_until_ready(role)
                     self._changes.advance(self._changes.index + 1)
                     if role.state == IDLE:
-                        group.create_task(asyncio.to_thread(import_executor, self.options, self.home.known), name="import")
-                    over = await self._until_over(role)
-                    self.present = None
-                if isinstance(role, Worker | ManagerRole):
+                        group.create_task(
+                            asyncio.to_thread(import_executor, self.options, self.data_dir.saved_identity), name="import"
+                        )
+                    over = await self._wait_for_role_end(role)
+                    self.current_role = None
+                if isinstance(role, WorkerRole | ManagerRole):
                     self.unlock_key = role.unlock_key
                 if over and isinstance(role, ManagerRole):
-                    self.home.end_as_manager()
-            for life in self._lives:
-                life.cancel()
+                    self.data_dir.remove_manager_state()
+            for task in self._background_tasks:
+                task.cancel()
             await self.contents.close()
 
-    def _take_addresses(self) -> None:
+    def _apply_address_options(self) -> None:
         """Save the addresses from the command line if the node is in a cluster. A manager then publishes its own
         (`advertise.py`).
 
         Raises Refused("daemon.address.gone") if a manager's listen address is no longer on this host, or errors from resolving
         the addresses.
         """
-        identity = self.home.known
+        identity = self.data_dir.saved_identity
         if identity is None or not identity.advertise:
             return
         former = Addresses(ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise))
-        now = changed(former, self.options.listen, self.options.advertise)
-        managers = tuple(dict.fromkeys((*self._told(), *identity.managers)))
-        self.home.remember(
+        now = update_addresses(former, self.options.listen, self.options.advertise)
+        managers = tuple(dict.fromkeys((*self._configured_managers(), *identity.managers)))
+        self.data_dir.save(
             msgspec.structs.replace(identity, listen=str(now.listen), advertise=str(now.advertise), managers=managers)
         )
-        if self.home.mode is not NodeMode.MANAGER:
+        if self.data_dir.mode is not NodeMode.MANAGER:
             return
-        if not is_here(now.listen.host):
+        if not is_local_address(now.listen.host):
             hint = (
                 "if the address has changed, run `stackd daemon --advertise-addr ADDRESS`, and add --manager-addr "
                 "ADDRESS for each other manager that has also moved"
             )
             raise Refused("daemon.address.gone", f"this host no longer has the address {now.listen.host}", hint=hint)
-        if not is_here(now.advertise.host):
+        if not is_local_address(now.advertise.host):
             log.warning(
                 "the advertise address is not on this host: advertised=%s; change it with --advertise-addr", now.advertise
             )
@@ -244,68 +246,70 @@ class Supervisor:
     @asynccontextmanager
     async def _next_role(self) -> AsyncIterator[Role]:
         """Run the role that the data directory specifies, for the duration of the block."""
-        home = self.home
-        if home.mode is NodeMode.MANAGER and self._is_demoted():
-            home.end_as_manager()
-        match home.mode:
+        data_dir = self.data_dir
+        if data_dir.mode is NodeMode.MANAGER and self._is_demoted():
+            data_dir.remove_manager_state()
+        match data_dir.mode:
             case NodeMode.IDLE:
-                yield Waiting(IDLE, NO_CLUSTER, self._controls.bystander(NO_CLUSTER))
+                yield WaitingRole(IDLE, NO_CLUSTER, self._controls.non_manager_router(NO_CLUSTER))
             case NodeMode.WORKER:
-                home.remember(self.named(home.identity))
-                calls = self._controls.bystander(NOT_A_MANAGER, home.identity.node_id)
-                yield Worker(home, self._belong().reach, calls)
+                data_dir.save(self.with_executor(data_dir.identity))
+                calls = self._controls.non_manager_router(NOT_A_MANAGER, data_dir.identity.node_id)
+                yield WorkerRole(data_dir, self._ensure_membership().manager_client, calls)
             case NodeMode.ALONE | NodeMode.MANAGER:
-                home.remember(self.named(home.identity))
+                data_dir.save(self.with_executor(data_dir.identity))
                 if (keys := self._keys()) is None:
-                    calls = self._controls.bystander(IS_LOCKED, home.identity.node_id)
-                    yield Waiting(LOCKED, IS_LOCKED, calls, self._belong().reach if home.credentials else None)
+                    calls = self._controls.non_manager_router(IS_LOCKED, data_dir.identity.node_id)
+                    yield WaitingRole(
+                        LOCKED, IS_LOCKED, calls, self._ensure_membership().manager_client if data_dir.credentials else None
+                    )
                     return
-                async with managing(home, keys, self._network(), self.clock, self._controls, self.contents) as role:
+                async with managing(data_dir, keys, self._network(), self.clock, self._controls, self.contents) as role:
                     yield role
 
     def _is_demoted(self) -> bool:
-        credentials = self.home.credentials
+        credentials = self.data_dir.credentials
         return credentials is not None and credentials.presented.node.role is NodeRole.WORKER
 
     def _keys(self) -> NodeKeys | None:
         """Open the manager's keys, or return None if the unlock key is missing or wrong. Propagates other errors."""
         try:
-            return self.home.open_keys(self.unlock_key)
+            return self.data_dir.open_keys(self.unlock_key)
         except StackdError as error:
             if error.code not in _LOCKED:
                 raise
             return None
 
     def _network(self) -> Network | None:
-        if self.home.credentials is None:
+        if self.data_dir.credentials is None:
             return None
-        identity, belonging = self.home.identity, self._belong()
-        place, advertised = ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise)
-        return Network(belonging.credentials, belonging.reach, place, advertised)
+        identity, membership = self.data_dir.identity, self._ensure_membership()
+        address, advertised = ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise)
+        return Network(membership.credentials, membership.manager_client, address, advertised)
 
-    def _told(self) -> tuple[str, ...]:
+    def _configured_managers(self) -> tuple[str, ...]:
         """Return the manager addresses given on the command line."""
-        return tuple(str(ManagerAddress.parse(place)) for place in self.options.managers)
+        return tuple(str(ManagerAddress.parse(address)) for address in self.options.managers)
 
-    def _belong(self) -> Membership:
+    def _ensure_membership(self) -> ClusterMembership:
         """Return the node's membership, creating it if necessary. The node must have a certificate."""
-        credentials = self.home.credentials
+        credentials = self.data_dir.credentials
         assert credentials is not None
         if self.membership is None or self.membership.credentials is not credentials:
-            reach = Reach(self.home, credentials, self._told())
+            manager_client = ManagerClient(self.data_dir, credentials, self._configured_managers())
             renewed, alone = self._certificate_renewed, self._renew_alone
-            renewal = Renewal(self.home, credentials, reach, self.clock, self.entropy, renewed, alone)
-            self.membership = Membership(credentials, reach, renewal)
+            renewal = CertificateRenewer(self.data_dir, credentials, manager_client, self.clock, self.entropy, renewed, alone)
+            self.membership = ClusterMembership(credentials, manager_client, renewal)
         return self.membership
 
-    async def _until_taken_up(self, role: Role) -> None:
+    async def _wait_until_ready(self, role: Role) -> None:
         """Wait until a single-node cluster has registered its own node, because no task can be scheduled before that."""
         if role.state == ALONE and isinstance(role, ManagerRole):
             await role.wait_registered()
 
-    async def _until_over(self, role: Role) -> bool:
+    async def _wait_for_role_end(self, role: Role) -> bool:
         """Wait until the role should change. Return True if the current role ended by itself."""
-        turned, over = asyncio.ensure_future(self._turn.wait()), asyncio.ensure_future(role.over())
+        turned, over = asyncio.ensure_future(self._switch_requested.wait()), asyncio.ensure_future(role.wait_ended())
         try:
             await asyncio.wait((turned, over), return_when=asyncio.FIRST_COMPLETED)
             if not over.done():
@@ -318,14 +322,14 @@ class Supervisor:
 
     # The agent and the certificate
 
-    def _employ(self, group: asyncio.TaskGroup) -> None:
+    def _start_background_tasks(self, group: asyncio.TaskGroup) -> None:
         """Start the agent and certificate renewal once they are needed. They keep running across role changes."""
-        names = {life.get_name() for life in self._lives}
+        names = {task.get_name() for task in self._background_tasks}
         if self.membership is not None and "renewal" not in names:
-            self._lives.append(group.create_task(self.membership.renewal.run(), name="renewal"))
-        if self.home.mode is not NodeMode.IDLE and "agent" not in names:
-            identity = self.home.identity
-            self.executor = build_executor(identity, self.home.path)
+            self._background_tasks.append(group.create_task(self.membership.renewal.run(), name="renewal"))
+        if self.data_dir.mode is not NodeMode.IDLE and "agent" not in names:
+            identity = self.data_dir.identity
+            self.executor = build_executor(identity, self.data_dir.path)
             self.executor.images.pushed.connect(self.contents, self._is_manager)
             self._agent = Agent(
                 identity.node_id,
@@ -335,32 +339,32 @@ class Supervisor:
                 self.clock,
                 self.entropy,
                 certificate=self._certificate,
-                heed=self._heed,
-                dismissed=self._dismissed,
-                files=FetchedFiles(self.home.files, self.contents, self._is_manager),
-                mesh=PortMesh(self.home.path),
-                cache=self.home.cache,
+                heed=self._apply_config,
+                dismissed=self._on_goodbye,
+                files=FetchedFiles(self.data_dir.files, self.contents, self._is_manager),
+                mesh=PortMesh(self.data_dir.path),
+                cache=self.data_dir.cache,
             )
-            self._lives.append(group.create_task(self._agent.run(), name="agent"))
+            self._background_tasks.append(group.create_task(self._agent.run(), name="agent"))
 
     def _is_manager(self) -> bool:
         """Return True if the node is a manager, even during a role change, so that blobs kept for other nodes aren't deleted as
         unused.
         """
-        return self.home.mode in (NodeMode.ALONE, NodeMode.MANAGER)
+        return self.data_dir.mode in (NodeMode.ALONE, NodeMode.MANAGER)
 
-    async def _clear_out(self) -> None:
+    async def _remove_cluster_data(self) -> None:
         """Remove this node's tasks, and then all its cluster data."""
         if self._agent is not None:
             await self._agent.clear()
-        for life in self._lives:
-            life.cancel()
-        if self._lives:
-            await asyncio.wait(self._lives)
-        self._lives.clear()
+        for task in self._background_tasks:
+            task.cancel()
+        if self._background_tasks:
+            await asyncio.wait(self._background_tasks)
+        self._background_tasks.clear()
         self._agent = self.membership = self.executor = None
         self.welcomed.clear()
-        self.home.forget()
+        self.data_dir.reset()
         self._leaving = False
 
     async def _connect(self) -> Stream[FromManager, FromAgent]:
@@ -372,37 +376,37 @@ class Supervisor:
         """Fetch a blob from other managers. A single-node cluster has nowhere to fetch from."""
         if self.membership is None:
             raise NotFound("content.missing", f"content {digest[:12]} is no longer available on any node")
-        own = self.home.identity.advertise if self.home.mode is NodeMode.MANAGER else ""
-        async with aclosing(self.membership.reach.fetch(digest, offset, but=own)) as pieces:
+        own = self.data_dir.identity.advertise if self.data_dir.mode is NodeMode.MANAGER else ""
+        async with aclosing(self.membership.manager_client.fetch(digest, offset, but=own)) as pieces:
             async for piece in pieces:
                 yield piece
 
     def _certificate(self) -> NodeCertificate | None:
         return self.membership.renewal.certificate() if self.membership is not None else None
 
-    def _heed(self, standing: Standing) -> None:
+    def _apply_config(self, config: NodeConfig) -> None:
         if self.membership is not None:
-            self.membership.renewal.heed(standing)
-            self.membership.reach.welcomed()
+            self.membership.renewal.apply_config(config)
+            self.membership.manager_client.on_welcome()
         self.welcomed.set()
 
-    def _dismissed(self, goodbye: Goodbye) -> None:
+    def _on_goodbye(self, goodbye: Goodbye) -> None:
         if self.membership is not None:
-            self.membership.reach.dismissed(goodbye)
+            self.membership.manager_client.on_goodbye(goodbye)
 
     def _renew_alone(self) -> None:
         """Self-sign a replacement for an expired certificate if this node is a manager, which has the CA key."""
-        if isinstance(self.present, ManagerRole):
-            self.present.renew_expired()
+        if isinstance(self.current_role, ManagerRole):
+            self.current_role.renew_expired()
 
     def _certificate_renewed(self) -> None:
         """Report a renewed certificate to the managers, and change role if it promotes or demotes the node."""
         if self._agent is not None:
             self._agent.tell()
-        if isinstance(self.present, Worker):
-            self.present.certificate_renewed()
-        if isinstance(self.present, ManagerRole) and self._is_demoted():
-            self._turn.set()
+        if isinstance(self.current_role, WorkerRole):
+            self.current_role.certificate_renewed()
+        if isinstance(self.current_role, ManagerRole) and self._is_demoted():
+            self._switch_requested.set()
 
 
 def reason_of(errors: ExceptionGroup[Exception]) -> StackdError | None:

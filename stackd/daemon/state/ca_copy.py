@@ -29,7 +29,7 @@ _NAME = "authority"
 _decode = decoder(CertificateAuthority).decode
 
 
-class AuthorityCopy:
+class CaCopy:
     """A manager's on-disk copy of the cluster's CA record."""
 
     def __init__(self, data_dir: Path) -> None:
@@ -38,15 +38,15 @@ class AuthorityCopy:
     def follow(self, writer: Writer) -> None:
         """Save the current CA record, and every later change to it."""
         if (authority := writer.view.authority) is not None:
-            self.keep(authority)
-        writer.listen(self._notice)
+            self.save(authority)
+        writer.listen(self._on_changes)
 
-    def _notice(self, changes: Changes) -> None:
+    def _on_changes(self, changes: Changes) -> None:
         for row in changes.puts:
             if isinstance(row, CertificateAuthority):
-                self.keep(row)
+                self.save(row)
 
-    def keep(self, authority: CertificateAuthority) -> None:
+    def save(self, authority: CertificateAuthority) -> None:
         """Replace the copy. If the write fails, log the error and keep the old copy."""
         try:
             write_private(self._path, encode(authority))
@@ -62,18 +62,18 @@ class AuthorityCopy:
         return authority
 
 
-def renew_alone(credentials: Credentials, authority: CertificateAuthority, sealer: Sealer, clock: Clock) -> None:
+def renew_with_ca_copy(credentials: Credentials, authority: CertificateAuthority, sealer: Sealer, clock: Clock) -> None:
     """Sign a new certificate for this manager with the CA copy, keeping its role. `sealer` is the cluster key's sealer for
     `Purpose.AUTHORITY`. Raises signing errors, and StackdError("daemon.credentials.not_written").
     """
-    key, shown = NodeKey.create(), credentials.presented.node
-    certificate = Issuer(lambda: authority, sealer, clock).issue_node(key.request(), shown.node_id, shown.role)
+    key, node = NodeKey.create(), credentials.presented.node
+    certificate = Issuer(lambda: authority, sealer, clock).issue_node(key.request(), node.node_id, node.role)
     credentials.trust(roots_of(authority))
     credentials.renew(certificate, key, clock.now())
-    log.warning("renewed the expired certificate using the local copy of the CA: node=%s", shown.node_id)
+    log.warning("renewed the expired certificate using the local copy of the CA: node=%s", node.node_id)
 
 
-def renew_if_expired(credentials: Credentials, copy: AuthorityCopy, sealer: Sealer, clock: Clock) -> None:
+def renew_if_expired(credentials: Credentials, copy: CaCopy, sealer: Sealer, clock: Clock) -> None:
     """Renew an expired certificate before the manager connects to its peers. A failure is only logged, because another manager
     may still renew it.
     """
@@ -81,6 +81,6 @@ def renew_if_expired(credentials: Credentials, copy: AuthorityCopy, sealer: Seal
     if authority is None or not credentials.presented.expired(clock.now()):
         return
     try:
-        renew_alone(credentials, authority, sealer, clock)
+        renew_with_ca_copy(credentials, authority, sealer, clock)
     except StackdError as error:
         log.error("failed to renew the expired certificate: code=%s reason=%s", error.code, error.message)

@@ -41,7 +41,7 @@ class NodeMode(enum.StrEnum):
     MANAGER = "manager"
 
 
-class Home:
+class DataDir:
     """The data directory at `path`. The caller must hold its lock."""
 
     def __init__(self, path: Path) -> None:
@@ -60,7 +60,7 @@ class Home:
         self.credentials = Credentials.load(path) if self._identity is not None and Credentials.exist(path) else None
 
     @property
-    def known(self) -> Identity | None:
+    def saved_identity(self) -> Identity | None:
         """Return the node's identity, or None if it has none yet."""
         return self._identity
 
@@ -78,16 +78,16 @@ class Home:
             return NodeMode.MANAGER if is_created(self.log) else NodeMode.WORKER
         return NodeMode.ALONE if is_created(self.log) else NodeMode.IDLE
 
-    def remember(self, identity: Identity) -> None:
+    def save(self, identity: Identity) -> None:
         """Save `identity` as the node's identity."""
         if identity != self._identity:
             save_identity(self.path, identity)
             self._identity = identity
 
-    def remember_managers(self, managers: tuple[str, ...]) -> None:
+    def save_managers(self, managers: tuple[str, ...]) -> None:
         """Save the manager addresses. An empty list is ignored."""
         if managers:
-            self.remember(msgspec.structs.replace(self.identity, managers=managers))
+            self.save(msgspec.structs.replace(self.identity, managers=managers))
 
     # Manager state
 
@@ -106,13 +106,13 @@ class Home:
         """Write the files that a new manager of an existing cluster needs, with the Raft log last. Propagates errors from
         creating them.
         """
-        self.end_as_manager()
+        self.remove_manager_state()
         keys = NodeKeys.create(self.key, RootKey(cluster_key))
         keys.set_unlock_key(unlock_key)
-        self.remember(msgspec.structs.replace(self.identity, membership=membership))
+        self.save(msgspec.structs.replace(self.identity, membership=membership))
         self.open_log(keys)
 
-    def end_as_manager(self) -> None:
+    def remove_manager_state(self) -> None:
         """Delete the Raft log and the key file. The log is renamed first, which atomically ends the manager role."""
         if is_created(self.log):
             gone = self.log.with_name("raft.gone")
@@ -132,18 +132,18 @@ class Home:
         write_private(path, key.pem())
         return key
 
-    def enter(self, identity: Identity, certificate: bytes, key: NodeKey, roots: bytes, now: Instant) -> None:
+    def save_membership(self, identity: Identity, certificate: bytes, key: NodeKey, roots: bytes, now: Instant) -> None:
         """Save the identity and first certificate of a new cluster member. Raises the errors of `Credentials.create`."""
-        self.remember(identity)
+        self.save(identity)
         self.credentials = Credentials.create(self.path, certificate, key, roots, now)
         (self.path / _JOINING_KEY).unlink(missing_ok=True)
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """Delete the node's identity and all cluster data. Its tasks must already be gone."""
-        for belonging in (self.path / TLS, self.contents, self.files, self.cache):
-            shutil.rmtree(belonging, ignore_errors=True)
+        for directory in (self.path / TLS, self.contents, self.files, self.cache):
+            shutil.rmtree(directory, ignore_errors=True)
         self.credentials = None
-        self.end_as_manager()
+        self.remove_manager_state()
         forget_identity(self.path)
         self._identity = None
 

@@ -17,7 +17,7 @@ from typing import assert_never
 import msgspec
 
 from stackd.api.rpc.method import AnyMethod, Caller
-from stackd.api.transport.mtls import STREAMS_OF_PEOPLE, Peer
+from stackd.api.transport.mtls import USER_STREAMS_LIMIT, Peer
 from stackd.base.errors import Refused, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.state.model import Node, User
@@ -142,8 +142,8 @@ class Access:
         people = [caller.principal for caller, _ in self._open.values() if caller.principal.kind is not PrincipalKind.NODE]
         if principal.kind is PrincipalKind.CERTIFICATE and people.count(principal) >= STREAMS_PER_PERSON:
             raise _crowded(f"{principal.name} has reached the limit of {STREAMS_PER_PERSON} open streams per user")
-        if principal.kind is not PrincipalKind.NODE and len(people) >= STREAMS_OF_PEOPLE:
-            raise _crowded(f"this manager has reached its limit of {STREAMS_OF_PEOPLE} open user streams")
+        if principal.kind is not PrincipalKind.NODE and len(people) >= USER_STREAMS_LIMIT:
+            raise _crowded(f"this manager has reached its limit of {USER_STREAMS_LIMIT} open user streams")
 
     def _check_manager(self, peer: Peer) -> None:
         node = self._node_of(peer)

@@ -12,7 +12,7 @@ from typing import Protocol
 
 from stackd.api import cluster
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.views import ClusterInfoView, NodeView
 from stackd.base.errors import Refused
@@ -89,7 +89,7 @@ class ClusterControl:
     def _view(self) -> View:
         return self._writer.view
 
-    @answers(cluster.CLUSTER_INFO)
+    @handles(cluster.CLUSTER_INFO)
     async def info(self, request: Empty, caller: Caller) -> ClusterInfoView:
         view, authority = self._view, self._view.authority
         return present.cluster_info_view(
@@ -102,7 +102,7 @@ class ClusterControl:
 
     # Node administration.
 
-    @answers(cluster.UPDATE_NODE)
+    @handles(cluster.UPDATE_NODE)
     async def update_node(self, request: cluster.UpdateNodeRequest, caller: Caller) -> NodeView:
         """Change a node's role, availability or labels. Raises Refused with node.demote.last or node.demote.quorum."""
         node = node_of(self._view, request.name)
@@ -119,7 +119,7 @@ class ClusterControl:
         await self._carry_out(command)
         return present.node_view(self._view, node_of(self._view, node.id), leader=self._managers.leader)
 
-    @answers(cluster.REMOVE_NODE)
+    @handles(cluster.REMOVE_NODE)
     async def remove_node(self, request: cluster.RemoveNodeRequest, caller: Caller) -> Empty:
         node = node_of(self._view, request.name)
         await self._carry_out(RemoveNode(id=node.id, principal=caller.principal, force=request.force))
@@ -127,12 +127,12 @@ class ClusterControl:
 
     # Certificates and tokens.
 
-    @answers(cluster.JOIN_TOKEN)
+    @handles(cluster.JOIN_TOKEN)
     async def join_token(self, request: cluster.JoinTokenRequest, caller: Caller) -> cluster.JoinTokenResponse:
         joiners = tuple(address.joiners for address in self._managers.addresses())
         return cluster.JoinTokenResponse(token=str(self._issuer.token(request.role)), addresses=joiners)
 
-    @answers(cluster.ROTATE_TOKEN)
+    @handles(cluster.ROTATE_TOKEN)
     async def rotate_token(self, request: cluster.JoinTokenRequest, caller: Caller) -> cluster.JoinTokenResponse:
         """Replace a join token. Like `rotate_root`, raises Refused("cluster.authority.stale") on a concurrent change."""
         secrets, version = self._issuer.with_new_token(request.role), self._issuer.row.version
@@ -141,13 +141,13 @@ class ClusterControl:
         )
         return await self.join_token(request, caller)
 
-    @answers(cluster.CHANGE_CERTIFICATES)
+    @handles(cluster.CHANGE_CERTIFICATES)
     async def change_certificates(self, request: cluster.ChangeCertificatesRequest, caller: Caller) -> ClusterInfoView:
         life = Duration(request.life_seconds * SECOND)
         await self._carry_out(UpdateCluster(principal=caller.principal, certificate_life_ns=life))
         return await self.info(Empty(), caller)
 
-    @answers(cluster.ROTATE_ROOT)
+    @handles(cluster.ROTATE_ROOT)
     async def rotate_root(self, request: cluster.RotateRootRequest, caller: Caller) -> ClusterInfoView:
         rotation, version = self._issuer.rotation_to(request.root, request.key), self._issuer.row.version
         await self._carry_out(RotateRoot(rotation=rotation, version=version, principal=caller.principal))
@@ -155,36 +155,36 @@ class ClusterControl:
 
     # The unlock key.
 
-    @answers(cluster.SET_AUTOLOCK)
+    @handles(cluster.SET_AUTOLOCK)
     async def set_autolock(self, request: cluster.AutolockRequest, caller: Caller) -> cluster.UnlockKeyResponse:
         sealed = self._unlock_keys.sealed(on=request.on, rotate=request.rotate)
         await self._carry_out(UpdateCluster(principal=caller.principal, sealed_unlock_key=sealed))
         return await self.unlock_key(Empty(), caller)
 
-    @answers(cluster.UNLOCK_KEY)
+    @handles(cluster.UNLOCK_KEY)
     async def unlock_key(self, request: Empty, caller: Caller) -> cluster.UnlockKeyResponse:
         return cluster.UnlockKeyResponse(key=self._unlock_keys.opened())
 
     # Remote users.
 
-    @answers(cluster.ISSUE_USER)
+    @handles(cluster.ISSUE_USER)
     async def issue_user(self, request: cluster.IssueUserRequest, caller: Caller) -> cluster.IssuedUser:
         life = Duration(request.life_seconds * SECOND) or USER_LIFE
         certificate = self._issuer.issue_user(request.request, request.name, request.role, life)
         await self._carry_out(PutUser(name=request.name, role=request.role, principal=caller.principal))
         return cluster.IssuedUser(certificate=certificate, roots=self._issuer.roots, managers=self._addresses())
 
-    @answers(cluster.USERS)
+    @handles(cluster.USERS)
     async def users(self, request: Empty, caller: Caller) -> cluster.Users:
         users = sorted(self._view.users.values(), key=lambda user: user.name)
         return cluster.Users(items=tuple(present.user_view(user) for user in users))
 
-    @answers(cluster.REMOVE_USER)
+    @handles(cluster.REMOVE_USER)
     async def remove_user(self, request: cluster.UserRequest, caller: Caller) -> Empty:
         await self._carry_out(RemoveUser(name=request.name, principal=caller.principal))
         return Empty()
 
-    @answers(cluster.BACKUP)
+    @handles(cluster.BACKUP)
     async def backup(self, request: Empty, caller: Caller) -> AsyncIterator[cluster.BackupPiece]:
         log.warning("cluster backup requested: who=%s", caller.principal)
         async for data in self._backups.read():
@@ -192,7 +192,7 @@ class ClusterControl:
 
     # Calls that a node makes about itself.
 
-    @answers(cluster.RENEW)
+    @handles(cluster.RENEW)
     async def renew(self, request: cluster.RenewRequest, caller: Caller) -> cluster.RenewResponse:
         node_id = _node_that_calls(caller)
         role = role_now(self._view, node_id)
@@ -201,7 +201,7 @@ class ClusterControl:
         certificate = self._issuer.issue_node(request.request, node_id, role)
         return cluster.RenewResponse(certificate=certificate, roots=self._issuer.roots, managers=self._addresses())
 
-    @answers(cluster.BECOME_MANAGER)
+    @handles(cluster.BECOME_MANAGER)
     async def become_manager(self, request: cluster.BecomeManagerRequest, caller: Caller) -> cluster.BecomeManagerResponse:
         """Add the calling node to Raft before it starts its member. Until then it is a learner and does not affect quorum."""
         node_id, address = _node_that_calls(caller), ManagerAddress.parse(request.address)
@@ -213,7 +213,7 @@ class ClusterControl:
             unlock_key=self._unlock_keys.opened(),
         )
 
-    @answers(cluster.MOVE_MANAGER)
+    @handles(cluster.MOVE_MANAGER)
     async def move_manager(self, request: cluster.MoveManagerRequest, caller: Caller) -> Empty:
         """Update a manager's address in Raft. The role manager then publishes the address to the nodes."""
         node_id, address = _node_that_calls(caller), ManagerAddress.parse(request.address)
@@ -223,7 +223,7 @@ class ClusterControl:
         log.info("manager address changed: node=%s address=%s", node_id, address)
         return Empty()
 
-    @answers(cluster.NAME_SOURCE)
+    @handles(cluster.NAME_SOURCE)
     async def name_source(self, request: cluster.NameSourceRequest, caller: Caller) -> Empty:
         """Add or update the source that was given to `stackd up` on the calling node."""
         kind = SourceKind(request.kind)
@@ -240,7 +240,7 @@ class ClusterControl:
         await self._carry_out(PutSource(source=source, principal=caller.principal))
         return Empty()
 
-    @answers(cluster.LEAVE)
+    @handles(cluster.LEAVE)
     async def leave(self, request: cluster.LeaveRequest, caller: Caller) -> Empty:
         """Let the calling node leave the cluster. Raises Refused with node.demote.last or node.demote.quorum."""
         node_id = _node_that_calls(caller)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from stackd.api.transport.join_protocol import JoinAnswer, JoinRequest, Redirect, RenewalRequest
+from stackd.api.transport.join_protocol import JoinRequest, JoinResponse, Redirect, RenewalRequest
 from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
@@ -38,7 +38,7 @@ class Joiners:
         """Return the trusted root certificates (PEM)."""
         return self._issuer.roots
 
-    async def join(self, request: JoinRequest) -> JoinAnswer | Redirect:
+    async def join(self, request: JoinRequest) -> JoinResponse | Redirect:
         """Admit a node that presents a join token.
 
         Raises Refused with cluster.token.wrong or cluster.availability.bad, NotLeader, or the error of the engine or the CA.
@@ -55,7 +55,7 @@ class Joiners:
         node_id = node_id_of(request.request)
         return self._answer(node_id, await self._admit(node_id, role, request), request.peer)
 
-    async def renew(self, request: RenewalRequest) -> JoinAnswer | Redirect:
+    async def renew(self, request: RenewalRequest) -> JoinResponse | Redirect:
         """Renew the expired certificate of a node that was offline, provided that it is still a cluster member.
 
         Also raises the verification error for a certificate from another cluster.
@@ -75,8 +75,8 @@ class Joiners:
         log.info("expired certificate renewed: node=%s role=%s", node_id, role)
         return self._answer(node_id, self._issuer.issue_node(request.request, node_id, role))
 
-    def _answer(self, node_id: NodeId, certificate: bytes, peer: str = "") -> JoinAnswer:
-        return JoinAnswer(
+    def _answer(self, node_id: NodeId, certificate: bytes, peer: str = "") -> JoinResponse:
+        return JoinResponse(
             node_id=node_id,
             cluster=self._issuer.row.cluster,
             certificate=certificate,

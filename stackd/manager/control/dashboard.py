@@ -14,17 +14,17 @@ import msgspec
 
 from stackd.api.control.dashboard import (
     EVENTS_SHOWN,
-    PICTURE,
     REVISIONS_SHOWN,
-    Picture,
-    PictureNews,
+    WATCH_DASHBOARD,
+    DashboardDelta,
+    DashboardSnapshot,
     Table,
-    amended,
-    news,
-    table,
+    build_table,
+    snapshot_delta,
+    update_table,
 )
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import EventView, NodeView, ServiceView, StatusView, TaskView
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.slots.explain import ServiceCondition, service_condition
@@ -69,7 +69,7 @@ class PictureDesk:
         self._writer = writer
         self._node_id = node_id
         self._status = status
-        self._picture: Picture = {}
+        self._picture: DashboardSnapshot = {}
         self._index = -1
         self._looked_at = self._rests_until = 0.0
         self._turn = asyncio.Lock()
@@ -90,16 +90,16 @@ class PictureDesk:
         if len(self._named) > len(self._tasks):  # bounds memory while there is no viewer
             self._named = None
 
-    @answers(PICTURE)
-    async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[PictureNews]:
+    @handles(WATCH_DASHBOARD)
+    async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[DashboardDelta]:
         """Stream a full snapshot and then deltas. A slow viewer receives several changes in one delta."""
-        seen: Picture = {}
+        seen: DashboardSnapshot = {}
         while True:
             shown = await self._other_than(seen)
-            yield PictureNews(news=b"{}" if shown is seen else self._told(seen, shown))
+            yield DashboardDelta(news=b"{}" if shown is seen else self._told(seen, shown))
             seen = shown
 
-    async def _other_than(self, seen: Picture) -> Picture:
+    async def _other_than(self, seen: DashboardSnapshot) -> DashboardSnapshot:
         """Wait for a snapshot other than `seen`. Return the current snapshot if nothing changes within the keepalive
         interval.
         """
@@ -116,7 +116,7 @@ class PictureDesk:
                 pass
         return self._picture
 
-    async def _renew(self, seen: Picture) -> None:
+    async def _renew(self, seen: DashboardSnapshot) -> None:
         """Refresh the snapshot, unless another viewer has done so since `seen` or nothing can have changed."""
         time = asyncio.get_running_loop().time
         async with self._turn:
@@ -129,10 +129,10 @@ class PictureDesk:
             took = time() - self._looked_at
             self._rests_until = time() + max(REST_SECONDS, REST * took)
 
-    def _told(self, seen: Picture, shown: Picture) -> bytes:
+    def _told(self, seen: DashboardSnapshot, shown: DashboardSnapshot) -> bytes:
         if (told := self._said.get(id(seen) if seen else 0)) is None:
             whole = {} if seen else {"whole": True, "lost": ""}
-            told = msgspec.json.encode(news(seen, shown) | whole)
+            told = msgspec.json.encode(snapshot_delta(seen, shown) | whole)
             self._said[id(seen) if seen else 0] = told
         return told
 
@@ -153,7 +153,7 @@ class PictureDesk:
             "revisions": present.history(view, limit=REVISIONS_SHOWN),
             "events": self._events(view),
         }
-        picture = {name: table(name, views, before) for name, views in found.items()} | {"tasks": tasks}
+        picture = {name: build_table(name, views, before) for name, views in found.items()} | {"tasks": tasks}
         if any(rows is not before.get(name) for name, rows in picture.items()):
             self._picture = picture
             self._said = {}
@@ -169,7 +169,7 @@ class PictureDesk:
             if task is not None:
                 self._tasks[id] = task
         self._named = set()
-        return amended(self._picture.get("tasks", {}), shown), touched
+        return update_table(self._picture.get("tasks", {}), shown), touched
 
     def _stale_tasks(self, view: View) -> Iterable[TaskId]:
         """Return the tasks to refresh. A task's view also depends on its service's name and spec, and on its node's name."""

@@ -7,15 +7,15 @@ from collections.abc import AsyncIterator
 
 import msgspec
 
-from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerAnswer, DockerRequest
+from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerRequest, DockerResponse
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.base.ids import NodeId
 from stackd.docker_api.errors import error_body
-from stackd.docker_api.events import FILTERS, Happenings, is_chosen
+from stackd.docker_api.events import FILTERS, DockerEventLog, matches_filters
 from stackd.docker_api.get_routes import read
-from stackd.docker_api.request import Asked, Filters
-from stackd.docker_api.service_cache import ServiceList
+from stackd.docker_api.request import DockerApiRequest, Filters
+from stackd.docker_api.service_cache import ServiceListCache
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
@@ -36,21 +36,21 @@ class DockerDesk:
         self._node_id = node_id
         self._tags = tags
         self._writes = DockerWrites(self._view, command, objects, tags)
-        self._happenings = Happenings(self._view)
-        self._listed = ServiceList()
+        self._happenings = DockerEventLog(self._view)
+        self._listed = ServiceListCache()
         writer.listen(self._happenings.notice)
 
     def _view(self) -> View:
         return self._writer.view
 
-    @answers(READ_DOCKER)
-    async def read(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
+    @handles(READ_DOCKER)
+    async def read(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         try:
             if request.path[:1] == ("distribution",):
                 return _answer(200, await self._image("/".join(request.path[1:-1]), caller))
             return _answer(200, read(self._view(), self._asked(request, caller), self._listed))
         except HttpError as error:
-            return DockerAnswer(status=error.status, body=error_body(error))
+            return DockerResponse(status=error.status, body=error_body(error))
 
     async def _image(self, name: str, caller: Caller) -> Body:
         """Serve the image digest lookup that the Docker CLI makes before it creates a service. Raises HttpError.
@@ -63,18 +63,18 @@ class DockerDesk:
         descriptor = {"mediaType": "application/vnd.oci.image.index.v1+json", "digest": digest, "size": 0}
         return {"Descriptor": descriptor, "Platforms": []}
 
-    @answers(WRITE_DOCKER)
-    async def write(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
+    @handles(WRITE_DOCKER)
+    async def write(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         try:
             return await self._writes.answer(request, caller)
         except HttpError as error:
-            return DockerAnswer(status=error.status, body=error_body(error))
+            return DockerResponse(status=error.status, body=error_body(error))
 
-    @answers(FOLLOW_DOCKER)
-    async def follow(self, request: DockerRequest, caller: Caller) -> AsyncIterator[DockerAnswer]:
+    @handles(FOLLOW_DOCKER)
+    async def follow(self, request: DockerRequest, caller: Caller) -> AsyncIterator[DockerResponse]:
         """Stream Docker events. Raises HttpError for invalid filters, which the caller has already validated."""
         asked, applied, happenings = self._asked(request, caller), self._writer.applied, self._happenings
-        filters, since, until = Filters(asked, *FILTERS), asked.moment("since"), asked.moment("until")
+        filters, since, until = Filters(asked, *FILTERS), asked.timestamp("since"), asked.timestamp("until")
         number = 0 if since else happenings.number
         try:
             async with asyncio.timeout(request.seconds) as limit:
@@ -82,7 +82,7 @@ class DockerDesk:
                     index, found = applied.index, happenings.after(number)
                     number = happenings.number
                     for event in found:
-                        if since <= event["timeNano"] <= (until or event["timeNano"]) and is_chosen(event, filters):
+                        if since <= event["timeNano"] <= (until or event["timeNano"]) and matches_filters(event, filters):
                             yield _answer(200, event)
                     if request.seconds == 0:
                         return
@@ -91,8 +91,8 @@ class DockerDesk:
             if not limit.expired():
                 raise
 
-    def _asked(self, request: DockerRequest, caller: Caller) -> Asked:
-        return Asked(
+    def _asked(self, request: DockerRequest, caller: Caller) -> DockerApiRequest:
+        return DockerApiRequest(
             path=request.path,
             query=request.query,
             node=NodeId(request.node),
@@ -101,5 +101,5 @@ class DockerDesk:
         )
 
 
-def _answer(status: int, value: object) -> DockerAnswer:
-    return DockerAnswer(status=status, body=msgspec.json.encode(value) + b"\n")
+def _answer(status: int, value: object) -> DockerResponse:
+    return DockerResponse(status=status, body=msgspec.json.encode(value) + b"\n")

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.api.control.docker_api import DockerAnswer, DockerRequest
+from stackd.api.control.docker_api import DockerRequest, DockerResponse
 from stackd.api.control.service import FileRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import StackdError
@@ -19,12 +19,18 @@ from stackd.base.records import pairs
 from stackd.docker_api.errors import OUT_OF_SEQUENCE
 from stackd.docker_api.fields import has_label
 from stackd.docker_api.objects import file_named, network_named
-from stackd.docker_api.request import Asked, Filters
+from stackd.docker_api.request import DockerApiRequest, Filters
 from stackd.docker_api.services import service_named
-from stackd.docker_api.spec_from_json import Wanted, formed, told_in, wanted_network, wanted_service
-from stackd.docker_api.spec_merge import merged
+from stackd.docker_api.spec_from_json import (
+    ParsedService,
+    convert_json,
+    decode_json_object,
+    parse_network_spec,
+    parse_service_spec,
+)
+from stackd.docker_api.spec_merge import merge_spec
 from stackd.docker_api.spec_to_json import service_spec
-from stackd.docker_api.validation import nonsense_in
+from stackd.docker_api.validation import validation_errors
 from stackd.engine.admit.inputs import (
     CreateNetwork,
     CreateService,
@@ -61,7 +67,7 @@ class DockerWrites:
         self._objects = objects
         self._tags = tags
 
-    async def answer(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
+    async def answer(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         """Handle one write request. Raises HttpError or StackdError."""
         match request.method, request.path:
             case "POST", ("services", "create"):
@@ -72,7 +78,7 @@ class DockerWrites:
                 name = service_named(self._view, word).name
                 override = request.override
                 await self._command(RemoveService(name=name, principal=caller.principal, override=override, keeps_objects=True))
-                return DockerAnswer(status=200)
+                return DockerResponse(status=200)
             case "POST", ("networks", "create"):
                 return await self._create_network(request, caller)
             case "POST", ("networks", "prune"):
@@ -95,8 +101,8 @@ class DockerWrites:
 
     # Services
 
-    async def _create_service(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
-        wanted = wanted_service(self._view, told_in(request.body))
+    async def _create_service(self, request: DockerRequest, caller: Caller) -> DockerResponse:
+        wanted = parse_service_spec(self._view, decode_json_object(request.body))
         _check_sense(wanted)
         name = wanted.name or f"service_{hashlib.sha256(b'%d' % self._view.version + request.body).hexdigest()[:8]}"
         spec = await self._tags.exact(wanted.spec)
@@ -112,13 +118,13 @@ class DockerWrites:
         await self._command(_staged(spec), command)
         return _answer(201, {"ID": service_named(self._view, name).id, "Warnings": self._warnings(request)})
 
-    async def _update_service(self, request: DockerRequest, caller: Caller, word: str) -> DockerAnswer:
+    async def _update_service(self, request: DockerRequest, caller: Caller, word: str) -> DockerResponse:
         """Apply only the fields that differ from the spec that the client was shown, so that a no-op update replaces no
         task.
         """
         view, principal, override = self._view, caller.principal, request.override
         service = service_named(view, word)
-        if Asked(path=request.path, query=request.query).number("version") != service.version:
+        if DockerApiRequest(path=request.path, query=request.query).number("version") != service.version:
             raise HttpError(500, OUT_OF_SEQUENCE)
         if request.query.get("registryAuthFrom", "") not in ("", "spec", "previous-spec"):
             raise HttpError(400, "unsupported registryAuthFrom value: use spec or previous-spec")
@@ -128,7 +134,7 @@ class DockerWrites:
                     RollbackService(name=service.name, principal=principal, version=service.version, override=override)
                 )
             case "" | "none":
-                wanted = wanted_service(view, told_in(request.body))
+                wanted = parse_service_spec(view, decode_json_object(request.body))
                 row = view.specs.get(service.submitted.spec)
                 if row is not None and row.spec.container.image != wanted.spec.container.image:
                     wanted = wanted if request.as_written else replace(wanted, spec=await self._tags.exact(wanted.spec))
@@ -147,13 +153,13 @@ class DockerWrites:
 
     # Networks, configs and secrets
 
-    async def _create_network(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
-        spec, stack = wanted_network(told_in(request.body))
+    async def _create_network(self, request: DockerRequest, caller: Caller) -> DockerResponse:
+        spec, stack = parse_network_spec(decode_json_object(request.body))
         await self._command(CreateNetwork(spec=spec, principal=caller.principal, stack=stack))
         return _answer(201, {"Id": network_named(self._view, spec.name).id, "Warning": ""})
 
-    async def _create_file(self, kind: ExternalKind, request: DockerRequest, caller: Caller) -> DockerAnswer:
-        told = formed(told_in(request.body), docker.ObjectSpec)
+    async def _create_file(self, kind: ExternalKind, request: DockerRequest, caller: Caller) -> DockerResponse:
+        told = convert_json(decode_json_object(request.body), docker.ObjectSpec)
         if told.driver.name:
             raise HttpError(400, f"{kind} drivers are not supported: provide the content instead")
         labels = dict(told.labels)
@@ -163,13 +169,13 @@ class DockerWrites:
         await create(file, caller)
         return _answer(201, {"ID": file_named(self._view, kind, told.name).id})
 
-    async def _prune_networks(self, request: DockerRequest, caller: Caller) -> DockerAnswer:
+    async def _prune_networks(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         """Remove unused networks. Networks of a stack are skipped, because they are removed with the stack."""
-        asked = Asked(path=request.path, query=request.query)
-        filters, before, gone = Filters(asked, "label", "label!"), asked.moment("until"), []
+        asked = DockerApiRequest(path=request.path, query=request.query)
+        filters, before, gone = Filters(asked, "label", "label!"), asked.timestamp("until"), []
         for network in list(self._view.networks.values()):
             labels = dict(network.spec.labels)
-            is_chosen = filters.fit("label", partial(has_label, labels)) and not any(
+            is_chosen = filters.matches("label", partial(has_label, labels)) and not any(
                 has_label(labels, wanted) for wanted in filters.values("label!")
             )
             if network.stack or network.removing or not is_chosen or (before and network.created_at >= before):
@@ -179,10 +185,10 @@ class DockerWrites:
                 gone.append(network.name)
         return _answer(200, gone)
 
-    async def _relabel_file(self, kind: ExternalKind, word: str, request: DockerRequest, caller: Caller) -> DockerAnswer:
+    async def _relabel_file(self, kind: ExternalKind, word: str, request: DockerRequest, caller: Caller) -> DockerResponse:
         """Update the labels of a config or secret; nothing else may change. `docker stack deploy` resends all of them."""
-        row, told = file_named(self._view, kind, word), formed(told_in(request.body), docker.ObjectSpec)
-        version = Asked(path=request.path, query=request.query).number("version")
+        row, told = file_named(self._view, kind, word), convert_json(decode_json_object(request.body), docker.ObjectSpec)
+        version = DockerApiRequest(path=request.path, query=request.query).number("version")
         labels = dict(told.labels)
         if told.name != row.name or labels.pop(NAMESPACE_LABEL, "") != row.stack:
             raise HttpError(400, f"cannot change the name or stack of a {kind}: only its labels can be updated")
@@ -198,26 +204,26 @@ class DockerWrites:
             override=request.override,
         )
         await self._command(relabel)
-        return DockerAnswer(status=200)
+        return DockerResponse(status=200)
 
-    async def _remove(self, kind: ExternalKind, name: str, request: DockerRequest, caller: Caller) -> DockerAnswer:
+    async def _remove(self, kind: ExternalKind, name: str, request: DockerRequest, caller: Caller) -> DockerResponse:
         await self._command(RemoveObject(kind=kind, name=name, principal=caller.principal, override=request.override))
-        return DockerAnswer(status=204)
+        return DockerResponse(status=204)
 
 
-def _changes(view: View, service: Service, sent: Wanted, caller: Caller, *, override: bool) -> list[Input]:
+def _changes(view: View, service: Service, sent: ParsedService, caller: Caller, *, override: bool) -> list[Input]:
     """Return the inputs that apply the client's spec to the service. Raises HttpError."""
     present, row = service.submitted, view.specs.get(service.submitted.spec)
     if row is None:
         raise StackdError("service.spec.missing", f"the spec of {service.name} is missing from the store")
-    shown = wanted_service(view, service_spec(view, service.name, service.stack, row.spec, present.settings))
+    shown = parse_service_spec(view, service_spec(view, service.name, service.stack, row.spec, present.settings))
     _check_sense(sent, shown)
     if sent.name != service.name:
         raise HttpError(501, "renaming services is not supported")
     if sent.stack != shown.stack:
         raise HttpError(400, f"cannot move a service to another stack: leave the label {NAMESPACE_LABEL} unchanged")
     shown = replace(shown, spec=with_digest(shown.spec, row.spec.container.digest))
-    spec, settings = merged(row.spec, shown.spec, sent.spec), merged(present.settings, shown.settings, sent.settings)
+    spec, settings = merge_spec(row.spec, shown.spec, sent.spec), merge_spec(present.settings, shown.settings, sent.settings)
     who: dict[str, Any] = {"name": service.name, "principal": caller.principal, "version": service.version}
     if spec == row.spec:
         if settings == present.settings:
@@ -230,10 +236,10 @@ def _changes(view: View, service: Service, sent: Wanted, caller: Caller, *, over
     return [_staged(spec), SetSpec(**who, spec=digest, settings=settings, role=caller.role, override=override)]
 
 
-def _check_sense(sent: Wanted, shown: Wanted | None = None) -> None:
+def _check_sense(sent: ParsedService, shown: ParsedService | None = None) -> None:
     """Raise HttpError(400) for an invalid setting that the existing spec did not already have."""
-    known = nonsense_in(shown.spec) if shown is not None else ()
-    for sentence in nonsense_in(sent.spec):
+    known = validation_errors(shown.spec) if shown is not None else ()
+    for sentence in validation_errors(sent.spec):
         if sentence not in known:
             raise HttpError(400, sentence)
 
@@ -246,5 +252,5 @@ def _staged(spec: TaskSpec) -> StageContent:
     return StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),))
 
 
-def _answer(status: int, value: object) -> DockerAnswer:
-    return DockerAnswer(status=status, body=msgspec.json.encode(value) + b"\n")
+def _answer(status: int, value: object) -> DockerResponse:
+    return DockerResponse(status=status, body=msgspec.json.encode(value) + b"\n")

@@ -6,11 +6,11 @@ import secrets
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 
-from stackd.api.agent.messages import OPENS_TASKS, RUNS_COMMANDS, CommandInput, CommandRequest
+from stackd.api.agent.messages import EXEC_FEATURE, TASK_REQUESTS_FEATURE, CommandInput, CommandRequest
 from stackd.api.agent.task_request import read_request
 from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecPiece, ExecRequest
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import RecordTaskAction
 from stackd.engine.slots.slots import is_live
@@ -38,7 +38,7 @@ class ExecDesk:
     def _view(self) -> View:
         return self._present()
 
-    @answers(EXEC)
+    @handles(EXEC)
     async def run(self, request: ExecRequest, caller: Caller) -> AsyncIterator[ExecPiece]:
         if not request.request and not (request.command and request.command[0]):
             raise Refused("exec.command", "no command was given")
@@ -46,7 +46,7 @@ class ExecDesk:
         task = self._task(request.name)
         name = present.task_view(self._view, task).name
         status = self._view.node_statuses.get(task.node_id)
-        needed = OPENS_TASKS if request.request or request.detached else RUNS_COMMANDS
+        needed = TASK_REQUESTS_FEATURE if request.request or request.detached else EXEC_FEATURE
         if status is None or needed not in status.description.features:
             where = node_name(self._view, task.node_id)
             raise Refused(
@@ -85,7 +85,7 @@ class ExecDesk:
             del self._open[session]
             commands.end(running)
 
-    @answers(EXEC_INPUT)
+    @handles(EXEC_INPUT)
     async def give(self, request: ExecInputRequest, caller: Caller) -> Empty:
         commands, running, principal = self._open.get(request.session, (None, None, None))
         if commands is None or running is None or principal != caller.principal:

@@ -8,7 +8,7 @@ from typing import Protocol
 
 from stackd.api.control import service as control
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import CallerView
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
@@ -67,18 +67,18 @@ class DaemonHandlers:
     def _view(self) -> View:
         return self._writer.view
 
-    @answers(control.VERSION)
+    @handles(control.VERSION)
     async def version(self, request: Empty, caller: Caller) -> control.VersionResponse:
         identity = self._identity
         return control.VersionResponse(
             version=identity.version, data_dir=identity.data_dir, pid=identity.pid, node_id=identity.node_id
         )
 
-    @answers(control.WHO)
+    @handles(control.WHO)
     async def who(self, request: Empty, caller: Caller) -> CallerView:
         return CallerView(name=caller.principal.name, role=caller.role.value)
 
-    @answers(control.DOWN)
+    @handles(control.DOWN)
     async def down(self, request: control.DownRequest, caller: Caller) -> AsyncIterator[control.DownProgress]:
         """Stop polling sources, remove all stacks, wait until no task is left, and shut the daemon down."""
         await self._sources.stop_sources()

@@ -8,7 +8,7 @@ from contextlib import aclosing
 
 from stackd.api.control import service as control
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import LogLineView
 from stackd.engine.state.model import Task
 from stackd.engine.state.store import View
@@ -33,7 +33,7 @@ class LogHandlers:
     def _view(self) -> View:
         return self._writer.view
 
-    @answers(control.LOGS)
+    @handles(control.LOGS)
     async def logs(self, request: control.LogsRequest, caller: Caller) -> AsyncIterator[LogLineView | tuple[LogLineView, ...]]:
         tasks = self._tasks_for_logs(request.name)
         if request.follow:

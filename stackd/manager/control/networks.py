@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from stackd.api.control import service as control
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import NetworkNodeView
 from stackd.base.errors import NotFound, Unavailable
 from stackd.base.ids import NodeId
@@ -35,7 +35,7 @@ class NetworkDesk:
         self._present = view
         self._session_of = session_of
 
-    @answers(control.NETWORK_NODES)
+    @handles(control.NETWORK_NODES)
     async def network_nodes(self, request: control.NameRequest, caller: Caller) -> control.NetworkNodes:
         """Return the status of a network on each node that has tasks on it, or of all networks if no name is given."""
         view = self._present()

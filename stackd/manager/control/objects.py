@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from stackd.api.control import service as control
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import ConfigView, NetworkKeysView, NetworkView, SecretView, SubnetView, rfc3339
 from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import BlobDigest
@@ -48,26 +48,26 @@ class Objects:
     def _view(self) -> View:
         return self._present()
 
-    @answers(control.NETWORKS)
+    @handles(control.NETWORKS)
     async def networks(self, request: Empty, caller: Caller) -> control.Networks:
         users = Users(self._view, ExternalKind.NETWORK)
         return control.Networks(
             items=tuple(network_view(self._view, row, users) for row in _by_name(self._view.networks.values()))
         )
 
-    @answers(control.CONFIGS)
+    @handles(control.CONFIGS)
     async def configs(self, request: Empty, caller: Caller) -> control.Configs:
         users = Users(self._view, ExternalKind.CONFIG)
         return control.Configs(
             items=tuple(config_view(self._view, row, users) for row in _by_name(self._view.configs.values()))
         )
 
-    @answers(control.SECRETS)
+    @handles(control.SECRETS)
     async def secrets(self, request: Empty, caller: Caller) -> control.Secrets:
         users = Users(self._view, ExternalKind.SECRET)
         return control.Secrets(items=tuple(secret_view(row, users) for row in _by_name(self._view.secrets.values())))
 
-    @answers(control.INSPECT_CONFIG)
+    @handles(control.INSPECT_CONFIG)
     async def inspect_config(self, request: control.NameRequest, caller: Caller) -> control.ConfigDetail:
         row = self._view.configs.get(request.name)
         blob = self._view.blobs.get(row.digest) if row is not None else None
@@ -75,23 +75,23 @@ class Objects:
             raise NotFound("object.unknown", f'no config named "{request.name}"', hint="run `stackd config ls` to list configs")
         return control.ConfigDetail(config=config_view(self._view, row, Users(self._view, ExternalKind.CONFIG)), data=blob.data)
 
-    @answers(control.CREATE_NETWORK)
+    @handles(control.CREATE_NETWORK)
     async def create_network(self, request: control.NetworkRequest, caller: Caller) -> NetworkView:
         await self._command(CreateNetwork(spec=request.spec, principal=caller.principal))
         row = self._view.networks.get(request.spec.name)
         assert row is not None
         return network_view(self._view, row, Users(self._view, ExternalKind.NETWORK))
 
-    @answers(control.NETWORK_KEYS)
+    @handles(control.NETWORK_KEYS)
     async def network_keys(self, request: Empty, caller: Caller) -> NetworkKeysView:
         return network_keys_view(self._view)
 
-    @answers(control.RENEW_NETWORK_KEYS)
+    @handles(control.RENEW_NETWORK_KEYS)
     async def renew_network_keys(self, request: Empty, caller: Caller) -> NetworkKeysView:
         await self._command(RenewNetworkKeys(principal=caller.principal))
         return network_keys_view(self._view)
 
-    @answers(control.CREATE_CONFIG)
+    @handles(control.CREATE_CONFIG)
     async def create_config(self, request: control.FileRequest, caller: Caller) -> ConfigView:
         _check_size(ExternalKind.CONFIG, request.data, MAX_CONFIG_BYTES)
         await self._create(ExternalKind.CONFIG, request, caller.principal)
@@ -99,7 +99,7 @@ class Objects:
         assert row is not None
         return config_view(self._view, row, Users(self._view, ExternalKind.CONFIG))
 
-    @answers(control.CREATE_SECRET)
+    @handles(control.CREATE_SECRET)
     async def create_secret(self, request: control.FileRequest, caller: Caller) -> SecretView:
         _check_size(ExternalKind.SECRET, request.data, MAX_SECRET_BYTES)
         await self._create(ExternalKind.SECRET, request, caller.principal)
@@ -114,7 +114,7 @@ class Objects:
             StageContent(blobs=(blob,)), CreateFile(kind=kind, file=file, principal=principal, stack=request.stack)
         )
 
-    @answers(control.UPDATE_CONTENT)
+    @handles(control.UPDATE_CONTENT)
     async def update_content(self, request: control.ContentRequest, caller: Caller) -> control.Services:
         """Replace the content of a config or secret, and return the services that are updated as a result."""
         kind, data = request.kind, request.data
@@ -138,7 +138,7 @@ class Objects:
             return Blob(digest=digest, data=data)
         return Blob(digest=digest, data=self._keeper.seal_blob(data, digest), sealed=True)
 
-    @answers(control.REMOVE_OBJECT)
+    @handles(control.REMOVE_OBJECT)
     async def remove_object(self, request: control.RemoveRequest, caller: Caller) -> Empty:
         command = RemoveObject(kind=request.kind, name=request.name, principal=caller.principal, override=request.override)
         await self._command(command)

@@ -9,7 +9,7 @@ import msgspec
 
 from stackd.api.control import service as control
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import ServiceView
 from stackd.base.errors import NotFound, StackdError
 from stackd.engine.admit.inputs import (
@@ -50,11 +50,11 @@ class ServiceHandlers:
     def _view(self) -> View:
         return self._writer.view
 
-    @answers(control.SERVICES)
+    @handles(control.SERVICES)
     async def services(self, request: control.ListRequest, caller: Caller) -> control.Services:
         return self._services(request)
 
-    @answers(control.WATCH)
+    @handles(control.WATCH)
     async def watch(self, request: control.ListRequest, caller: Caller) -> AsyncIterator[control.Services]:
         """Stream the services now and after each visible change. Changes are coalesced for a slow client."""
         time = asyncio.get_running_loop().time
@@ -86,7 +86,7 @@ class ServiceHandlers:
         )
         return sorted(services, key=lambda service: service.name)
 
-    @answers(control.TASKS)
+    @handles(control.TASKS)
     async def tasks(self, request: control.ListRequest, caller: Caller) -> control.Tasks:
         """List tasks by service and slot, with the newest task of a slot first."""
         view = self._view
@@ -104,7 +104,7 @@ class ServiceHandlers:
         service = self._view.services.get(task.service_id)
         return service.name if service else ""
 
-    @answers(control.INSPECT)
+    @handles(control.INSPECT)
     async def inspect(self, request: control.NameRequest, caller: Caller) -> control.ServiceDetail:
         service, sees_values = find_service(self._view, request.name), caller.sees_values
         previous = service.previous
@@ -114,13 +114,13 @@ class ServiceHandlers:
             previous_spec=present.spec_json(self._view, previous.spec, values=sees_values) if previous else None,
         )
 
-    @answers(control.SCALE)
+    @handles(control.SCALE)
     async def scale(self, request: control.ScaleRequest, caller: Caller) -> ServiceView:
         name = find_service(self._view, request.name).name
         command = ScaleService(name=name, replicas=request.replicas, principal=caller.principal, override=request.override)
         return await self._change(name, command)
 
-    @answers(control.UPDATE)
+    @handles(control.UPDATE)
     async def update(self, request: control.UpdateRequest, caller: Caller) -> ServiceView:
         """Update a service. Raises Refused("service.stale") on a concurrent change."""
         service = find_service(self._view, request.name)
@@ -149,12 +149,12 @@ class ServiceHandlers:
         )
         return await self._change(service.name, stage, command)
 
-    @answers(control.ROLLBACK)
+    @handles(control.ROLLBACK)
     async def rollback(self, request: control.NameRequest, caller: Caller) -> ServiceView:
         name = find_service(self._view, request.name).name
         return await self._change(name, RollbackService(name=name, principal=caller.principal, override=request.override))
 
-    @answers(control.PAUSE)
+    @handles(control.PAUSE)
     async def pause(self, request: control.PauseRequest, caller: Caller) -> ServiceView:
         name = find_service(self._view, request.name).name
         return await self._change(name, PauseService(name=name, principal=caller.principal, resume=request.resume))
@@ -164,7 +164,7 @@ class ServiceHandlers:
         await self._writer.execute(*inputs)
         return present.service_view(self._view, find_service(self._view, name))
 
-    @answers(control.REMOVE_SERVICE)
+    @handles(control.REMOVE_SERVICE)
     async def remove_service(self, request: control.NameRequest, caller: Caller) -> Empty:
         name = find_service(self._view, request.name).name
         accepted(await self._writer.submit(RemoveService(name=name, principal=caller.principal, override=request.override)))

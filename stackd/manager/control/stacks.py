@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.api.control import service as control
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.engine.admit.inputs import (
     RemoveStack,
 )
@@ -24,15 +24,15 @@ class StackHandlers:
     def _view(self) -> View:
         return self._writer.view
 
-    @answers(control.HISTORY)
+    @handles(control.HISTORY)
     async def history(self, request: control.HistoryRequest, caller: Caller) -> control.Revisions:
         return control.Revisions(items=present.history(self._view, request.source, request.limit, passed=request.passed))
 
-    @answers(control.STACKS)
+    @handles(control.STACKS)
     async def stacks(self, request: Empty, caller: Caller) -> control.Stacks:
         return control.Stacks(items=tuple(present.stack_view(self._view, stack) for stack in present.shown_stacks(self._view)))
 
-    @answers(control.REMOVE_STACK)
+    @handles(control.REMOVE_STACK)
     async def remove_stack(self, request: control.NameRequest, caller: Caller) -> Empty:
         command = RemoveStack(name=request.name, principal=caller.principal, override=request.override)
         accepted(await self._writer.submit(command))

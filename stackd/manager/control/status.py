@@ -8,7 +8,7 @@ import msgspec
 
 from stackd.api.control import service as control
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import ClusterView, EventView, NewerImageView, StatusView
 from stackd.engine.admit.inputs import (
     UpdateCluster,
@@ -48,7 +48,7 @@ class StatusHandlers:
     def _view(self) -> View:
         return self._writer.view
 
-    @answers(control.STATUS)
+    @handles(control.STATUS)
     async def status(self, request: Empty, caller: Caller) -> StatusView:
         return self.current()
 
@@ -60,14 +60,14 @@ class StatusHandlers:
         newer = tuple(NewerImageView(image=image, services=names) for image, names in self._tags.newer().items())
         return msgspec.structs.replace(status, newer_images=newer)
 
-    @answers(control.SYNC)
+    @handles(control.SYNC)
     async def sync(self, request: control.SyncRequest, caller: Caller) -> StatusView:
         await self._sources.sync_now(
             request.source, approve_prune=request.approve_prune, adopt=request.adopt, insist=not request.only_news
         )
         return self.current()
 
-    @answers(control.EVENTS)
+    @handles(control.EVENTS)
     async def events(self, request: control.EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
         """Stream the retained events after `after`, or else the last `limit`. With `follow`, also stream new events."""
         index, after = self._writer.applied.index, self._view.event_seq
@@ -81,12 +81,12 @@ class StatusHandlers:
                 if _is_asked_for(event, request):
                     yield present.event_view(self._view, event)
 
-    @answers(control.NODES)
+    @handles(control.NODES)
     async def nodes(self, request: Empty, caller: Caller) -> control.Nodes:
         nodes = sorted(self._view.nodes.values(), key=lambda node: node_name(self._view, node.id))
         return control.Nodes(items=tuple(present.node_view(self._view, node, leader=self._identity.node_id) for node in nodes))
 
-    @answers(control.UPDATE_CLUSTER)
+    @handles(control.UPDATE_CLUSTER)
     async def update_cluster(self, request: control.ClusterRequest, caller: Caller) -> ClusterView:
         backup = self._cluster_backup(request)
         command = UpdateCluster(

@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import msgspec
 
-from stackd.api.control.swarm_migration import MOVES_STACKS, SWARM, SwarmRequest, SwarmView, SwarmViews
+from stackd.api.control.swarm_migration import SWARM, SWARM_MIGRATION_FEATURE, SwarmRequest, SwarmView, SwarmViews
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.base.ids import NodeId
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
@@ -24,14 +24,14 @@ class SwarmDesk:
         self._present = view
         self._session_of = session_of
 
-    @answers(SWARM)
+    @handles(SWARM)
     async def swarm(self, request: SwarmRequest, caller: Caller) -> SwarmViews:
         """Run a step on each ready node that supports migration. Raises the first error after all nodes have responded."""
         nodes = [
             status.id
             for status in self._present().node_statuses.values()
             if status.state is NodeState.READY
-            and MOVES_STACKS in status.description.features
+            and SWARM_MIGRATION_FEATURE in status.description.features
             and request.node_id in ("", status.id)
         ]
         found = await asyncio.gather(*(self._ask(node, request) for node in nodes), return_exceptions=True)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from stackd.api.control.why import WHY, WhyRequest, WhyView
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
@@ -21,7 +21,7 @@ class WhyDesk:
     def __init__(self, view: Callable[[], View]) -> None:
         self._view = view
 
-    @answers(WHY)
+    @handles(WHY)
     async def why(self, request: WhyRequest, caller: Caller) -> WhyView:
         """Explain a service or task. Raises NotFound("service.unknown")."""
         view = self._view()

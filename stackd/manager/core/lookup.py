@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.api.cluster import several_nodes
+from stackd.api.cluster import ambiguous_node_error
 from stackd.base.errors import NotFound
 from stackd.base.ids import NodeId
 from stackd.engine.admit.refusal import hint_for_service
@@ -23,7 +23,7 @@ def node_of(view: View, name: str) -> Node:
     if not named:
         raise NotFound("node.unknown", f'no node named "{name}"', hint="run `stackd node ls` to list nodes")
     if len(named) > 1:
-        raise several_nodes(name, ((node.id, _state(view, node)) for node in named))
+        raise ambiguous_node_error(name, ((node.id, _state(view, node)) for node in named))
     return named[0]
 
 

@@ -11,7 +11,7 @@ import msgspec
 
 from stackd.api.control.service import APPLY, PLAN, ApplyRequest, ApplyResponse, PlanRequest
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
 from stackd.base.errors import Refused
 from stackd.base.records import encode
@@ -47,7 +47,7 @@ class DeployDesk:
     def _view(self) -> View:
         return self._writer.view
 
-    @answers(APPLY)
+    @handles(APPLY)
     async def apply(self, request: ApplyRequest, caller: Caller) -> ApplyResponse:
         if any(any(contents_of(service.task)) for stack in request.stacks for service in stack.services):
             message = "cannot mount repository files in a manual deployment: only a source can distribute them to nodes"
@@ -94,7 +94,7 @@ class DeployDesk:
             subject="applied by hand",
         )
 
-    @answers(PLAN)
+    @handles(PLAN)
     async def plan(self, request: PlanRequest, caller: Caller) -> PlanView:
         """Preview a deployment. A stack that a source owns is planned as the source's next revision, as if it were
         committed.

@@ -4,9 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 
-from stackd.api.control.revisions import DIFF, GO_BACK, DiffRequest, DiffView, GoBackRequest, GoneBack, RevisionChangeView
+from stackd.api.control.revisions import (
+    DIFF,
+    ROLLBACK_REVISION,
+    DiffRequest,
+    DiffView,
+    RevisionChangeView,
+    RollbackRevisionRequest,
+    RollbackRevisionResponse,
+)
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import DeployRevision
 from stackd.engine.admit.revisions import last_good_revision, latest_revision
@@ -42,7 +50,7 @@ class RevisionDesk:
     def _view(self) -> View:
         return self._writer.view
 
-    @answers(DIFF)
+    @handles(DIFF)
     async def diff(self, request: DiffRequest, caller: Caller) -> DiffView:
         before = revision_named(self._view, request.before) if request.before else _last_good(self._view, "")
         after = revision_named(self._view, request.after) if request.after else latest_revision(self._view, before.source)
@@ -53,8 +61,8 @@ class RevisionDesk:
         changes = tuple(change for name in sorted(old | new) for change in _changes(self._view, old.get(name), new.get(name)))
         return DiffView(before=revision_view(self._view, before), after=revision_view(self._view, after), changes=changes)
 
-    @answers(GO_BACK)
-    async def go_back(self, request: GoBackRequest, caller: Caller) -> GoneBack:
+    @handles(ROLLBACK_REVISION)
+    async def go_back(self, request: RollbackRevisionRequest, caller: Caller) -> RollbackRevisionResponse:
         """Roll back to a revision.
 
         Raises NotFound("revision.unknown"), Refused if its manifests are gone or most stacks would be removed, or Unavailable
@@ -97,7 +105,7 @@ class RevisionDesk:
         await self._have_contents({content for row in specs if row is not None for content in contents_of(row.spec)})
         reply = accepted(await self._writer.submit(command))
         revision = self._view.revisions.get(reply.revision) or target
-        return GoneBack(
+        return RollbackRevisionResponse(
             revision=revision_view(view, revision),
             left=left,
             changed=reply.changed,

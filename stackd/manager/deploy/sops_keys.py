@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 
 from stackd.api.control import service as control
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import FileKeyView, rfc3339
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import AddFileKey
@@ -32,14 +32,14 @@ class FileKeyDesk:
         self._command = command
         self._keeper = keeper
 
-    @answers(control.FILE_KEYS)
+    @handles(control.FILE_KEYS)
     async def file_keys(self, request: Empty, caller: Caller) -> control.FileKeys:
         keys = reversed(file_keys(self._view()))
         return control.FileKeys(
             items=tuple(FileKeyView(recipient=key.recipient, created_at=rfc3339(key.created_at)) for key in keys)
         )
 
-    @answers(control.ADD_FILE_KEY)
+    @handles(control.ADD_FILE_KEY)
     async def add_file_key(self, request: control.AddFileKeyRequest, caller: Caller) -> control.FileKeys:
         """Generate or import an age key. Raises StackdError("security.age.key") for an invalid identity."""
         identity = request.identity or age.new_identity()
@@ -49,7 +49,7 @@ class FileKeyDesk:
         await self._command(AddFileKey(key=key, principal=caller.principal, only_first=request.only_first))
         return await self.file_keys(Empty(), caller)
 
-    @answers(control.OPEN_FILE_KEY)
+    @handles(control.OPEN_FILE_KEY)
     async def open_file_key(self, request: control.OpenFileKeyRequest, caller: Caller) -> control.OpenedFileKey:
         key = age.decrypt(request.messages, identities(file_keys(self._view()), self._keeper))
         if key is None:

@@ -5,7 +5,7 @@ The dispatcher sends the configuration to a node whenever it changes.
 
 from __future__ import annotations
 
-from stackd.api.agent.messages import Standing
+from stackd.api.agent.messages import NodeConfig
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.model import CertificateAuthority
@@ -16,12 +16,12 @@ RENEWALS_PER_SECOND = 20
 """Cluster-wide certificate renewal rate during a root rotation. Renewals are spread over the time that this rate needs."""
 
 
-def standing_of(view: View, node_id: NodeId, managers: tuple[str, ...]) -> Standing:
+def standing_of(view: View, node_id: NodeId, managers: tuple[str, ...]) -> NodeConfig:
     """Return the configuration for a node. `managers` is the result of `manager_addresses`."""
     authority = view.authority
     if authority is None:
-        return Standing(managers=managers)
-    return Standing(managers=managers, roots=roots_of(authority), renew_within_ns=_renew_within(view, authority, node_id))
+        return NodeConfig(managers=managers)
+    return NodeConfig(managers=managers, roots=roots_of(authority), renew_within_ns=_renew_within(view, authority, node_id))
 
 
 def managers_of(view: View) -> tuple[str, ...]:

@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterator
 from typing import NoReturn, TypeVar, assert_never
 
 from stackd.api.agent.messages import (
-    KNOWS_NETWORKS,
-    LEADS_PORTS_ON,
+    CLUSTER_NETWORKS_FEATURE,
+    INGRESS_FEATURE,
+    OVERLAY_FEATURE,
     REMOVES_VOLUMES,
-    SPANS_NETWORKS,
-    TAKES_NAMES,
+    ROUTING_MESH_FEATURE,
     CommandInput,
     CommandOutput,
     CommandRequest,
@@ -23,25 +23,25 @@ from stackd.api.agent.messages import (
     FromManager,
     Heartbeat,
     Hello,
+    LeaseRenewal,
     LogBlock,
     LogChunk,
     LogRequest,
-    NetworkQuestion,
+    NetworkBarrier,
+    NetworkBarrierAck,
     NetworkReport,
+    NetworkStatusRequest,
+    NodeConfig,
     RemoveVolumes,
-    Renewal,
-    Settle,
-    Settled,
-    Standing,
-    SwarmAnswer,
-    SwarmQuestion,
+    SwarmMigrationRequest,
+    SwarmMigrationResponse,
     TaskReports,
     VolumesRemoved,
     Welcome,
 )
 from stackd.api.agent.volumes import VolumeReport, VolumeRequest
 from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
-from stackd.api.rpc.coalesce import Newest
+from stackd.api.rpc.coalesce import CoalescingQueue
 from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
@@ -74,7 +74,7 @@ OVERLOAD_SECONDS = 0.5
 SWARM_SECONDS = 30.0
 """Time that Docker Engine may take for one step of a Swarm migration."""
 
-SPANNING = frozenset({SPANS_NETWORKS, LEADS_PORTS_ON})
+SPANNING = frozenset({OVERLAY_FEATURE, ROUTING_MESH_FEATURE})
 """Features that let a node send connections to tasks on other nodes."""
 
 Now = Callable[[], Instant]
@@ -101,7 +101,7 @@ class HeartbeatFailure(StackdError):
         super().__init__("manager.session.silent", HEARTBEAT_FAILURE)
 
 
-Request = LogRequest | NetworkQuestion | CommandRequest | CommandInput | VolumeRequest | SwarmQuestion
+Request = LogRequest | NetworkStatusRequest | CommandRequest | CommandInput | VolumeRequest | SwarmMigrationRequest
 """A message that the manager sends to an agent on behalf of a client."""
 
 
@@ -145,14 +145,14 @@ class AgentSession:
         self._trouble = hello.trouble
         self._now = now
         self._remark = remark_on(hello, now)
-        self._standing = Standing()
+        self._standing = NodeConfig()
         self._told_standing = self._standing
         self._touched: set[TaskId] = set()
         self._requests: list[Request] = []
         self._renewal = 0
         self._doomed: list[str] = []
         self._describe_again = False
-        self._reports = Newest[TaskId, TaskStatus]()
+        self._reports = CoalescingQueue[TaskId, TaskStatus]()
         self.tails = Tails(self._request)
         self._network_queries = RequestTable[tuple[NetworkObservation, ...]]("manager.node.silent")
         self._swarm_queries = RequestTable[SwarmView]("manager.node.silent")
@@ -179,7 +179,7 @@ class AgentSession:
                 self.confirmations.note(index)
             self._due.set()
 
-    def stand(self, standing: Standing) -> None:
+    def stand(self, standing: NodeConfig) -> None:
         """Set the node's configuration, and send it to the agent if it changed."""
         self._standing = standing
         self._due.set()
@@ -225,8 +225,8 @@ class AgentSession:
         agent.
         """
         words = set(description.features)
-        self.ingress.is_enabled = TAKES_NAMES in words
-        enabled = KNOWS_NETWORKS in words, LEADS_PORTS_ON in words
+        self.ingress.is_enabled = INGRESS_FEATURE in words
+        enabled = CLUSTER_NETWORKS_FEATURE in words, ROUTING_MESH_FEATURE in words
         if enabled != (self.networks.is_enabled, self.routing_mesh.is_enabled):
             self.networks.is_enabled, self.routing_mesh.is_enabled = enabled
             self._is_to_open = True
@@ -239,7 +239,7 @@ class AgentSession:
         for feed in self._feeds:
             yield from feed.snapshot()
         if self.confirmations is not None:
-            yield Settle(number=self.confirmations.send())
+            yield NetworkBarrier(number=self.confirmations.send())
 
     def desired_networks(self) -> DesiredNetworks:
         """Return the desired state of the node's networks, which is empty if the agent does not support networks."""
@@ -247,13 +247,13 @@ class AgentSession:
 
     async def ask_networks(self) -> tuple[NetworkObservation, ...]:
         """Query the actual state of the node's networks. Raises Unavailable if the agent does not respond."""
-        return await self._network_queries.query(lambda number: self._request(NetworkQuestion(request=number)))
+        return await self._network_queries.query(lambda number: self._request(NetworkStatusRequest(request=number)))
 
     async def ask_swarm(self, asked: SwarmRequest) -> SwarmView:
         """Run one Swarm migration step on the node. Raises the agent's error, or Unavailable if it does not respond."""
         seconds = SWARM_SECONDS + asked.seconds
         return await self._swarm_queries.query(
-            lambda number: self._request(SwarmQuestion(request=number, asked=asked)), seconds
+            lambda number: self._request(SwarmMigrationRequest(request=number, asked=asked)), seconds
         )
 
     def _request(self, request: Request) -> None:
@@ -276,7 +276,7 @@ class AgentSession:
             self._due.clear()
             if number := self._renewal:
                 self._renewal = 0
-                await self._stream.send(Renewal(number=number))
+                await self._stream.send(LeaseRenewal(number=number))
             if self._standing != self._told_standing:
                 self._told_standing = self._standing
                 await self._stream.send(self._standing)
@@ -295,7 +295,7 @@ class AgentSession:
                 for update in feed.changes(touched):
                     await self._stream.send(update)
             if number:
-                await self._stream.send(Settle(number=number))
+                await self._stream.send(NetworkBarrier(number=number))
             for message in self._assignments.changes(touched):
                 await self._stream.send(message)
 
@@ -311,7 +311,7 @@ class AgentSession:
                     self.tails.take_in(message)
                 case VolumesRemoved(names=names):
                     await self._submit(ReportVolumes(node_id=self.node_id, removed=names))
-                case Settled(number=number):
+                case NetworkBarrierAck(number=number):
                     if self.confirmations is not None:
                         self.confirmations.confirm(number)
                         self._confirmed()
@@ -321,7 +321,7 @@ class AgentSession:
                     self.volume_works.take_in(message)
                 case NetworkReport(request=request, networks=networks):
                     self._network_queries.deliver(request, networks)
-                case SwarmAnswer(request=request):
+                case SwarmMigrationResponse(request=request):
                     refusal = StackdError(message.code, message.error) if message.error else None
                     self._swarm_queries.deliver(request, refusal or message.view)
                 case Hello():

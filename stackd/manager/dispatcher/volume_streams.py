@@ -4,12 +4,20 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable
 
-from stackd.api.agent.volumes import BackUp, ListSnapshots, OpenRepository, Restore, Tidy, VolumeReport, VolumeRequest
+from stackd.api.agent.volumes import (
+    BackUp,
+    ExpireSnapshots,
+    ListSnapshots,
+    OpenRepository,
+    Restore,
+    VolumeReport,
+    VolumeRequest,
+)
 from stackd.backup.repository import Repository
 from stackd.base.errors import StackdError
 from stackd.manager.dispatcher.requests import RequestTable
 
-Work = OpenRepository | ListSnapshots | BackUp | Restore | Tidy
+Work = OpenRepository | ListSnapshots | BackUp | Restore | ExpireSnapshots
 
 
 class VolumeWorks(RequestTable[VolumeReport]):

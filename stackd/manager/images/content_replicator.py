@@ -26,7 +26,7 @@ from stackd.api.content import (
     SendContentRequest,
 )
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.content.carrier import ContentFetcher
@@ -94,7 +94,7 @@ class Contents:
 
     # RPC handlers
 
-    @answers(FETCH_CONTENT)
+    @handles(FETCH_CONTENT)
     async def fetch(self, request: FetchContentRequest, caller: Caller) -> AsyncGenerator[ContentPiece]:
         path = await asyncio.to_thread(self.store.path, request.digest)
         size = path.stat().st_size
@@ -106,12 +106,12 @@ class Contents:
                 if file.tell() >= size:
                     return
 
-    @answers(SEND_CONTENT)
+    @handles(SEND_CONTENT)
     async def take(self, request: SendContentRequest, caller: Caller) -> ContentArrived:
         arrived = await asyncio.to_thread(self.store.append, request.digest, request.offset, request.data, request.size_bytes)
         return ContentArrived(arrived_bytes=arrived)
 
-    @answers(HOLD_CONTENTS)
+    @handles(HOLD_CONTENTS)
     async def hold(self, request: HoldContentsRequest, caller: Caller) -> ContentsHeld:
         missing = await self._bring(request.digests, HOLD_SECONDS)
         return ContentsHeld(missing=tuple(missing), arrived_bytes=sum(map(self.store.received_bytes, missing)))

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from stackd.api.control import images as api
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import rfc3339
 from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import SetImages
@@ -34,12 +34,12 @@ class PushDesk:
     def _view(self) -> View:
         return self._writer.view
 
-    @answers(api.PUSHED_IMAGES)
+    @handles(api.PUSHED_IMAGES)
     async def pushed(self, request: Empty, caller: Caller) -> api.PushedImages:
         cluster = self._view.cluster
         return _shown(cluster.images if cluster is not None else ())
 
-    @answers(api.PUSH_IMAGES)
+    @handles(api.PUSH_IMAGES)
     async def push(self, request: api.PushImagesRequest, caller: Caller) -> api.PushedImages:
         """Register the images in an uploaded archive.
 
@@ -56,7 +56,7 @@ class PushDesk:
         accepted(await self._writer.submit(SetImages(images=images, principal=caller.principal)))
         return _shown(images)
 
-    @answers(api.UNPUSH_IMAGE)
+    @handles(api.UNPUSH_IMAGE)
     async def unpush(self, request: api.UnpushImageRequest, caller: Caller) -> Empty:
         removed = (normalize_image_name(request.name),)
         accepted(await self._writer.submit(SetImages(removed=removed, principal=caller.principal)))

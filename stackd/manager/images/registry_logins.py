@@ -12,7 +12,7 @@ import msgspec
 
 from stackd.api.control import registries as api
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import rfc3339
 from stackd.base.ids import BlobDigest
 from stackd.base.records import decoder, encode
@@ -51,13 +51,13 @@ class RegistryDesk:
         self._command = command
         self._keeper = keeper
 
-    @answers(api.REGISTRIES)
+    @handles(api.REGISTRIES)
     async def registries(self, request: Empty, caller: Caller) -> api.Registries:
         cluster = self._view().cluster
         logins = sorted(cluster.logins if cluster is not None else (), key=lambda one: one.registry)
         return api.Registries(items=tuple(map(_shown, logins)))
 
-    @answers(api.LOG_IN)
+    @handles(api.LOG_IN)
     async def log_in(self, request: api.LoginRequest, caller: Caller) -> api.RegistryView:
         """Store a registry login.
 
@@ -80,7 +80,7 @@ class RegistryDesk:
         await self._command(SetLogin(registry=login.registry, login=sealed, principal=caller.principal))
         return _shown(sealed)
 
-    @answers(api.LOG_OUT)
+    @handles(api.LOG_OUT)
     async def log_out(self, request: api.LogoutRequest, caller: Caller) -> Empty:
         await self._command(SetLogin(registry=normalize_registry(request.registry), login=None, principal=caller.principal))
         return Empty()

@@ -9,7 +9,7 @@ import msgspec
 from stackd.api.control import ingress as api
 from stackd.api.control.service import ClusterRequest
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
@@ -77,8 +77,8 @@ class NamesDesk:
     def __init__(self, view: Callable[[], View]) -> None:
         self._view = view
 
-    @answers(api.NAMES_ROOT)
-    async def names_root(self, request: Empty, caller: Caller) -> api.NamesRoot:
+    @handles(api.INGRESS_ROOT_CA)
+    async def names_root(self, request: Empty, caller: Caller) -> api.IngressRootCa:
         """Return the root of the cluster's ingress CA. Raises NotFound("names.root.missing") until it has signed a
         certificate.
         """
@@ -87,4 +87,4 @@ class NamesDesk:
         if root is None or view.cluster is None:
             hint = "add an entry node and deploy a service with `x-stackd: {route: app.localhost:8000}`"
             raise NotFound("names.root.missing", "the cluster has not issued a certificate for any host name yet", hint=hint)
-        return api.NamesRoot(pem=root.chain, cluster=view.cluster.id)
+        return api.IngressRootCa(pem=root.chain, cluster=view.cluster.id)

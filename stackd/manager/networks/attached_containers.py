@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.api import cluster
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import AttachmentView
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId, TaskId
@@ -23,7 +23,7 @@ class GuestDesk:
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
 
-    @answers(cluster.ATTACH_CONTAINER)
+    @handles(cluster.ATTACH_CONTAINER)
     async def attach(self, request: cluster.AttachContainerRequest, caller: Caller) -> AttachmentView:
         """Attach a container to a network. Raises Refused or NotFound if the engine rejects the request."""
         command = AttachContainer(
@@ -39,7 +39,7 @@ class GuestDesk:
         found = attachments_to(view, network) if network is not None else ()
         return next(one for one in found if one.container_id == request.container)
 
-    @answers(cluster.DETACH_CONTAINER)
+    @handles(cluster.DETACH_CONTAINER)
     async def detach(self, request: cluster.DetachContainerRequest, caller: Caller) -> Empty:
         command = DetachContainer(
             network=request.network,

@@ -12,7 +12,7 @@ from ipaddress import ip_address
 
 import msgspec
 
-from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.addresses import attachments_held
 from stackd.engine.state.model import AttachedContainer, Task
@@ -205,7 +205,7 @@ class Everywhere:
 
 def host_of(status: NodeStatus | None) -> str:
     """Return the address at which other nodes reach a node's tasks, or "" if they cannot."""
-    if status is None or not {KNOWS_NETWORKS, SPANS_NETWORKS} <= set(status.description.features):
+    if status is None or not {CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE} <= set(status.description.features):
         return ""
     return address_of(status)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from stackd.api.agent.messages import LEADS_PORTS_ON
+from stackd.api.agent.messages import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Endpoint, NodeStatus, TaskStatus
@@ -138,7 +138,7 @@ class Entrances:
 
 def _host_of(status: NodeStatus | None) -> str:
     """Return the address to which other nodes forward mesh traffic, or "" if they cannot. The mesh is IPv4 only."""
-    if status is None or LEADS_PORTS_ON not in status.description.features:
+    if status is None or ROUTING_MESH_FEATURE not in status.description.features:
         return ""
     address = address_of(status)
     return "" if ":" in address else address

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 from stackd.api.control import sources as api
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, StackdError
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.state.view import View
@@ -31,8 +31,8 @@ class NewsDesk:
         self._keys = keys
         self._off_loop = off_loop
 
-    @answers(api.TRY_NEWS)
-    async def try_news(self, request: api.TryNewsRequest, caller: Caller) -> api.TryNewsView:
+    @handles(api.SEND_TEST_NOTIFICATION)
+    async def try_news(self, request: api.NotificationTestRequest, caller: Caller) -> api.NotificationTestView:
         """Send a test notification. Raises NotFound if the source does not exist or has no notification targets."""
         status = self._view().source_statuses.get(request.name)
         if request.name not in self._view().sources:
@@ -49,11 +49,11 @@ class NewsDesk:
         status = self._view().source_statuses.get(request.name)
         if status is not None and status.untold and not any(one.error for one in items):
             await self._carry_out(ReportNotifications(name=request.name, told=status.told))
-        return api.TryNewsView(items=items)
+        return api.NotificationTestView(items=items)
 
-    async def _try(self, name: str, source: str, news: Notification) -> api.ToldView:
+    async def _try(self, name: str, source: str, news: Notification) -> api.NotificationResultView:
         try:
             await contained(self._off_loop(deliver, secret_named(self._view(), self._keys, name), source, (news,)))
         except StackdError as error:
-            return api.ToldView(name=name, error=error.message, error_code=error.code, hint=error.hint or "")
-        return api.ToldView(name=name)
+            return api.NotificationResultView(name=name, error=error.message, error_code=error.code, hint=error.hint or "")
+        return api.NotificationResultView(name=name)

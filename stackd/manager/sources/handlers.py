@@ -14,7 +14,7 @@ import msgspec
 
 from stackd.api.control import sources as api
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import SourceView
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import BlobDigest
@@ -77,11 +77,11 @@ class SourceDesk:
         self._carry_out = carry_out
         self._keeper = keeper
 
-    @answers(api.SOURCES)
+    @handles(api.SOURCES)
     async def sources(self, request: Empty, caller: Caller) -> api.SourcesView:
         return api.SourcesView(items=self._views())
 
-    @answers(api.PUT_SOURCE)
+    @handles(api.PUT_SOURCE)
     async def put_source(self, request: api.PutSourceRequest, caller: Caller) -> SourceView:
         """Add or update a git source. Raises StackdError with source.* for invalid settings."""
         before = None if request.new else self._source(request.name)
@@ -126,7 +126,7 @@ class SourceDesk:
         check_credentials(given, remote)
         return sealed_credentials(given, request.name, self._keeper)
 
-    @answers(api.REMOVE_SOURCE)
+    @handles(api.REMOVE_SOURCE)
     async def remove_source(self, request: api.RemoveSourceRequest, caller: Caller) -> Empty:
         stacks = [stack.name for stack in self._view().stacks.values() if stack.owner.source == request.name]
         commands: list[Input] = [RemoveSource(name=request.name, principal=caller.principal)]
@@ -135,7 +135,7 @@ class SourceDesk:
         await self._carry_out(*commands)
         return Empty()
 
-    @answers(api.SUSPEND_SOURCE)
+    @handles(api.SUSPEND_SOURCE)
     async def suspend_source(self, request: api.SuspendSourceRequest, caller: Caller) -> SourceView:
         command = SuspendSource(
             name=request.name, principal=caller.principal, reason=request.reason, span_ns=Duration(request.span_ns)
@@ -143,12 +143,12 @@ class SourceDesk:
         await self._carry_out(command)
         return self._shown(request.name)
 
-    @answers(api.RESUME_SOURCE)
+    @handles(api.RESUME_SOURCE)
     async def resume_source(self, request: api.ResumeSourceRequest, caller: Caller) -> SourceView:
         await self._carry_out(SuspendSource(name=request.name, principal=caller.principal, resume=True))
         return self._shown(request.name)
 
-    @answers(api.APPROVE_SOURCE)
+    @handles(api.APPROVE_SOURCE)
     async def approve_source(self, request: api.ApproveSourceRequest, caller: Caller) -> SourceView:
         """Approve a commit. Raises Refused("source.stale") if the source has moved past the commit that the user reviewed."""
         status = self._view().source_statuses.get(self._source(request.name).name)

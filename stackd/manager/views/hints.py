@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from stackd.api.agent.messages import TAKES_NO_NAMES
+from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
 from stackd.engine.state.model import Service
 
 
@@ -65,7 +65,7 @@ _FOR_NODES = (
     _advice(r"no answer from its (Docker )?engine", "start Docker on {node}; run `stackd doctor` there for details"),
     _advice(r"no more processes", "stop processes on {node} or raise its process limit; run `stackd doctor` there for details"),
     _advice(
-        re.escape(TAKES_NO_NAMES),
+        re.escape(INGRESS_ERROR_PREFIX),
         "fix the cause, or run `stackd node update --entry off {node}`; other entry nodes are not affected",
     ),
 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from stackd.api.agent.messages import TAKES_NAMES
+from stackd.api.agent.messages import INGRESS_FEATURE
 from stackd.api.views import NameView, ProblemView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.state.model import Certificate, CertificateOrder, Service
@@ -105,7 +105,7 @@ def name_problems(view: View) -> Iterator[ProblemView]:
         status = view.node_statuses.get(node.id)
         if ingress_ports(node) is None or status is None or status.state is not NodeState.READY:
             continue
-        if TAKES_NAMES not in status.description.features:
+        if INGRESS_FEATURE not in status.description.features:
             name = node_name(view, node.id)
             yield ProblemView(
                 level="act",

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from stackd.api.agent.messages import TAKES_NO_NAMES
+from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
 from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
 from stackd.base.ids import ServiceId
 from stackd.base.time import Instant
@@ -238,7 +238,7 @@ def node_problems(view: View) -> Iterator[ProblemView]:
         if not status.message:
             continue
         name, is_ready, is_down = node_name(view, status.id), status.state is NodeState.READY, status.state is NodeState.DOWN
-        is_shut = TAKES_NO_NAMES in status.message
+        is_shut = INGRESS_ERROR_PREFIX in status.message
         yield ProblemView(
             level=KNOW if is_ready and not is_shut else ACT,
             kind="node",

@@ -10,7 +10,7 @@ import logging
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from stackd.api.agent.volumes import MAKES_BACKUPS
+from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import MINUTE, SECOND, Clock, Instant, after
@@ -69,7 +69,7 @@ def refuge(view: View, services: list[Service]) -> NodeId | None:
         (len(view.tasks_of_node(status.id)), status.id)
         for status in view.node_statuses.values()
         if status.state is NodeState.READY
-        and MAKES_BACKUPS in status.description.features
+        and BACKUP_FEATURE in status.description.features
         and (node := view.nodes.get(status.id)) is not None
         and node.availability is Availability.ACTIVE
         and all(node_matches(view, spec, status.id) for spec in specs)

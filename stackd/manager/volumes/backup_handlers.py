@@ -7,10 +7,10 @@ import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 
-from stackd.api.agent.volumes import MAKES_BACKUPS, OpenRepository
+from stackd.api.agent.volumes import BACKUP_FEATURE, OpenRepository
 from stackd.api.control import backups as api
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import rfc3339
 from stackd.backup.repository import Repository, check_repository
 from stackd.base.errors import NotFound, Refused, StackdError
@@ -46,13 +46,13 @@ class BackupDesk:
 
     # Targets.
 
-    @answers(api.BACKUP_TARGETS)
+    @handles(api.BACKUP_TARGETS)
     async def targets(self, request: Empty, caller: Caller) -> api.BackupTargets:
         cluster = self._view.cluster
         found = sorted(cluster.backup_targets if cluster is not None else (), key=lambda one: one.name)
         return api.BackupTargets(items=tuple(map(_shown, found)))
 
-    @answers(api.ADD_BACKUP_TARGET)
+    @handles(api.ADD_BACKUP_TARGET)
     async def add_target(self, request: api.AddTargetRequest, caller: Caller) -> api.BackupTargetView:
         """Add a backup target. Raises StackdError with backup.* if a node cannot reach it or the password is wrong."""
         if not _NAME.fullmatch(request.name):
@@ -97,21 +97,21 @@ class BackupDesk:
     def _able(self) -> list[NodeId]:
         """Return the nodes that can currently run backups. Raises Refused if there is none."""
         statuses = sorted(self._view.node_statuses.values(), key=lambda status: status.id)
-        found = [one.id for one in statuses if one.state is NodeState.READY and MAKES_BACKUPS in one.description.features]
+        found = [one.id for one in statuses if one.state is NodeState.READY and BACKUP_FEATURE in one.description.features]
         if not found:
             hint = "run `apt install restic` on the nodes that have volumes; stackd detects it within 30 seconds"
             raise Refused("backup.restic.missing", "restic is not installed on any node", hint=hint)
         return found
 
-    @answers(api.REMOVE_BACKUP_TARGET)
+    @handles(api.REMOVE_BACKUP_TARGET)
     async def remove_target(self, request: api.TargetRequest, caller: Caller) -> Empty:
         await self._command(SetBackupTarget(name=request.name, target=None, principal=caller.principal))
         return Empty()
 
     # Volumes.
 
-    @answers(api.BACK_UP_VOLUME)
-    async def back_up(self, request: api.BackupRequest, caller: Caller) -> AsyncIterator[api.BackupNews]:
+    @handles(api.BACK_UP_VOLUME)
+    async def back_up(self, request: api.BackupRequest, caller: Caller) -> AsyncIterator[api.BackupProgress]:
         if request.before and caller.role is not UserRole.ADMIN:
             hint = "omit the command, or set it in the stack file"
             raise Refused("api.access.denied", "only admins may run a command in tasks before a manual backup", hint=hint)
@@ -121,11 +121,11 @@ class BackupDesk:
         async with aclosing(steps):
             async for step in steps:
                 if isinstance(step, str):
-                    yield api.BackupNews(step=step)
+                    yield api.BackupProgress(step=step)
                 else:
-                    yield api.BackupNews(backup=backup_view(copy, step))
+                    yield api.BackupProgress(backup=backup_view(copy, step))
 
-    @answers(api.SNAPSHOTS)
+    @handles(api.SNAPSHOTS)
     async def snapshots(self, request: api.SnapshotsRequest, caller: Caller) -> api.Snapshots:
         """List a volume's snapshots through the node that has the volume, or through another node if that one is
         unavailable.
@@ -144,8 +144,8 @@ class BackupDesk:
             )
         )
 
-    @answers(api.RESTORE_VOLUME)
-    async def restore(self, request: api.RestoreRequest, caller: Caller) -> AsyncIterator[api.RestoreNews]:
+    @handles(api.RESTORE_VOLUME)
+    async def restore(self, request: api.RestoreRequest, caller: Caller) -> AsyncIterator[api.RestoreProgress]:
         for name in filter(None, (request.volume, request.name)):
             if not _VOLUME.fullmatch(name):
                 raise Refused("volume.name", f'invalid volume name "{name}"', hint="use letters, digits, - _ and .")
@@ -166,7 +166,7 @@ class BackupDesk:
         async with aclosing(steps):
             async for step in steps:
                 if last:
-                    yield api.RestoreNews(step=last)
+                    yield api.RestoreProgress(step=last)
                 last = step
         restored = api.RestoredView(
             volume=request.name or request.volume,
@@ -175,10 +175,10 @@ class BackupDesk:
             at=rfc3339(snapshot.at),
             kept=last,
         )
-        yield api.RestoreNews(restored=restored)
+        yield api.RestoreProgress(restored=restored)
 
-    @answers(api.MOVE_VOLUME)
-    async def move(self, request: api.MoveRequest, caller: Caller) -> AsyncIterator[api.MoveNews]:
+    @handles(api.MOVE_VOLUME)
+    async def move(self, request: api.MoveRequest, caller: Caller) -> AsyncIterator[api.MoveProgress]:
         copy, to = self._copy(request.volume, ""), node_of(self._view, request.to).id
         if not copy.holders:
             raise Refused(
@@ -193,9 +193,9 @@ class BackupDesk:
         steps = self._moves.move(self._view, copies, target, to, caller.principal)
         async with aclosing(steps):
             async for step in steps:
-                yield api.MoveNews(step=step)
+                yield api.MoveProgress(step=step)
         names = tuple(one.name for one in copies)
-        yield api.MoveNews(moved=api.MovedView(volumes=names, source=copy.hostname, node=node_name(self._view, to)))
+        yield api.MoveProgress(moved=api.MovedView(volumes=names, source=copy.hostname, node=node_name(self._view, to)))
 
     def _destination(self, request: api.RestoreRequest, copies: list[Volume]) -> NodeId:
         """Return the node to restore on: the requested node, the node that has the volume, or the only node."""

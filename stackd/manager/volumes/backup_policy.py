@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from stackd.api.agent.volumes import MAKES_BACKUPS
+from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.api.views import WarningView
 from stackd.base.time import HOUR, MINUTE, Instant, after
 from stackd.engine.slots.slots import is_live
@@ -96,4 +96,4 @@ def _without_restic(view: View, service: Service) -> list[str]:
     """Return the names of the nodes that run the service's tasks but cannot make backups."""
     nodes = {task.node_id for task in view.tasks_of_service(service.id) if task.node_id and is_live(task)}
     statuses = [status for node in nodes if (status := view.node_statuses.get(node)) is not None]
-    return sorted(node_name(view, status.id) for status in statuses if MAKES_BACKUPS not in status.description.features)
+    return sorted(node_name(view, status.id) for status in statuses if BACKUP_FEATURE not in status.description.features)

@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from datetime import UTC, datetime
 from functools import partial
 
-from stackd.api.agent.volumes import Tidy
+from stackd.api.agent.volumes import ExpireSnapshots
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.state.status import Volume
@@ -38,7 +38,7 @@ class BackupSchedule:
         self._clock = clock
         self.controller = Controller("volume-backups", self._reconcile, (), LOOK_SECONDS)
         self._users: Counter[str] = Counter()
-        self._untidy: defaultdict[str, dict[str, tuple[Volume, Tidy]]] = defaultdict(dict)
+        self._untidy: defaultdict[str, dict[str, tuple[Volume, ExpireSnapshots]]] = defaultdict(dict)
         self._tidied: set[str] = set()
         """Targets from which old snapshots are currently being removed."""
 
@@ -90,12 +90,12 @@ class BackupSchedule:
         if not self._users[place]:
             await self._tidy(place)
 
-    def _tidying(self, one: Scheduled) -> Tidy:
+    def _tidying(self, one: Scheduled) -> ExpireSnapshots:
         """Return the retention request for a volume. Disk space is reclaimed (restic prune) once a week."""
         settings, known = one.settings, one.copy.backup
         is_new_week = known is not None and known.at > 0 and _week(known.at) != _week(self._clock.now())
         label = label_of(self._writer.view, one.copy)
-        return Tidy(label=label, keep=settings.keep, time_zone=settings.time_zone, prune=is_new_week)
+        return ExpireSnapshots(label=label, keep=settings.keep, time_zone=settings.time_zone, prune=is_new_week)
 
     async def _tidy(self, place: str) -> None:
         untidy = self._untidy.pop(place, {})

@@ -10,7 +10,7 @@ from contextlib import aclosing
 from itertools import chain, count
 from typing import Protocol
 
-from stackd.api.agent.volumes import MAKES_BACKUPS, BackUp, BackupMade, ListSnapshots, Restore, VolumeReport
+from stackd.api.agent.volumes import BACKUP_FEATURE, BackUp, BackupResult, ListSnapshots, Restore, VolumeReport
 from stackd.backup.repository import Repository
 from stackd.backup.snapshots import Snapshot, restorable_snapshots
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
@@ -56,7 +56,7 @@ class VolumeBackups:
     def works(self, node_id: NodeId) -> VolumeWorks:
         """Return the volume operations of a node that supports backups. Raises Refused or Unavailable."""
         status = self._view.node_statuses.get(node_id)
-        if status is None or MAKES_BACKUPS not in status.description.features:
+        if status is None or BACKUP_FEATURE not in status.description.features:
             where = node_name(self._view, node_id)
             hint = f"run `apt install restic` on {where}; stackd detects it within 30 seconds"
             raise Refused(
@@ -124,7 +124,7 @@ class VolumeBackups:
             stops=stops,
         )
         try:
-            made: BackupMade | None = None
+            made: BackupResult | None = None
             reports = self.works(copy.node_id).do(self.opened(target), order)
             async with aclosing(reports):
                 async for report in reports:

@@ -13,7 +13,7 @@ from stackd.api.control.service import (
     Volumes,
 )
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
@@ -31,18 +31,18 @@ class VolumeDesk:
         self._view = view
         self._command = command
 
-    @answers(VOLUMES)
+    @handles(VOLUMES)
     async def volumes(self, request: Empty, caller: Caller) -> Volumes:
         rows = sorted(self._view().volumes.values(), key=lambda row: (row.name, row.hostname, row.node_id))
         return Volumes(items=tuple(volume_view(self._view(), row) for row in rows))
 
-    @answers(RELEASE_VOLUME)
+    @handles(RELEASE_VOLUME)
     async def release_volume(self, request: ReleaseVolumeRequest, caller: Caller) -> Empty:
         to = node_of(self._view(), request.to).id if request.to else NodeId("")
         await self._command(ReleaseVolume(name=request.name, principal=caller.principal, to=to))
         return Empty()
 
-    @answers(REMOVE_VOLUME)
+    @handles(REMOVE_VOLUME)
     async def remove_volume(self, request: RemoveVolumeRequest, caller: Caller) -> Empty:
         """Remove a volume's copy on one node. The node is matched against the copies, because it may have left the cluster."""
         copies = [copy for copy in self._view().copies_of(request.name) if request.node in ("", copy.node_id, copy.hostname)]

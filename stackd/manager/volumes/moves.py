@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack, aclosing
 
-from stackd.api.agent.volumes import BackUp, BackupMade, Restore, VolumeReport
+from stackd.api.agent.volumes import BackUp, BackupResult, Restore, VolumeReport
 from stackd.base.errors import Refused, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, RestartVolumeUsers
@@ -85,7 +85,7 @@ class VolumeMoves:
                         if isinstance(step, str):
                             yield f"{copy.name}: {step}"
         async with AsyncExitStack() as leaving:
-            made: dict[str, BackupMade] = {}
+            made: dict[str, BackupResult] = {}
             sessions: list[VolumeWorks] = []
             for copy in copies:
                 known = view.volumes.get(copy.key) or copy
@@ -112,7 +112,7 @@ class VolumeMoves:
             await self._command(MoveVolumes(names=names, node=source, to=to, principal=principal))
 
     async def _lay_out(
-        self, view: View, name: str, made: BackupMade, target: BackupTarget, to: NodeId, principal: Principal
+        self, view: View, name: str, made: BackupResult, target: BackupTarget, to: NodeId, principal: Principal
     ) -> None:
         """Restore a volume on the destination. An existing stale copy is kept under another name."""
         into = unused_name(view, f"{name}.before-{made.snapshot}")

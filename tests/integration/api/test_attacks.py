@@ -55,9 +55,9 @@ def expired(manager: Attacked, host: Host) -> TlsMaterial:
     return TlsMaterial(certificate, key.pem(), issuer.roots)
 
 
-async def session_refusal(manager: Attacked, shown: TlsMaterial, node: NodeId) -> str:
+async def session_refusal(manager: Attacked, material: TlsMaterial, node: NodeId) -> str:
     """Open an agent session as `node` with this certificate, and return the rejection reason, or ""."""
-    async with secure_channel(manager.address, shown) as channel:
+    async with secure_channel(manager.address, material) as channel:
         try:
             stream = await open_session(channel)
             await stream.send(Hello(node_id=node, description=NodeDescription(hostname="x"), version="x"))
@@ -72,7 +72,7 @@ async def session_refusal(manager: Attacked, shown: TlsMaterial, node: NodeId) -
 
 @pytest.mark.parametrize("kind", ["none", "of another authority", "expired"])
 def test_manager_rejects_missing_foreign_or_expired_client_certificates(kind: str) -> None:
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         roots = manager.host.manager.issuer.roots
         if kind == "none":
             credentials = grpc.ssl_channel_credentials(roots)
@@ -81,64 +81,66 @@ def test_manager_rejects_missing_foreign_or_expired_client_certificates(kind: st
                 assert await outcome(channel, METHOD["Info"], Empty()) == "UNAVAILABLE"
             assert "certificate" in await manager.raft_refusal(None, "m2")
             return
-        shown = forged(manager.host.node_id) if kind == "of another authority" else expired(manager, manager.host)
-        shown = TlsMaterial(shown.certificate, shown.key, roots)
-        assert await manager.call(shown, "Info", Empty()) == "UNAVAILABLE"
-        assert await session_refusal(manager, shown, manager.host.node_id) != ""
-        assert "not trusted" in await manager.raft_refusal(shown, "m2")
+        material = forged(manager.host.node_id) if kind == "of another authority" else expired(manager, manager.host)
+        material = TlsMaterial(material.certificate, material.key, roots)
+        assert await manager.call(material, "Info", Empty()) == "UNAVAILABLE"
+        assert await session_refusal(manager, material, manager.host.node_id) != ""
+        assert "not trusted" in await manager.raft_refusal(material, "m2")
 
-    attack(story)
+    attack(scenario)
 
 
 def test_manager_rejects_a_certificate_for_another_cluster_from_the_same_root() -> None:
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         issuer = manager.host.manager.issuer
-        shown = forged(manager.host.node_id, cluster="cluster2", authority=issuer._open(issuer.row))
-        assert await manager.call(shown, "Info", Empty(), ANN) == "api.access.denied"
-        assert "another cluster" in await manager.raft_refusal(shown, manager.host.node_id)
+        material = forged(manager.host.node_id, cluster="cluster2", authority=issuer._open(issuer.row))
+        assert await manager.call(material, "Info", Empty(), ANN) == "api.access.denied"
+        assert "another cluster" in await manager.raft_refusal(material, manager.host.node_id)
 
-    attack(story)
+    attack(scenario)
 
 
 def test_worker_certificate_is_denied_manager_calls_and_raft_connections() -> None:
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
-        shown = manager.material(worker)
+        material = manager.material(worker)
         promote = UpdateNodeRequest(name=worker.node_id, role=Role.MANAGER)
-        assert await manager.call(shown, "BecomeManager", BecomeManagerRequest(address="10.0.0.9:2377")) == "api.access.denied"
-        assert await manager.call(shown, "JoinToken", JoinTokenRequest(role=Role.MANAGER)) == "api.access.denied"
-        assert await manager.call(shown, "UpdateNode", promote) == "api.access.denied"
-        assert "does not have a manager certificate" in await manager.raft_refusal(shown, worker.node_id)
+        assert (
+            await manager.call(material, "BecomeManager", BecomeManagerRequest(address="10.0.0.9:2377")) == "api.access.denied"
+        )
+        assert await manager.call(material, "JoinToken", JoinTokenRequest(role=Role.MANAGER)) == "api.access.denied"
+        assert await manager.call(material, "UpdateNode", promote) == "api.access.denied"
+        assert "does not have a manager certificate" in await manager.raft_refusal(material, worker.node_id)
         assert any(f"refused: who=node:{worker.node_id}" in line for line in manager.log.lines)
 
-    attack(story)
+    attack(scenario)
 
 
 def test_worker_cannot_forward_calls_for_another_caller() -> None:
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
         admin = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="0"))
         rotate = JoinTokenRequest(role=Role.MANAGER)
         assert await manager.call(manager.material(worker), "RotateToken", rotate, admin) == "api.caller.forged"
         assert any("cannot forward calls for another caller" in line for line in manager.log.lines)
 
-    attack(story)
+    attack(scenario)
 
 
 def test_agent_session_is_rejected_if_it_claims_another_node_id() -> None:
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
         said = await session_refusal(manager, manager.material(worker), manager.host.node_id)
         assert said == f"node {worker.node_id} claims to be node {manager.host.node_id}"
 
-    attack(story)
+    attack(scenario)
 
 
 def test_removed_node_is_denied_access_with_its_old_certificate() -> None:
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
-        shown = manager.material(worker)
-        async with secure_channel(manager.address, shown) as channel:
+        material = manager.material(worker)
+        async with secure_channel(manager.address, material) as channel:
             stream = await open_session(channel)
             await stream.send(Hello(node_id=worker.node_id, description=NodeDescription(hostname="x"), version="x"))
             await stream.receive()
@@ -147,15 +149,15 @@ def test_removed_node_is_denied_access_with_its_old_certificate() -> None:
             async with asyncio.timeout(20):
                 while not isinstance(await stream.receive(), Goodbye):
                     pass
-        assert "api.access.denied" in await session_refusal(manager, shown, worker.node_id)
+        assert "api.access.denied" in await session_refusal(manager, material, worker.node_id)
         renew = RenewRequest(request=NodeKey.create().request())
-        assert await manager.call(shown, "Renew", renew) == "api.access.denied"
+        assert await manager.call(material, "Renew", renew) == "api.access.denied"
 
-    attack(story)
+    attack(scenario)
 
 
 def test_raft_rejects_the_old_certificate_of_a_demoted_manager() -> None:
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         hosts, writer = manager.hosts, manager.host.manager.writer
         second = await hosts.join(Role.MANAGER)
         old = manager.material(second)
@@ -166,13 +168,13 @@ def test_raft_rejects_the_old_certificate_of_a_demoted_manager() -> None:
         assert "no longer a manager" in await manager.raft_refusal(old, second.node_id)
         assert await manager.call(old, "Info", Empty(), ANN) == "api.access.denied"
 
-    attack(story)
+    attack(scenario)
 
 
 # Tokens
 
 
-async def joined(manager: Attacked, secret: str) -> str:
+async def try_join(manager: Attacked, secret: str) -> str:
     """Try to join with this secret. Return the error code, or "" on success."""
     token = manager.host.manager.issuer.token(Role.WORKER)
     request = JoinRequest(secret=secret, request=NodeKey.create().request(), hostname="new")
@@ -184,26 +186,26 @@ async def joined(manager: Attacked, secret: str) -> str:
 
 
 def test_join_rejects_rotated_and_guessed_tokens() -> None:
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         control, issuer = manager.host.manager.cluster, manager.host.manager.issuer
         old = issuer.token(Role.WORKER).secret
-        assert await joined(manager, old) == ""
+        assert await try_join(manager, old) == ""
         nodes = len(manager.host.manager.writer.view.nodes)
         await control.rotate_token(JoinTokenRequest(role=Role.WORKER), ANN)
-        assert await joined(manager, old) == "cluster.token.wrong"
-        assert await joined(manager, "") == "cluster.token.wrong"
-        assert await joined(manager, "x" * 25) == "cluster.token.wrong"
+        assert await try_join(manager, old) == "cluster.token.wrong"
+        assert await try_join(manager, "") == "cluster.token.wrong"
+        assert await try_join(manager, "x" * 25) == "cluster.token.wrong"
         assert len(manager.host.manager.writer.view.nodes) == nodes
         assert sum("join request rejected" in line and "cluster.token.wrong" in line for line in manager.log.lines) == 3
         assert old not in "".join(manager.log.lines)
 
-    attack(story)
+    attack(scenario)
 
 
 # Malformed input
 
 
-async def thrown(port: int, data: bytes, *, tls: bool = False) -> None:
+async def send_until_closed(port: int, data: bytes, *, tls: bool = False) -> None:
     """Send `data` and wait until the server closes the connection."""
     context = unverified_context() if tls else None
     try:
@@ -231,14 +233,16 @@ async def thrown(port: int, data: bytes, *, tls: bool = False) -> None:
 def test_all_manager_ports_close_connections_that_send_garbage(garbage: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(join, "SERVE_SECONDS", 1.0)
 
-    async def story(manager: Attacked) -> None:
-        await asyncio.gather(*(thrown(port, garbage) for port in (manager.port, manager.join_port, manager.raft.port)))
+    async def scenario(manager: Attacked) -> None:
+        await asyncio.gather(
+            *(send_until_closed(port, garbage) for port in (manager.port, manager.join_port, manager.raft.port))
+        )
 
-    attack(story)
+    attack(scenario)
 
 
 def test_oversized_message_fails_only_its_own_call() -> None:
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
         async with secure_channel(manager.address, manager.material(worker)) as channel:
             call = channel.unary_unary(METHOD["Renew"].path)
@@ -248,12 +252,12 @@ def test_oversized_message_fails_only_its_own_call() -> None:
             renew = RenewRequest(request=NodeKey.create().request())
             assert await outcome(channel, METHOD["Renew"], renew) == ""
 
-    attack(story)
+    attack(scenario)
 
 
 @pytest.mark.parametrize("data", [b"\xc1", b"\x91" * 1000, b"\xdd\xff\xff\xff\xff", b"\x81\xa7request\xc6\xff\xff\xff\xff"])
 def test_malformed_request_gets_an_error_response(data: bytes) -> None:
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         worker = await manager.hosts.join(Role.WORKER)
         async with secure_channel(manager.address, manager.material(worker)) as channel:
             with pytest.raises(grpc.aio.AioRpcError) as caught:
@@ -265,7 +269,7 @@ def test_malformed_request_gets_an_error_response(data: bytes) -> None:
                 while await stream.read() is not grpc.aio.EOF:
                     pass
 
-    attack(story)
+    attack(scenario)
 
 
 # Connection floods and timeouts
@@ -276,7 +280,7 @@ def resident_bytes() -> int:
         return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-async def silent(port: int, number: int, data: bytes = b"") -> list[asyncio.StreamWriter]:
+async def open_idle_connections(port: int, number: int, data: bytes = b"") -> list[asyncio.StreamWriter]:
     """Open `number` connections that send `data` and then stay idle."""
     writers = []
     for _ in range(number):
@@ -289,12 +293,14 @@ async def silent(port: int, number: int, data: bytes = b"") -> list[asyncio.Stre
 def test_hundreds_of_idle_connections_do_not_block_clients_or_use_much_memory() -> None:
     """Half of the connections stall in the TLS handshake. New clients must still be served on every port."""
 
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         second = await manager.hosts.join(Role.MANAGER)
         before = resident_bytes()
         ports = (manager.port, manager.join_port, manager.raft.port)
-        held = [await silent(port, MANY // 2, data) for port in ports for data in (b"", b"\x16\x03\x01\x02\x00\x01")]
-        assert await joined(manager, manager.host.manager.issuer.token(Role.WORKER).secret) == ""
+        held = [
+            await open_idle_connections(port, MANY // 2, data) for port in ports for data in (b"", b"\x16\x03\x01\x02\x00\x01")
+        ]
+        assert await try_join(manager, manager.host.manager.issuer.token(Role.WORKER).secret) == ""
         assert await manager.call(manager.material(second), "Info", Empty(), ANN) == ""
         assert await manager.raft_refusal(manager.material(second), second.node_id) == ""
         await manager.unharmed()
@@ -303,17 +309,17 @@ def test_hundreds_of_idle_connections_do_not_block_clients_or_use_much_memory() 
         for writer in (writer for writers in held for writer in writers):
             writer.transport.abort()
 
-    attack(story)
+    attack(scenario)
 
 
 def test_all_manager_ports_close_idle_connections_after_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(join, "SERVE_SECONDS", 1.0)
 
-    async def story(manager: Attacked) -> None:
+    async def scenario(manager: Attacked) -> None:
         ports = (manager.port, manager.join_port, manager.raft.port)
         began = asyncio.get_running_loop().time()
-        await asyncio.gather(*(thrown(port, b"") for port in ports))
+        await asyncio.gather(*(send_until_closed(port, b"") for port in ports))
         most = max(secure.HANDSHAKE_SECONDS, transport.DEFAULT_TRANSPORT_LIMITS.handshake_seconds)
         assert asyncio.get_running_loop().time() - began < most + 10
 
-    attack(story)
+    attack(scenario)

@@ -13,7 +13,7 @@ import pytest
 
 from stackd.api.control.service import METHODS, NODES, Nodes
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.api.transport import remote_channel as remote
 from stackd.api.transport.client import Client
 from stackd.api.transport.mtls import TlsMaterial, peer_of, serve_tls
@@ -33,7 +33,7 @@ class Handler:
     def __init__(self) -> None:
         self.callers: list[Caller] = []
 
-    @answers(NODES)
+    @handles(NODES)
     async def nodes(self, request: Empty, caller: Caller) -> Nodes:
         self.callers.append(caller)
         return Nodes(items=(a_node(),))
@@ -81,7 +81,7 @@ def manager(root: Root, handler: Handler) -> Iterator[str]:
     loop, stop = asyncio.new_event_loop(), asyncio.Event()
 
     async def serve() -> None:
-        calls = Calls(handlers_of(handler))
+        calls = RpcRouter(handlers_of(handler))
         handlers = grpc_handlers(METHODS, lambda _: calls, by_certificate)
         async with serve_tls("127.0.0.1:0", lambda: material, handlers) as port:
             found.append(f"tcp://127.0.0.1:{port}")

@@ -22,7 +22,7 @@ from stackd.api.cluster import (
 )
 from stackd.api.node import INIT_CLUSTER, LOCAL_NODE, NODE_METHODS, InitRequest, JoinClusterRequest, LocalNodeView
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.api.transport.client import Client
 from stackd.api.transport.server import serve_unix
 from stackd.base.errors import Refused
@@ -31,29 +31,29 @@ from tests.support.fakes.control_server import local
 
 
 class Cluster:
-    @answers(JOIN_TOKEN)
+    @handles(JOIN_TOKEN)
     async def join_token(self, request: JoinTokenRequest, caller: Caller) -> JoinTokenResponse:
         return JoinTokenResponse(token=f"token of {request.role} for {caller.principal}", addresses=("a:2379",))
 
-    @answers(REMOVE_NODE)
+    @handles(REMOVE_NODE)
     async def remove_node(self, request: RemoveNodeRequest, caller: Caller) -> Empty:
         raise Refused("node.remove.up", f"{request.name} is not down")
 
-    @answers(USERS)
+    @handles(USERS)
     async def users(self, request: Empty, caller: Caller) -> Users:
         return Users(items=())
 
-    @answers(REMOVE_USER)
+    @handles(REMOVE_USER)
     async def remove_user(self, request: UserRequest, caller: Caller) -> Empty:
         return Empty()
 
 
 class Node:
-    @answers(LOCAL_NODE)
+    @handles(LOCAL_NODE)
     async def info(self, request: Empty, caller: Caller) -> LocalNodeView:
         return LocalNodeView(node_id="n1", cluster="", state="idle")
 
-    @answers(INIT_CLUSTER)
+    @handles(INIT_CLUSTER)
     async def init(self, request: InitRequest, caller: Caller) -> LocalNodeView:
         return LocalNodeView(node_id="n1", cluster="c1", state="manager", advertise=request.advertise)
 
@@ -66,7 +66,7 @@ def call(path: Path, *calls: Any) -> list[Any]:
             return [one(client) for one in calls]
 
     async def main() -> list[Any]:
-        calls = Calls(handlers_of(Cluster(), Node()))
+        calls = RpcRouter(handlers_of(Cluster(), Node()))
         async with serve_unix(path, (*CLUSTER_METHODS, *NODE_METHODS), lambda _: calls, local):
             return await asyncio.to_thread(ask)
 

@@ -39,7 +39,7 @@ from stackd.api.control.service import (
     VersionResponse,
 )
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.transport import server
 from stackd.api.transport.client import Client
 from stackd.api.views import EventView, LogLineView
@@ -54,41 +54,41 @@ class Handler:
         self.ended: list[str] = []
         self.callers: list[str] = []
 
-    @answers(NODES)
+    @handles(NODES)
     async def nodes(self, request: Empty, caller: Caller) -> Nodes:
         raise ValueError("there is a secret in the traceback")
 
-    @answers(VERSION)
+    @handles(VERSION)
     async def version(self, request: Empty, caller: Caller) -> VersionResponse:
         self.callers.append(str(caller.principal))
         return VersionResponse(version="1", data_dir="/data", pid=1)
 
-    @answers(STACKS)
+    @handles(STACKS)
     async def stacks(self, request: Empty, caller: Caller) -> Stacks:
         return Stacks(items=())
 
-    @answers(SERVICES)
+    @handles(SERVICES)
     async def services(self, request: ListRequest, caller: Caller) -> Services:
         return Services(items=(), index=len(request.stack))
 
-    @answers(TASKS)
+    @handles(TASKS)
     async def tasks(self, request: ListRequest, caller: Caller) -> Tasks:
         raise Unavailable("raft.not_leader", "no leader", hint="wait")
 
-    @answers(INSPECT)
+    @handles(INSPECT)
     async def inspect(self, request: NameRequest, caller: Caller) -> Any:
         raise NotFound("service.unknown", f"no service {request.name}")
 
-    @answers(REMOVE_STACK)
+    @handles(REMOVE_STACK)
     async def remove_stack(self, request: NameRequest, caller: Caller) -> Empty:
         raise Refused("deploy.owned", "a source owns it", hint="edit stacks/shop.yaml")
 
-    @answers(EVENTS)
+    @handles(EVENTS)
     async def events(self, request: EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
         for seq in range(request.limit):
             yield EventView(seq=seq, at=None, kind="k", subject="s", stack="", message="m", principal="p")
 
-    @answers(LOGS)
+    @handles(LOGS)
     async def logs(self, request: LogsRequest, caller: Caller) -> AsyncIterator[LogLineView]:
         try:
             while True:
@@ -97,7 +97,7 @@ class Handler:
         finally:
             self.ended.append("logs")
 
-    @answers(DOWN)
+    @handles(DOWN)
     async def down(self, request: DownRequest, caller: Caller) -> AsyncIterator[DownProgress]:
         yield DownProgress(remaining=1)
         raise Refused("down.refused", "no")

@@ -6,7 +6,7 @@ import pytest
 
 from stackd.api.control.service import NODES, REMOVE_STACK, WATCH, ListRequest, NameRequest, Nodes, Services
 from stackd.api.rpc.method import Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.transport.client import Client
 from stackd.api.transport.first_release import FirstReleaseMethods
 from tests.support.fakes.control_server import Daemon
@@ -17,16 +17,16 @@ class Handlers:
     def __init__(self):
         self.removed = []
 
-    @answers(NODES)
+    @handles(NODES)
     async def nodes(self, request, caller):
         return Nodes(items=(a_node(),))
 
-    @answers(REMOVE_STACK)
+    @handles(REMOVE_STACK)
     async def remove_stack(self, request, caller):
         self.removed.append(request.name)
         return Empty()
 
-    @answers(WATCH)
+    @handles(WATCH)
     async def watch(self, request, caller):
         yield Services(items=())
 

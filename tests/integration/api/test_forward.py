@@ -28,8 +28,8 @@ from stackd.api.control.service import (
 from stackd.api.rpc import codec
 from stackd.api.rpc.codec import Failure
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import Calls, answers, handlers_of
-from stackd.api.transport.forwarding import CALLER_KEY, Forwarding, by_certificate
+from stackd.api.rpc.router import RpcRouter, handlers_of, handles
+from stackd.api.transport.forwarding import CALLER_KEY, LeaderForwarder, by_certificate
 from stackd.api.transport.mtls import Peer, TlsMaterial, secure_channel, serve_tls
 from stackd.api.transport.server import grpc_handlers
 from stackd.api.views import EventView
@@ -59,37 +59,37 @@ class Manager:
         self.name = name
         self.material = material(name, Role.MANAGER)
         self.follows: Manager | None = None
-        self.headless = False
+        self.has_no_leader = False
         self.callers: list[str] = []
         self.counted: list[tuple[str, str, str]] = []
         self.port = 0
 
     # The router
 
-    def leader(self) -> Forwarding | None:
-        if self.headless:
+    def leader(self) -> LeaderForwarder | None:
+        if self.has_no_leader:
             raise Unavailable("manager.no_leader", "there is no leader")
-        return None if self.follows is None else self.way_to(self.follows.port)
+        return None if self.follows is None else self.forwarder_to(self.follows.port)
 
-    def way_to(self, port: int) -> Forwarding:
-        return Forwarding(secure_channel(f"127.0.0.1:{port}", self.material))
+    def forwarder_to(self, port: int) -> LeaderForwarder:
+        return LeaderForwarder(secure_channel(f"127.0.0.1:{port}", self.material))
 
     # Handlers for the methods that these tests call
 
-    @answers(SERVICES)
+    @handles(SERVICES)
     async def services(self, _request: ListRequest, caller: Caller) -> Services:
         self.callers.append(str(caller.principal))
         return Services(items=(), index=7)
 
-    @answers(REMOVE_SERVICE)
+    @handles(REMOVE_SERVICE)
     async def remove_service(self, request: NameRequest, caller: Caller) -> Empty:
         raise NotFound("service.unknown", f'there is no service "{request.name}"')
 
-    @answers(VERSION)
+    @handles(VERSION)
     async def version(self, _request: Empty, caller: Caller) -> VersionResponse:
         return VersionResponse(version=self.name, data_dir="", pid=0)
 
-    @answers(EVENTS)
+    @handles(EVENTS)
     async def events(self, _request: EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
         self.callers.append(str(caller.principal))
         for seq in range(3):
@@ -106,7 +106,7 @@ class Manager:
         self.counted.append((method, outcome, answered))
 
     async def serve(self, stack: AsyncExitStack) -> None:
-        calls = Calls(handlers_of(self), leader=self.leader, called=self.called)
+        calls = RpcRouter(handlers_of(self), leader=self.leader, called=self.called)
         handlers = grpc_handlers(METHODS, lambda _: calls, by_certificate(self.identify))
         self.port = await stack.enter_async_context(serve_tls("127.0.0.1:0", lambda: self.material, handlers))
 
@@ -173,7 +173,7 @@ def test_follower_handles_a_local_method_itself(follower: Manager) -> None:
 
 
 def test_follower_without_a_leader_returns_no_leader(follower: Manager) -> None:
-    follower.headless = True
+    follower.has_no_leader = True
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         call(follower, "Services", ListRequest())
     assert failure(caught.value).code == "manager.no_leader"
@@ -183,7 +183,7 @@ def test_follower_returns_no_leader_if_it_cannot_connect_to_the_leader(follower:
     gone = leader_of(follower)
     gone.port = 1
     follower.follows = Manager("m3")
-    follower.leader = lambda: follower.way_to(1)  # type: ignore[method-assign]
+    follower.leader = lambda: follower.forwarder_to(1)  # type: ignore[method-assign]
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         call(follower, "Services", ListRequest())
     assert failure(caught.value).code == "manager.no_leader"

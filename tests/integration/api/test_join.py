@@ -13,8 +13,8 @@ import pytest
 
 from stackd.api.transport import join_protocol as joining
 from stackd.api.transport.join_protocol import (
-    JoinAnswer,
     JoinRequest,
+    JoinResponse,
     Redirect,
     RenewalRequest,
     join,
@@ -57,7 +57,7 @@ class Manager:
     def roots(self) -> bytes:
         return self.authority.root.pem
 
-    async def join(self, request: JoinRequest) -> JoinAnswer | Redirect:
+    async def join(self, request: JoinRequest) -> JoinResponse | Redirect:
         self.seen.append(request)
         if self.redirect:
             return Redirect(address=self.redirect)
@@ -65,13 +65,13 @@ class Manager:
         if role is None:
             raise Refused("cluster.token.wrong", "the token is not valid any more")
         certificate = self.authority.issue(request.request, NodeIdentity(NodeId("n1"), role, "cluster1"), NOW)
-        return JoinAnswer(node_id="n1", cluster="cluster1", certificate=certificate, roots=self.roots(), managers=("m:1",))
+        return JoinResponse(node_id="n1", cluster="cluster1", certificate=certificate, roots=self.roots(), managers=("m:1",))
 
-    async def renew(self, request: RenewalRequest) -> JoinAnswer | Redirect:
+    async def renew(self, request: RenewalRequest) -> JoinResponse | Redirect:
         self.renewed.append(request)
         identity = read_certificate(request.certificate).node
         certificate = self.authority.issue(request.request, identity, NOW)
-        return JoinAnswer(node_id="n1", cluster="cluster1", certificate=certificate, roots=self.roots(), managers=("m:1",))
+        return JoinResponse(node_id="n1", cluster="cluster1", certificate=certificate, roots=self.roots(), managers=("m:1",))
 
     @asynccontextmanager
     async def serving(self, shown: CertificateAuthority | None = None) -> AsyncIterator[None]:
@@ -89,14 +89,14 @@ def a_request(token: JoinToken, key: NodeKey) -> JoinRequest:
 def test_join_returns_a_certificate_with_the_tokens_role() -> None:
     manager, key = Manager(), NodeKey.create()
 
-    async def scenario() -> JoinAnswer:
+    async def scenario() -> JoinResponse:
         async with manager.serving():
             return await join(manager.address, manager.token, a_request(manager.token, key))
 
-    answer = asyncio.run(scenario())
-    presented = verify_certificate(answer.certificate, answer.roots, NOW)
+    response = asyncio.run(scenario())
+    presented = verify_certificate(response.certificate, response.roots, NOW)
     assert presented.identity == NodeIdentity(NodeId("n1"), Role.WORKER, "cluster1")
-    assert key.matches_certificate(answer.certificate)
+    assert key.matches_certificate(response.certificate)
     assert manager.seen[0].peer == "127.0.0.1"
 
 
@@ -105,7 +105,7 @@ def test_expired_certificate_is_renewed_without_a_token() -> None:
     old = manager.authority.issue(key.request(), NodeIdentity(NodeId("n1"), Role.WORKER, "cluster1"), NOW)
     request = RenewalRequest(certificate=old, request=key.request())
 
-    async def scenario() -> JoinAnswer:
+    async def scenario() -> JoinResponse:
         async with manager.serving():
             return await renew_expired(manager.address, manager.roots(), request)
 
@@ -157,7 +157,7 @@ def test_join_follows_a_followers_redirect_to_the_leader() -> None:
     leader = Manager()
     follower = Manager(authority=leader.authority, secrets=leader.secrets)
 
-    async def scenario() -> JoinAnswer:
+    async def scenario() -> JoinResponse:
         async with leader.serving(), follower.serving():
             follower.redirect = leader.address
             return await join(follower.address, leader.token, a_request(leader.token, NodeKey.create()))
@@ -191,13 +191,13 @@ def test_join_error_includes_the_address_of_an_unreachable_manager() -> None:
         asyncio.run(scenario())
 
 
-async def answered(manager: Manager, said: bytes) -> bytes:
+async def send_raw(manager: Manager, data: bytes) -> bytes:
     """Send raw bytes and return what the manager sends until it closes the connection, even during the handshake."""
     async with asyncio.timeout(WAIT_SECONDS):
         with suppress(OSError):
             reader, writer = await asyncio.open_connection("127.0.0.1", manager.port, ssl=unverified_context())
             try:
-                writer.write(said)
+                writer.write(data)
                 return await reader.read()
             finally:
                 writer.transport.abort()
@@ -222,7 +222,7 @@ def test_join_listener_drops_garbage_and_still_serves_the_next_node(said: bytes,
         async with manager.serving():
             with monkeypatch.context() as hurried:
                 hurried.setattr(joining, "SERVE_SECONDS", 1.0)
-                left = await answered(manager, said)
+                left = await send_raw(manager, said)
             await join(manager.address, manager.token, a_request(manager.token, NodeKey.create()))
         return left
 
@@ -236,7 +236,7 @@ def test_join_listener_times_out_slow_and_idle_connections(monkeypatch: pytest.M
     async def scenario() -> None:
         async with manager.serving():
             silent, writer = await asyncio.open_connection("127.0.0.1", manager.port)
-            assert await answered(manager, b"\x00") == b""
+            assert await send_raw(manager, b"\x00") == b""
             async with asyncio.timeout(WAIT_SECONDS):
                 with suppress(ConnectionResetError):
                     assert await silent.read() == b""

@@ -14,7 +14,7 @@ from stackd.daemon.metrics import Metrics
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 
 
-async def ask(port: int, request: bytes) -> bytes:
+async def send_request(port: int, request: bytes) -> bytes:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(request)
     try:
@@ -24,13 +24,13 @@ async def ask(port: int, request: bytes) -> bytes:
         writer.close()
 
 
-def answered(request: bytes, read: Callable[[], Awaitable[bytes]] | None = None) -> bytes:
+def serve_and_request(request: bytes, read: Callable[[], Awaitable[bytes]] | None = None) -> bytes:
     async def body() -> bytes:
         return b"stackd_up 1.0\n"
 
     async def scenario() -> bytes:
         async with serve_metrics("127.0.0.1", 0, read or body) as port:
-            return await ask(port, request)
+            return await send_request(port, request)
 
     return asyncio.run(scenario())
 
@@ -58,7 +58,7 @@ def test_scrape_includes_both_state_gauges_and_counters() -> None:
         await gather_state(cluster.view, gauges)
         return meters.text(gauges.families)
 
-    found = values(answered(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n", read).partition(b"\r\n\r\n")[2])
+    found = values(serve_and_request(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n", read).partition(b"\r\n\r\n")[2])
     assert found["stackd_tasks", "running"] == 3
     assert found["stackd_nodes", "ready"] == 2
     assert found["stackd_services",] == 1
@@ -88,7 +88,7 @@ def test_rollout_tasks_gauge_reports_the_progress_of_running_updates() -> None:
 
 
 def test_metrics_response_has_a_content_length_and_closes_the_connection() -> None:
-    head, _, body = answered(b"GET /metrics?x=1 HTTP/1.1\r\n\r\n").partition(b"\r\n\r\n")
+    head, _, body = serve_and_request(b"GET /metrics?x=1 HTTP/1.1\r\n\r\n").partition(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 200 OK\r\n")
     assert f"Content-Length: {len(body)}".encode() in head
     assert b"Connection: close" in head
@@ -96,8 +96,8 @@ def test_metrics_response_has_a_content_length_and_closes_the_connection() -> No
 
 
 def test_metrics_listener_rejects_other_paths_and_methods() -> None:
-    assert answered(b"GET / HTTP/1.1\r\n\r\n").endswith(b"\r\n\r\nthe only path is /metrics\n")
-    assert answered(b"POST /metrics HTTP/1.1\r\n\r\n").startswith(b"HTTP/1.1 405 ")
+    assert serve_and_request(b"GET / HTTP/1.1\r\n\r\n").endswith(b"\r\n\r\nthe only path is /metrics\n")
+    assert serve_and_request(b"POST /metrics HTTP/1.1\r\n\r\n").startswith(b"HTTP/1.1 405 ")
 
 
 def test_metrics_listener_error_names_the_port_in_use() -> None:

@@ -26,9 +26,9 @@ from tests.support.hosts.node import free_port
 
 NOW = Instant(time.time_ns())
 AUTHORITY = CertificateAuthority.create(NOW)
-SOMEBODY = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="0"))
+CALLER = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="0"))
 WAIT_SECONDS = 20.0
-LOOK_AGAIN_SECONDS = 0.03
+POLL_SECONDS = 0.03
 
 
 def material(name: str) -> TlsMaterial:
@@ -55,12 +55,12 @@ async def leader(port: int) -> AsyncIterator[int]:
         yield bound
 
 
-async def answered(route: LeaderRoute) -> bool:
+async def can_forward(route: LeaderRoute) -> bool:
     """Forward a call to the leader, and return True if it responded."""
     leader = route.leader()
     assert leader is not None
     try:
-        answer = await leader.call(SERVICES, codec.encode(ListRequest()), SOMEBODY)
+        answer = await leader.call(SERVICES, codec.encode(ListRequest()), CALLER)
     except Unavailable:
         return False
     return bool(codec.decode(answer, Services).index == 7)
@@ -93,12 +93,12 @@ def test_follower_reconnects_to_a_leader_that_restarts_at_the_same_address() -> 
         async with asyncio.TaskGroup() as group:
             async with leader(free_port()) as port:
                 route = LeaderRoute(lambda: ManagerAddress.parse(f"127.0.0.1:{port}"), lambda: OURS, group)
-                assert await answered(route)
+                assert await can_forward(route)
             for _ in range(5):
-                assert not await answered(route)
+                assert not await can_forward(route)
             async with leader(port), asyncio.timeout(WAIT_SECONDS):
-                while not await answered(route):
-                    await asyncio.sleep(LOOK_AGAIN_SECONDS)
+                while not await can_forward(route):
+                    await asyncio.sleep(POLL_SECONDS)
                 await route.close()
 
     asyncio.run(scenario())

@@ -27,7 +27,7 @@ from stackd.api.control.service import (
     Services,
 )
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.views import EventView, PlanView, ServiceView, StatusView
 from tests.support.fakes.control_server import WAIT_SECONDS, Daemon
 from tests.support.fakes.control_service import a_plan, a_rollout, a_service, a_service_plan, a_status
@@ -49,28 +49,28 @@ class Handler:
         self.pushed: ServiceView = a_service()
         self.left = threading.Semaphore(0)
 
-    @answers(PLAN)
+    @handles(PLAN)
     async def plan(self, request: PlanRequest, caller: Caller) -> PlanView:
         return a_plan(a_service_plan(action="create"))
 
-    @answers(SERVICES)
+    @handles(SERVICES)
     async def services(self, request: ListRequest, caller: Caller) -> Services:
         return Services(items=())
 
-    @answers(APPLY)
+    @handles(APPLY)
     async def apply(self, request: ApplyRequest, caller: Caller) -> ApplyResponse:
         return ApplyResponse(revision="r2", changed=True, services=("shop_web",))
 
-    @answers(STATUS)
+    @handles(STATUS)
     async def status(self, request: Empty, caller: Caller) -> StatusView:
         return a_status()
 
-    @answers(WATCH)
+    @handles(WATCH)
     async def watch(self, request: ListRequest, caller: Caller) -> AsyncIterator[Services]:
         yield Services(items=(self.pushed,))
         await self._silence()
 
-    @answers(EVENTS)
+    @handles(EVENTS)
     async def events(self, request: EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
         yield EventView(seq=1, at=None, kind="k", subject="shop_web", stack="", message="m", principal="p")
         await self._silence()

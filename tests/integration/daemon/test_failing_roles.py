@@ -21,14 +21,14 @@ from stackd.daemon.roles.manager import outlive
 from tests.support.hosts.node import WAIT_SECONDS, free_port
 
 
-async def life_of(node: Node) -> None:
+async def run_node(node: Node) -> None:
     async with node.running():
         await node.serve(None)
 
 
 async def codes_of_init(data: Path, place: str) -> tuple[str, str]:
     """Run `cluster init`, and return its error code and the daemon's exit error code."""
-    life = asyncio.create_task(life_of(Node(UpOptions(data_dir=data, executor="process", waits=True))))
+    task = asyncio.create_task(run_node(Node(UpOptions(data_dir=data, executor="process", waits=True))))
     async with asyncio.timeout(WAIT_SECONDS):
         while not socket_path(data).exists():
             await asyncio.sleep(0.01)
@@ -37,7 +37,7 @@ async def codes_of_init(data: Path, place: str) -> tuple[str, str]:
         with Client(f"unix://{socket_path(data)}") as client:
             client.call(INIT_CLUSTER, InitRequest(listen=place))
 
-    answer, end = await asyncio.gather(asyncio.to_thread(init), life, return_exceptions=True)
+    answer, end = await asyncio.gather(asyncio.to_thread(init), task, return_exceptions=True)
     assert isinstance(answer, StackdError)
     assert isinstance(end, StackdError)
     return answer.code, end.code
@@ -45,15 +45,15 @@ async def codes_of_init(data: Path, place: str) -> tuple[str, str]:
 
 def test_cluster_init_reports_why_the_manager_role_failed_to_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     base = free_port(row=3)
-    with closing(socket.socket()) as thief:
-        thief.bind(("127.0.0.1", base + 2))
+    with closing(socket.socket()) as blocker:
+        blocker.bind(("127.0.0.1", base + 2))
 
         def check(place: object) -> None:
             """Occupy the port right after the check finds it free."""
             check_free(place)  # type: ignore[arg-type]
-            thief.listen()
+            blocker.listen()
 
-        thief.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        blocker.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         monkeypatch.setattr(local, "check_free", check)
         codes = asyncio.run(codes_of_init(tmp_path, f"127.0.0.1:{base}"))
     assert codes == ("api.listen.failed", "api.listen.failed")
@@ -71,11 +71,11 @@ def test_task_error_is_ignored_only_while_its_role_is_ending() -> None:
     async def main(*, ending: bool) -> None:
         over = asyncio.Event()
         async with asyncio.TaskGroup() as group:
-            life = group.create_task(outlive(failing(), over))
+            task = group.create_task(outlive(failing(), over))
             await asyncio.sleep(0)
             if ending:
                 over.set()
-            life.cancel()
+            task.cancel()
 
     asyncio.run(main(ending=True))
     with pytest.raises(ExceptionGroup):

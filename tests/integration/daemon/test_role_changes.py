@@ -27,7 +27,7 @@ from tests.support.pki.backdated import backdate_certificate
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def make(manager: ClusterNode, node: ClusterNode, role: Role) -> None:
+def set_role(manager: ClusterNode, node: ClusterNode, role: Role) -> None:
     with manager.client() as client:
         client.call(UPDATE_NODE, UpdateNodeRequest(name=node.id, role=role))
 
@@ -41,11 +41,11 @@ def test_promoting_a_worker_and_demoting_the_leader_does_not_affect_tasks(cluste
     cluster.form(1)
     deploy(first)
     before = running(first)
-    make(first, second, Role.MANAGER)
+    set_role(first, second, Role.MANAGER)
     cluster.eventually(lambda: states(cluster) == ["manager", "manager"], "the worker is a manager")
     cluster.until_ready(2)
     assert running(second) == before  # the follower forwards this to the leader
-    make(second, first, Role.WORKER)
+    set_role(second, first, Role.WORKER)
     cluster.eventually(lambda: states(cluster) == ["worker", "manager"], "the leader is a worker")
     cluster.eventually(lambda: second.nodes()["node1"].certificate_role == "worker", "it has a worker's certificate")
     cluster.until_ready(1)
@@ -120,7 +120,7 @@ def test_locked_manager_waits_for_its_unlock_key_while_tasks_keep_running(cluste
             assert caught.value.code in ("daemon.locked", "security.key.bad_unlock_key")
         assert client.call(UNLOCK, UnlockRequest(key=key)).state == "manager"
     cluster.until_ready(1)
-    make(manager, cluster[1], Role.MANAGER)
+    set_role(manager, cluster[1], Role.MANAGER)
     cluster.until_ready(2)  # a new manager receives the key, and needs it only at its next start
     cluster[1].kill()
     cluster[1].start()

@@ -17,7 +17,7 @@ from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.agent.executor.network.listeners import open_ports
 from stackd.agent.executor.network.overlay import look_at_networks
-from stackd.api.agent.messages import KNOWS_NETWORKS
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.base.time import Instant
@@ -100,7 +100,7 @@ async def asked(bench: Bench, container: str, command: str) -> str:
 def test_container_can_resolve_and_reach_other_tasks_as_soon_as_its_program_starts(bench: Bench, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
-            assert KNOWS_NETWORKS in (await executor.describe()).features
+            assert CLUSTER_NETWORKS_FEATURE in (await executor.describe()).features
             server = a_server("one", "10.9.0.2")
             executor.networks.heed(intent(server))
             await serving(executor, server)

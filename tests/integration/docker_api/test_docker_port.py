@@ -23,7 +23,7 @@ from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.security.identity import NodeKey
 from stackd.security.keys import Purpose
 from tests.support.builders.live_manager import NODE
-from tests.support.fakes.docker_socket import SECONDS, DockerHost, SmallEngine, docker_host
+from tests.support.fakes.docker_socket import SECONDS, DockerHost, FakeDockerEngine, docker_host
 from tests.support.hosts.node import Ended
 
 pytestmark = pytest.mark.needs("docker")
@@ -53,7 +53,7 @@ async def docker(port: int, certificates: Path, *arguments: str) -> Ended:
 
 
 def test_docker_tls_port_enforces_user_roles(tmp_path: Path) -> None:
-    engine = SmallEngine()
+    engine = FakeDockerEngine()
 
     async def main() -> None:
         async with docker_host(engine) as host:
@@ -65,7 +65,7 @@ def test_docker_tls_port_enforces_user_roles(tmp_path: Path) -> None:
             role: Any = SimpleNamespace(state=MANAGER, calls=manager.calls)
             address = f"unix://{host.socket.parent}/engine.sock"
             api = DockerApi(lambda: role, lambda: NODE, lambda: address, port.caller, port.check_admin)
-            async with serve_tcp("127.0.0.1", 0, api.answer, tls=port.context) as bound:
+            async with serve_tcp("127.0.0.1", 0, api.handle, tls=port.context) as bound:
                 viewer = await certified(host, issuer, "ann", UserRole.VIEWER, tmp_path)
                 deployer = await certified(host, issuer, "ben", UserRole.DEPLOYER, tmp_path)
                 admin = await certified(host, issuer, "cat", UserRole.ADMIN, tmp_path)
@@ -96,8 +96,8 @@ def test_docker_tls_port_enforces_user_roles(tmp_path: Path) -> None:
 
 def test_docker_api_rejects_requests_from_browsers() -> None:
     async def main() -> None:
-        async with docker_host(SmallEngine()) as host:
+        async with docker_host(FakeDockerEngine()) as host:
             for header in ("Origin: null", "Sec-Fetch-Mode: cors"):
-                assert (await host.ask(f"GET /containers/json HTTP/1.1\n{header}"))[0] == 403
+                assert (await host.request(f"GET /containers/json HTTP/1.1\n{header}"))[0] == 403
 
     asyncio.run(main())

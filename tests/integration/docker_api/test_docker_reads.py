@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from stackd.spec.stack import ContainerSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
-from tests.support.fakes.docker_socket import SECONDS, DockerHost, SmallEngine, with_docker
+from tests.support.fakes.docker_socket import SECONDS, DockerHost, FakeDockerEngine, with_docker
 
 pytestmark = pytest.mark.needs("docker")
 
@@ -24,18 +24,18 @@ SHOP = StackSpec(
 
 
 def test_docker_cli_lists_and_inspects_the_clusters_objects() -> None:
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         await host.manager.apply(SHOP)
         await host.manager.settle()
-        (service,) = await host.told("service", "ls", "--filter", "label=tier=front")
+        (service,) = await host.docker_json("service", "ls", "--filter", "label=tier=front")
         assert (service["Name"], service["Replicas"], service["Image"]) == ("shop_web", "2/2", "busybox:1")
-        tasks = await host.told("service", "ps", "shop_web")
+        tasks = await host.docker_json("service", "ps", "shop_web")
         assert [(task["Name"], task["Node"]) for task in tasks] == [("shop_web.1", "host1"), ("shop_web.2", "host1")]
-        assert [task["Name"] for task in await host.told("stack", "ps", "shop")] == ["shop_web.1", "shop_web.2"]
-        assert [(stack["Name"], stack["Services"]) for stack in await host.told("stack", "ls")] == [("shop", "1")]
-        (node,) = await host.told("node", "ls")
+        assert [task["Name"] for task in await host.docker_json("stack", "ps", "shop")] == ["shop_web.1", "shop_web.2"]
+        assert [(stack["Name"], stack["Services"]) for stack in await host.docker_json("stack", "ls")] == [("shop", "1")]
+        (node,) = await host.docker_json("node", "ls")
         assert (node["Hostname"], node["Self"], node["ManagerStatus"]) == ("host1", True, "Leader")
-        (info,) = await host.told("info")
+        (info,) = await host.docker_json("info")
         assert (info["Swarm"]["LocalNodeState"], info["Swarm"]["Nodes"]) == ("active", 1)
         pretty = await host.docker("service", "inspect", "--pretty", "shop_web")
         assert "Args:\t\tsleep 9" in pretty.out
@@ -43,16 +43,18 @@ def test_docker_cli_lists_and_inspects_the_clusters_objects() -> None:
         assert "invalid filter 'bogus'" in (await host.docker("service", "ls", "--filter", "bogus=1")).err
         assert "without a Docker Engine" in (await host.docker("ps")).err
 
-    with_docker(story)
+    with_docker(scenario)
 
 
 def test_non_swarm_requests_are_proxied_to_the_docker_engine() -> None:
-    engine = SmallEngine(oldest="1.44", api="1.50")
+    engine = FakeDockerEngine(oldest="1.44", api="1.50")
 
-    async def story(host: DockerHost) -> None:
-        assert [one["Names"] for one in await host.told("ps")] == ["there"]
-        assert [one["Name"] for one in await host.told("network", "ls")] == ["bridge"]  # stackd's own networks are hidden
-        status, _ = await host.ask("GET /v1.24/containers/json HTTP/1.1")
+    async def scenario(host: DockerHost) -> None:
+        assert [one["Names"] for one in await host.docker_json("ps")] == ["there"]
+        assert [one["Name"] for one in await host.docker_json("network", "ls")] == [
+            "bridge"
+        ]  # stackd's own networks are hidden
+        status, _ = await host.request("GET /v1.24/containers/json HTTP/1.1")
         assert status == 200
         assert engine.heads[-1].startswith(b"GET /v1.44/containers/json ")
         reader, writer = await asyncio.open_unix_connection(str(host.socket))
@@ -66,13 +68,13 @@ def test_non_swarm_requests_are_proxied_to_the_docker_engine() -> None:
             assert await reader.read() == sent + b"%d bytes" % len(sent)
         writer.close()
 
-    with_docker(story, engine)
+    with_docker(scenario, engine)
 
 
 def test_proxy_closes_engine_connections_when_clients_disconnect() -> None:
-    engine = SmallEngine()
+    engine = FakeDockerEngine()
 
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         clients = []
         for path in (b"events", b"containers/there/logs") * 10:
             reader, writer = await asyncio.open_unix_connection(str(host.socket))
@@ -88,7 +90,7 @@ def test_proxy_closes_engine_connections_when_clients_disconnect() -> None:
             while engine.open:
                 await asyncio.sleep(0.01)
 
-    with_docker(story, engine)
+    with_docker(scenario, engine)
 
 
 @pytest.mark.parametrize(
@@ -102,9 +104,9 @@ def test_proxy_closes_engine_connections_when_clients_disconnect() -> None:
     ],
 )
 def test_docker_api_returns_the_expected_status_codes(request_line: str, status: int) -> None:
-    async def story(host: DockerHost) -> None:
-        answer = await host.ask(request_line)
+    async def scenario(host: DockerHost) -> None:
+        answer = await host.request(request_line)
         assert answer[0] == status
         assert status == 200 or b'{"message":"' in answer[1]
 
-    with_docker(story, SmallEngine())
+    with_docker(scenario, FakeDockerEngine())

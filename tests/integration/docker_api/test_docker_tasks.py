@@ -50,7 +50,7 @@ def test_docker_container_commands_work_on_a_remote_task(tmp_path: Path) -> None
     mine.mkdir()
     (mine / "new").write_text("new")
 
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         async with a_task(host, root) as (node, name):
 
             async def done(*arguments: str) -> str:
@@ -71,8 +71,8 @@ def test_docker_container_commands_work_on_a_remote_task(tmp_path: Path) -> None
             assert [(root / "data" / one).read_text() for one in ("deep/new", "other")] == ["new", "new"]
             assert (await host.docker("cp", f"{mine}/new", f"{name}:/no/such/folder/")).code == 1
 
-            (told,) = json.loads(await done("inspect", name))
-            assert (told["Name"], told["State"]["Status"], told["Path"], told["Args"]) == (
+            (inspected,) = json.loads(await done("inspect", name))
+            assert (inspected["Name"], inspected["State"]["Status"], inspected["Path"], inspected["Args"]) == (
                 f"/{name}",
                 "running",
                 "sleep",
@@ -91,22 +91,28 @@ def test_docker_container_commands_work_on_a_remote_task(tmp_path: Path) -> None
             await until(lambda: node.running)
             node.ended.set()
             assert await attached == (3, "one\n", "two\n")
-            deeds = {event.message for event in host.manager.view.events.values() if event.kind == "task.command"}
-            assert deeds >= {"copying /data from the task", "copying files to /data/deep in the task", "attaching to the task"}
+            audit_messages = {event.message for event in host.manager.view.events.values() if event.kind == "task.command"}
+            assert audit_messages >= {
+                "copying /data from the task",
+                "copying files to /data/deep in the task",
+                "attaching to the task",
+            }
 
-    with_docker(story)
+    with_docker(scenario)
 
 
 def test_docker_exec_forwards_terminal_size_and_ctrl_c() -> None:
     def size(terminal: int, rows: int, columns: int) -> None:
         fcntl.ioctl(terminal, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         async with a_task(host) as (_, name):
             ours, theirs = os.openpty()
             size(theirs, 30, 100)
             script = "trap 'exit 7' INT; while stty size; do sleep 0.1; done"
-            client = await host.begin("exec", "-it", name, "sh", "-c", script, stdin=theirs, stdout=theirs, stderr=theirs)
+            client = await host.start_docker(
+                "exec", "-it", name, "sh", "-c", script, stdin=theirs, stdout=theirs, stderr=theirs
+            )
             reader = asyncio.StreamReader()
             with os.fdopen(ours, "r+b", 0) as screen:
                 transport, _ = await asyncio.get_running_loop().connect_read_pipe(
@@ -122,13 +128,13 @@ def test_docker_exec_forwards_terminal_size_and_ctrl_c() -> None:
                 transport.close()
             os.close(theirs)
 
-    with_docker(story)
+    with_docker(scenario)
 
 
 def test_docker_exec_ends_with_its_client_or_node_unless_detached(tmp_path: Path) -> None:
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         async with a_task(host) as (node, name):
-            left = await host.begin("exec", name, "sleep", "1000")
+            left = await host.start_docker("exec", name, "sleep", "1000")
             await until(visits)
             left.kill()
             await left.wait()
@@ -147,4 +153,4 @@ def test_docker_exec_ends_with_its_client_or_node_unless_detached(tmp_path: Path
             assert (await lost).code == 126
             await until(lambda: not visits())
 
-    with_docker(story)
+    with_docker(scenario)

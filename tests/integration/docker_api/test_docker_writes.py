@@ -42,12 +42,12 @@ async def done(host: DockerHost, line: str) -> str:
 
 
 def test_commands_of_the_swarm_mode_tutorial_work_unchanged() -> None:
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         progress = await done(host, "service create --replicas 1 --name helloworld alpine ping docker.com")
         assert "converged" in progress
         await done(host, "service scale --detach helloworld=3")
         await done(host, "service update --detach --image alpine:3 --update-delay 10s --env-add A=1 helloworld")
-        (service,) = await host.told("service", "ls")
+        (service,) = await host.docker_json("service", "ls")
         assert (service["Image"], service["Replicas"].partition("/")[2]) == ("alpine:3", "3")
         await done(host, "service rollback --detach helloworld")
         assert "alpine:latest" in await done(host, "service inspect --pretty helloworld")
@@ -56,20 +56,20 @@ def test_commands_of_the_swarm_mode_tutorial_work_unchanged() -> None:
         assert "helloworld is using it" in (await host.docker("network", "rm", "inner")).err
         await done(host, "service rm helloworld")
         await done(host, "network rm inner")
-        assert await host.told("service", "ls") == []
+        assert await host.docker_json("service", "ls") == []
 
-    with_docker(story)
+    with_docker(scenario)
 
 
 def test_docker_stack_deploy_is_idempotent_and_stack_rm_removes_everything(tmp_path: Path) -> None:
     (tmp_path / "stack.yml").write_text(STACK)
     (tmp_path / "page").write_text("hello")
 
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         deploy = f"stack deploy --detach=true --resolve-image=never -c {tmp_path}/stack.yml shop"
         await done(host, deploy)
         before = host.manager.service()
-        assert [(one["Name"], one["Services"]) for one in await host.told("stack", "ls")] == [("shop", "1")]
+        assert [(one["Name"], one["Services"]) for one in await host.docker_json("stack", "ls")] == [("shop", "1")]
         await done(host, deploy)
         assert host.manager.service() == before
         await host.manager.until(lambda: host.manager.running_tasks() == 2, seconds=20)
@@ -77,7 +77,7 @@ def test_docker_stack_deploy_is_idempotent_and_stack_rm_removes_everything(tmp_p
         view = host.manager.view
         await host.manager.until(lambda: not [*view.networks, *view.configs, *view.secrets], seconds=20)
 
-    with_docker(story)
+    with_docker(scenario)
 
 
 def test_docker_py_update_with_an_unchanged_spec_changes_nothing() -> None:
@@ -98,11 +98,11 @@ def test_docker_py_update_with_an_unchanged_spec_changes_nothing() -> None:
         finally:
             client.close()
 
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         shown = await asyncio.to_thread(scripted, f"unix://{host.socket}")
         assert shown["Spec"]["Labels"] == {"a": "b"}
 
-    with_docker(story)
+    with_docker(scenario)
 
 
 def test_docker_py_manages_services_with_networks_configs_and_secrets() -> None:
@@ -157,14 +157,14 @@ def test_docker_py_manages_services_with_networks_configs_and_secrets() -> None:
         finally:
             client.close()
 
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         await asyncio.to_thread(scripted, f"unix://{host.socket}")
 
-    with_docker(story)
+    with_docker(scenario)
 
 
 def test_docker_exec_runs_a_command_in_a_task_on_another_node() -> None:
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         async with asyncio.TaskGroup() as group:
             host.manager.logs.commands = PlainTasks(group).session
             await done(host, "service create --detach --no-resolve-image --name web alpine")
@@ -176,11 +176,11 @@ def test_docker_exec_runs_a_command_in_a_task_on_another_node() -> None:
             assert "not found in $PATH" in missing.err
             assert (await host.docker("exec", "nothing", "ls")).code == 1
 
-    with_docker(story)
+    with_docker(scenario)
 
 
 def test_docker_service_logs_and_events_report_the_service() -> None:
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         await done(host, "service create --detach --no-resolve-image --name web --tty=false alpine")
         (task,) = host.manager.tasks("web")
         host.manager.logs.lines[task.id] = [a_log_line(SECOND, b"one"), a_log_line(2 * SECOND, b"two")]
@@ -194,4 +194,4 @@ def test_docker_service_logs_and_events_report_the_service() -> None:
         assert events.splitlines()[0] == "service create"
         assert {"task running", "service remove"} <= set(events.splitlines())
 
-    with_docker(story)
+    with_docker(scenario)

@@ -25,7 +25,7 @@ from stackd.api.control.service import EventsRequest
 from stackd.api.rpc import codec
 from stackd.api.rpc.codec import Failure
 from stackd.api.rpc.method import Caller, Empty, Streaming
-from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.api.transport.forwarding import by_certificate
 from stackd.api.transport.mtls import TlsMaterial, secure_channel, serve_tls
 from stackd.api.transport.server import grpc_handlers
@@ -43,7 +43,7 @@ EVENTS = Streaming("Watermark.Events", EventsRequest, EventView, needs=UserRole.
 class Watermark:
     """Handler of a stream that never ends."""
 
-    @answers(EVENTS)
+    @handles(EVENTS)
     async def events(self, request: EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
         yield EventView(seq=1, at=None, kind="k", subject="s", stack="", message=str(caller.principal), principal="")
         await asyncio.Event().wait()
@@ -56,7 +56,7 @@ def material(host: Host, roots: bytes) -> TlsMaterial:
 @asynccontextmanager
 async def serving(host: Host) -> AsyncIterator[str]:
     manager = host.manager
-    calls = Calls(handlers_of(manager.cluster, Watermark()), access=manager.access)
+    calls = RpcRouter(handlers_of(manager.cluster, Watermark()), access=manager.access)
     handlers = grpc_handlers((*CLUSTER_METHODS, EVENTS), lambda _: calls, by_certificate(manager.access.identify))
     shown = material(host, manager.issuer.roots)
     async with serve_tls("127.0.0.1:0", lambda: shown, handlers) as port:

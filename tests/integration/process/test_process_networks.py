@@ -12,7 +12,7 @@ import pytest
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.task_dir import TaskDirectory
-from stackd.api.agent.messages import KNOWS_NETWORKS
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
@@ -62,7 +62,7 @@ def intent(**members: TaskContext) -> NodeNetworks:
 
 def test_overlay_interface_exists_before_the_task_command_starts(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
-        assert KNOWS_NETWORKS in (await bench.executor.describe()).features
+        assert CLUSTER_NETWORKS_FEATURE in (await bench.executor.describe()).features
         _, said = await bench.ended(on_front(a_task("ip", "-brief", "-4", "address"), "10.9.0.7"))
         assert [line.split()[0].partition("@")[0] for line in said.splitlines()] == ["lo", "eth0", "eth1"]
         assert "10.9.0.7/24" in said

@@ -14,7 +14,7 @@ import pytest
 from stackd.api.node import Invitation, InviteRequest
 from stackd.base.errors import NotFound, Refused
 from stackd.daemon.clock import SystemClock
-from stackd.daemon.listeners.dashboard import Node, PagePort
+from stackd.daemon.listeners.dashboard import DashboardDeps, DashboardListener
 from stackd.engine.admit.inputs import CreateAuthority, PutUser, RemoveUser
 from stackd.engine.state.values import SYSTEM, UserRole
 from stackd.manager.auth.issuer import Issuer, new_authority
@@ -67,14 +67,16 @@ class Phone:
         return status
 
 
-def on_a_manager(address: str, story: Callable[[LiveManager, PagePort, int, Issuer], Awaitable[None]], url: str = "") -> None:
+def on_a_manager(
+    address: str, story: Callable[[LiveManager, DashboardListener, int, Issuer], Awaitable[None]], url: str = ""
+) -> None:
     async def main() -> None:
         async with LiveManager().running() as manager:
             clock = SystemClock()
             sealer = manager.key.sealer(Purpose.AUTHORITY)
             await manager.submit(CreateAuthority(authority=new_authority(sealer, "shop", clock.now()), principal=SYSTEM))
             issuer = Issuer(lambda: manager.view.authority, sealer, clock)
-            node = Node(
+            node = DashboardDeps(
                 calls=lambda: manager.calls,
                 view=lambda: manager.view,
                 issuer=lambda: issuer,
@@ -85,19 +87,19 @@ def on_a_manager(address: str, story: Callable[[LiveManager, PagePort, int, Issu
             for name, role in (("ann", UserRole.VIEWER), ("ben", UserRole.DEPLOYER)):
                 await manager.submit(PutUser(name=name, role=role, principal=SYSTEM))
             await manager.apply(a_stack("shop", a_service(replicas=2)))
-            page = PagePort(node, address, url)
+            page = DashboardListener(node, address, url)
             async with page.serving() as port:
                 await story(manager, page, port, issuer)
 
     asyncio.run(main())
 
 
-async def invited(page: PagePort, user: str) -> Invitation:
+async def invited(page: DashboardListener, user: str) -> Invitation:
     return await page.invite(InviteRequest(user=user, stay_seconds=60), ANN)
 
 
 def test_dashboard_invitation_signs_in_one_browser_with_the_role_of_its_user() -> None:
-    async def story(manager: LiveManager, page: PagePort, port: int, issuer: Issuer) -> None:
+    async def story(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
         phone, other = Phone(port, issuer.roots), Phone(port, issuer.roots)
         assert (await phone.ask("GET", "/page/"))[0] == 403
         invitation = await invited(page, "ann")
@@ -130,7 +132,7 @@ def test_dashboard_invitation_signs_in_one_browser_with_the_role_of_its_user() -
 
 
 def test_dashboard_behind_a_proxy_accepts_only_its_public_host_name() -> None:
-    async def story(manager: LiveManager, page: PagePort, port: int, issuer: Issuer) -> None:
+    async def story(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
         phone = Phone(port, b"", host="stackd.example.com")
         assert await phone.enter(await invited(page, "ann")) == 200
         assert (await phone.ask("GET", phone.home))[0] == 200
@@ -141,7 +143,7 @@ def test_dashboard_behind_a_proxy_accepts_only_its_public_host_name() -> None:
 
 
 def test_dashboard_invite_fails_for_an_unknown_user_or_without_ui_addr() -> None:
-    async def story(manager: LiveManager, page: PagePort, port: int, issuer: Issuer) -> None:
+    async def story(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
         if port:
             with pytest.raises(NotFound, match='user "eve" not found'):
                 await invited(page, "eve")

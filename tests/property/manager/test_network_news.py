@@ -7,7 +7,7 @@ import random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import Instant
@@ -94,7 +94,7 @@ class State:
     @staticmethod
     def node(id: NodeId, dice: random.Random) -> NodeStatus:
         """Return a random node status: with or without multi-host networking, ready or down."""
-        words = (KNOWS_NETWORKS, SPANS_NETWORKS)[: dice.choice([1, 2, 2, 2])]
+        words = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE)[: dice.choice([1, 2, 2, 2])]
         return NodeStatus(
             id=id,
             state=dice.choice([NodeState.READY, NodeState.READY, NodeState.DOWN]),

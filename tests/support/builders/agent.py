@@ -17,7 +17,7 @@ from stackd.api.agent.messages import (
     FileContent,
     Heartbeat,
     Hello,
-    Renewal,
+    LeaseRenewal,
     SpecContent,
     TaskReports,
     Welcome,
@@ -143,7 +143,7 @@ class ManagerEnd:
             else:
                 self.others.append(message)
             if isinstance(message, Heartbeat) and self.renews:
-                await self._stream.send(Renewal(number=message.number))
+                await self._stream.send(LeaseRenewal(number=message.number))
 
     async def hang_up(self) -> None:
         await self._stream.close()

@@ -13,10 +13,10 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from stackd.api.agent.messages import OPENS_TASKS, RUNS_COMMANDS, LogLine
+from stackd.api.agent.messages import EXEC_FEATURE, TASK_REQUESTS_FEATURE, LogLine
 from stackd.api.control.service import APPLY, PLAN, ApplyRequest, ApplyResponse, PlanRequest
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import Calls
+from stackd.api.rpc.router import RpcRouter
 from stackd.api.views import PlanView
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
@@ -179,7 +179,7 @@ class LiveManager:
         """Fake registry: the digest of each image tag."""
         self._threads = threads
         self.writer: Writer
-        self.calls: Calls
+        self.calls: RpcRouter
         self._group: asyncio.TaskGroup
 
     @asynccontextmanager
@@ -200,7 +200,7 @@ class LiveManager:
             tags=Tags(lambda: self.view, self._ask),
         )
         self.handlers = control.handlers
-        self.calls = Calls(self.handlers, access=Access(lambda: self.view))
+        self.calls = RpcRouter(self.handlers, access=Access(lambda: self.view))
         async with asyncio.TaskGroup() as group:
             self._group = group
             life = group.create_task(self.writer.run())
@@ -218,7 +218,7 @@ class LiveManager:
         description = NodeDescription(
             hostname="host1",
             executors=("fake", CONTAINER),
-            features=("ports-map", RUNS_COMMANDS, OPENS_TASKS),
+            features=("ports-map", EXEC_FEATURE, TASK_REQUESTS_FEATURE),
             resources=Resources(nano_cpus=8 * 10**9),
         )
         return RegisterNode(id=NODE, description=description, node=a_node(1))

@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable
 
 from stackd.agent.executor.base import Controller
 from stackd.agent.executor.exec import Command, Running
-from stackd.api.agent.task_request import HEAD, AnswerHead, read_head, read_request
+from stackd.api.agent.task_request import HEAD, TaskResponseHead, read_head, read_request
 
 
-async def said(running: Running, given: bytes = b"") -> tuple[AnswerHead, bytes]:
+async def said(running: Running, given: bytes = b"") -> tuple[TaskResponseHead, bytes]:
     """Send `given` as the request body, and return the complete response head and body."""
 
     async def feed() -> None:

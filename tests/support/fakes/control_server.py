@@ -10,7 +10,7 @@ from typing import Any
 
 from stackd.api.control.service import METHODS
 from stackd.api.rpc.method import Caller
-from stackd.api.rpc.router import Calls, handlers_of
+from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.transport.server import serve_unix
 from stackd.engine.state.values import Principal, PrincipalKind
 
@@ -37,7 +37,7 @@ class Daemon:
     async def _run(self) -> None:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         try:
-            calls = Calls(handlers_of(self._handler), called=lambda *call: self.counted.append(call[:3]))
+            calls = RpcRouter(handlers_of(self._handler), called=lambda *call: self.counted.append(call[:3]))
             async with serve_unix(self.path, METHODS, lambda _: calls, local):
                 self._ready.set()
                 await self._stop.wait()

@@ -11,7 +11,7 @@ from typing import Any
 
 from stackd.api.control.service import LOGS, SCALE, WHO, LogsRequest, ScaleRequest
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.api.views import CallerView, LogLineView, ServiceView
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
@@ -77,11 +77,11 @@ class Stage:
     def _status(self, troubles: present.Troubles | None = None) -> Any:
         return present.status_view(self.view, leader="host1", version="1.0", looks={}, troubles=troubles)
 
-    @answers(WHO)
+    @handles(WHO)
     async def who(self, request: Empty, caller: Caller) -> CallerView:
         return CallerView(name="ann", role=self._role.value)
 
-    @answers(LOGS)
+    @handles(LOGS)
     async def logs(self, request: LogsRequest, caller: Caller) -> AsyncIterator[tuple[LogLineView, ...]]:
         at = "2026-05-01T12:00:00.000Z"
         yield tuple(
@@ -89,7 +89,7 @@ class Stage:
         )
         await asyncio.Event().wait()
 
-    @answers(SCALE)
+    @handles(SCALE)
     async def scale(self, request: ScaleRequest, caller: Caller) -> ServiceView:
         if not self._role.allows(UserRole.DEPLOYER):
             raise StackdError("api.access.denied", "ann has the role viewer, and Scale needs deployer")
@@ -117,7 +117,7 @@ class Stage:
     async def _run(self) -> None:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         pictures = PictureDesk(self, NodeId("node1"), self._status)  # type: ignore[arg-type]  # only needs a changing view
-        calls = Calls(handlers_of(self, pictures, WhyDesk(lambda: self.view)))
+        calls = RpcRouter(handlers_of(self, pictures, WhyDesk(lambda: self.view)))
         self._reach = _AsSomebody(calls)
         async with serve_tcp(LOOPBACK, self.port, Site(self._signin)) as self.port:
             self._ready.set()
@@ -140,7 +140,7 @@ class Stage:
 class _AsSomebody:
     """A cluster client that calls the handlers directly, as the local root user."""
 
-    def __init__(self, calls: Calls) -> None:
+    def __init__(self, calls: RpcRouter) -> None:
         self._calls = calls
 
     async def call(self, method: Any, request: Any) -> Any:

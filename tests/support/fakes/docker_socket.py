@@ -27,7 +27,7 @@ SECONDS = 30.0
 """Timeout for any Docker command in these tests."""
 
 
-class SmallEngine:
+class FakeDockerEngine:
     """A fake Docker Engine for the few requests that these tests make. `heads` records the received request heads. `api` and
     `oldest` are its newest and oldest API versions.
     """
@@ -38,7 +38,7 @@ class SmallEngine:
         self.open = 0
         """Number of open hijacked connections."""
 
-    async def answer(self, request: Request) -> Response | Hijack:
+    async def handle(self, request: Request) -> Response | Hijack:
         self.heads.append(request.head.raw)
         path = (
             "/" + request.head.path.partition("/v1.")[2].partition("/")[2] if "/v1." in request.head.path else request.head.path
@@ -101,10 +101,10 @@ class DockerHost:
     """A manager with its fake `engine` (None for a node without Docker), and helpers to send it Docker requests."""
 
     manager: LiveManager
-    engine: SmallEngine | None
+    engine: FakeDockerEngine | None
     socket: Path
 
-    async def begin(self, *arguments: str, **streams: Any) -> asyncio.subprocess.Process:
+    async def start_docker(self, *arguments: str, **streams: Any) -> asyncio.subprocess.Process:
         environment = {**os.environ, "DOCKER_CONFIG": str(self.socket.parent)}
         environment.pop("DOCKER_HOST", None)
         command = ("docker", "-H", f"unix://{self.socket}", *arguments)
@@ -112,7 +112,7 @@ class DockerHost:
 
     async def docker(self, *arguments: str) -> Ended:
         pipe = asyncio.subprocess.PIPE
-        process = await self.begin(*arguments, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe)
+        process = await self.start_docker(*arguments, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe)
         try:
             async with asyncio.timeout(SECONDS):
                 out, err = await process.communicate()
@@ -123,13 +123,13 @@ class DockerHost:
         assert process.returncode is not None
         return Ended(process.returncode, out.decode(), err.decode())
 
-    async def told(self, *arguments: str) -> Any:
+    async def docker_json(self, *arguments: str) -> Any:
         """Run a Docker command that must succeed, and return its output lines parsed as JSON."""
         ended = await self.docker(*arguments, "--format", "{{json .}}")
         assert ended.code == 0, ended.err
         return [json.loads(line) for line in ended.out.splitlines()]
 
-    async def ask(self, text: str, content: bytes = b"") -> tuple[int, bytes]:
+    async def request(self, text: str, content: bytes = b"") -> tuple[int, bytes]:
         """Send a raw HTTP request and return the status and body. `text` is the head without the final blank line, and
         `content` is the body.
         """
@@ -142,31 +142,31 @@ class DockerHost:
         finally:
             writer.close()
 
-    async def post(self, path: str, told: object) -> tuple[int, bytes]:
+    async def post(self, path: str, payload: object) -> tuple[int, bytes]:
         """POST a JSON body, and return the status and response body."""
-        body = json.dumps(told).encode()
-        return await self.ask(f"POST /v1.41{path} HTTP/1.1\nContent-Length: {len(body)}", body)
+        body = json.dumps(payload).encode()
+        return await self.request(f"POST /v1.41{path} HTTP/1.1\nContent-Length: {len(body)}", body)
 
 
 @asynccontextmanager
-async def docker_host(engine: SmallEngine | None) -> AsyncIterator[DockerHost]:
+async def docker_host(engine: FakeDockerEngine | None) -> AsyncIterator[DockerHost]:
     async with AsyncExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="stackd-docker-")))
         manager = await stack.enter_async_context(LiveManager().running())
         if engine is not None:
-            await stack.enter_async_context(serve_unix(folder / "engine.sock", engine.answer))
+            await stack.enter_async_context(serve_unix(folder / "engine.sock", engine.handle))
         address = f"unix://{folder}/engine.sock" if engine is not None else ""
         role: Any = SimpleNamespace(state=ALONE, calls=manager.calls)
         api = DockerApi(lambda: role, lambda: NODE, lambda: address, lambda _: ANN)
-        await stack.enter_async_context(serve_unix(folder / "docker.sock", api.answer))
+        await stack.enter_async_context(serve_unix(folder / "docker.sock", api.handle))
         yield DockerHost(manager, engine, folder / "docker.sock")
 
 
-def with_docker(story: Callable[[DockerHost], Awaitable[T]], engine: SmallEngine | None = None) -> T:
+def with_docker(scenario: Callable[[DockerHost], Awaitable[T]], engine: FakeDockerEngine | None = None) -> T:
     """Run an async test scenario against a live manager, in real time."""
 
     async def main() -> T:
         async with docker_host(engine) as host:
-            return await story(host)
+            return await scenario(host)
 
     return asyncio.run(main())

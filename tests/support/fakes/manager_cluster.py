@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from stackd.api.cluster import BecomeManagerRequest, RenewRequest
 from stackd.api.rpc.method import Caller
-from stackd.api.transport.join_protocol import JoinAnswer, JoinRequest
+from stackd.api.transport.join_protocol import JoinRequest, JoinResponse
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import Duration, Instant, after
@@ -164,11 +164,11 @@ class Hosts:
             await self.enter(host)
         return host
 
-    async def ask_to_join(self, host: Host, role: Role) -> JoinAnswer:
+    async def ask_to_join(self, host: Host, role: Role) -> JoinResponse:
         leader = (await self.leader()).manager
         secret = leader.issuer.token(role).secret
         answer = await leader.joiners.join(JoinRequest(secret=secret, request=host.key.request(), hostname="new"))
-        assert isinstance(answer, JoinAnswer)
+        assert isinstance(answer, JoinResponse)
         return answer
 
     async def enter(self, host: Host) -> None:

@@ -19,12 +19,12 @@ import grpc
 import grpc.aio
 import msgspec
 
-from stackd.api.agent.messages import Heartbeat, Hello, Renewal, Welcome
+from stackd.api.agent.messages import Heartbeat, Hello, LeaseRenewal, Welcome
 from stackd.api.cluster import CLUSTER_METHODS
 from stackd.api.rpc import codec
 from stackd.api.rpc.codec import Failure
 from stackd.api.rpc.method import Caller, Empty, Method
-from stackd.api.rpc.router import Calls, handlers_of
+from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.transport.agent_stream import ServerStream, open_session
 from stackd.api.transport.forwarding import CALLER_KEY, by_certificate
 from stackd.api.transport.join_protocol import serve_joiners
@@ -72,7 +72,7 @@ class Honest:
         while True:
             began = loop.time()
             await stream.send(Heartbeat(number=self.answered + 1))
-            while not isinstance(await stream.receive(), Renewal):
+            while not isinstance(await stream.receive(), LeaseRenewal):
                 pass
             self.answered += 1
             self.longest_wait_seconds = max(self.longest_wait_seconds, loop.time() - began)
@@ -188,7 +188,7 @@ async def attacked(hosts: Hosts) -> AsyncIterator[Attacked]:
             await stream.close()
 
     sessions = {"Session": grpc.stream_stream_rpc_method_handler(session)}
-    calls = Calls(handlers_of(manager.cluster), access=manager.access)
+    calls = RpcRouter(handlers_of(manager.cluster), access=manager.access)
     handlers = (
         *grpc_handlers(CLUSTER_METHODS, lambda _: calls, by_certificate(manager.access.identify)),
         grpc.method_handlers_generic_handler(codec.DISPATCHER_SERVICE, sessions),

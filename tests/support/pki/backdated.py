@@ -7,7 +7,7 @@ from pathlib import Path
 
 from stackd.api.views import rfc3339
 from stackd.base.time import DAY, MINUTE, SECOND, Instant
-from stackd.daemon.state.ca_copy import AuthorityCopy
+from stackd.daemon.state.ca_copy import CaCopy
 from stackd.daemon.state.credentials import Credentials
 from stackd.manager.auth.issuer import Issuer
 from stackd.security.identity import NodeKey
@@ -46,7 +46,7 @@ def has_expired(data: Path) -> bool:
 
 
 def _issue(data: Path, manager: Path, then: Instant) -> str:
-    authority = AuthorityCopy(manager).load()
+    authority = CaCopy(manager).load()
     assert authority is not None
     sealer = NodeKeys.open(manager / "key").cluster.sealer(Purpose.AUTHORITY)
     shown, key = Credentials.load(data).presented.node, NodeKey.create()

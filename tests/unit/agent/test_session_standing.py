@@ -7,7 +7,7 @@ import random
 from typing import Any
 
 from stackd.agent.agent import Agent
-from stackd.api.agent.messages import FromAgent, FromManager, Heartbeat, Hello, Renewal, Standing, Welcome
+from stackd.api.agent.messages import FromAgent, FromManager, Heartbeat, Hello, LeaseRenewal, NodeConfig, Welcome
 from stackd.api.rpc.stream import Stream, memory_pair
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.values import NodeCertificate, Role
@@ -23,7 +23,7 @@ def test_agent_reports_certificate_changes_and_passes_on_the_node_config() -> No
     async def main() -> None:
         host, clock = a_host(), VirtualClock()
         ends: list[Stream[FromAgent, FromManager]] = []
-        heard: list[Standing] = []
+        heard: list[NodeConfig] = []
         shown = [FIRST]
 
         async def connect() -> Stream[FromManager, FromAgent]:
@@ -47,15 +47,15 @@ def test_agent_reports_certificate_changes_and_passes_on_the_node_config() -> No
         hello: Any = await ends[0].receive()
         assert isinstance(hello, Hello)
         assert hello.certificate == FIRST
-        told = Standing(managers=("a:2377",), roots=b"r")
+        told = NodeConfig(managers=("a:2377",), roots=b"r")
         await ends[0].send(Welcome(session="1", heartbeat_ns=Duration(SECOND), standing=told))
         assert await beat(ends[0]) is None
         shown.append(SECOND_ONE)
         assert await beat(ends[0]) == SECOND_ONE
         assert await beat(ends[0]) is None
-        await ends[0].send(Standing(renew_within_ns=Duration(0)))
+        await ends[0].send(NodeConfig(renew_within_ns=Duration(0)))
         await asyncio.sleep(0.1)
-        assert heard == [told, Standing(renew_within_ns=Duration(0))]
+        assert heard == [told, NodeConfig(renew_within_ns=Duration(0))]
         life.cancel()
         await asyncio.wait([life])
 
@@ -66,5 +66,5 @@ async def beat(end: Stream[FromAgent, FromManager]) -> NodeCertificate | None:
     while True:
         message = await end.receive()
         if isinstance(message, Heartbeat):
-            await end.send(Renewal(number=message.number))
+            await end.send(LeaseRenewal(number=message.number))
             return message.certificate

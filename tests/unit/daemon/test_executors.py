@@ -15,7 +15,7 @@ from stackd.agent.executor.process import ProcessExecutor
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.daemon import executors
-from stackd.daemon.executors import build_executor, choose_executor, docker_host, engine_of
+from stackd.daemon.executors import build_executor, choose_executor, docker_address_of, docker_host
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity
 from tests.support.fakes.docker_engine import fake_engine
@@ -33,20 +33,20 @@ def identity(executor: str, docker_host: str = "") -> Identity:
 def usual_socket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Point the default Docker socket at a temporary path, and return that path."""
     path = tmp_path / "docker.sock"
-    monkeypatch.setattr(executors, "_USUAL_SOCKET", os.fspath(path))
+    monkeypatch.setattr(executors, "_DEFAULT_SOCKET", os.fspath(path))
     monkeypatch.delenv("DOCKER_HOST", raising=False)
     return path
 
 
 def test_docker_address_is_known_even_before_the_node_joins_a_cluster(tmp_path: Path, usual_socket: Path) -> None:
-    assert engine_of(options(tmp_path), None) == ""
+    assert docker_address_of(options(tmp_path), None) == ""
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(os.fspath(usual_socket))
-        assert engine_of(options(tmp_path), None) == f"unix://{usual_socket}"
-        assert engine_of(options(tmp_path, executor="process"), None) == ""
-        assert engine_of(options(tmp_path), identity("process")) == ""
-    assert engine_of(options(tmp_path, docker_host="unix:///there"), None) == "unix:///there"
-    assert engine_of(options(tmp_path), identity("docker", "unix:///here")) == "unix:///here"
+        assert docker_address_of(options(tmp_path), None) == f"unix://{usual_socket}"
+        assert docker_address_of(options(tmp_path, executor="process"), None) == ""
+        assert docker_address_of(options(tmp_path), identity("process")) == ""
+    assert docker_address_of(options(tmp_path, docker_host="unix:///there"), None) == "unix:///there"
+    assert docker_address_of(options(tmp_path), identity("docker", "unix:///here")) == "unix:///here"
 
 
 def test_docker_host_precedence_is_option_then_saved_then_environment_then_default(

@@ -10,7 +10,7 @@ import pytest
 from stackd.base.errors import Refused, StackdError
 from stackd.daemon.options import UpOptions
 from stackd.daemon.recovery import back_up, force_new, restore_node
-from stackd.daemon.state.data_dir import Home, NodeMode
+from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.daemon.state.identity import new_identity
 from stackd.raft.backup import open_backup
 from stackd.raft.directory import DirectoryLock
@@ -24,8 +24,8 @@ def manager(tmp_path: Path) -> Path:
     """Return the data directory of a new single-node cluster without certificates."""
     path = tmp_path / "manager"
     path.mkdir()
-    home = Home(path)
-    home.remember(new_identity(random.Random(1), "process"))
+    home = DataDir(path)
+    home.save(new_identity(random.Random(1), "process"))
     home.open_log(home.open_keys())
     return path
 
@@ -43,7 +43,7 @@ def options(path: Path) -> UpOptions:
 
 def test_restore_creates_a_new_node_of_the_same_cluster_with_its_own_keys(manager: Path, backup: Path, tmp_path: Path) -> None:
     restored = restore_node(backup, options(tmp_path / "new"))
-    old, new = Home(manager), Home(tmp_path / "new")
+    old, new = DataDir(manager), DataDir(tmp_path / "new")
     assert new.mode is NodeMode.ALONE
     assert new.identity == restored.identity
     assert new.identity.cluster_id == old.identity.cluster_id
@@ -73,12 +73,12 @@ def test_restoring_a_corrupt_backup_leaves_the_directory_empty(backup: Path, tmp
     with pytest.raises(StackdError) as damaged:
         restore_node(backup, options(tmp_path / "new"))
     assert damaged.value.code == "raft.backup.damaged"
-    assert Home(tmp_path / "new").mode is NodeMode.IDLE
+    assert DataDir(tmp_path / "new").mode is NodeMode.IDLE
     assert [path.name for path in (tmp_path / "new").iterdir()] == ["lock"]
 
 
 def test_backup_restore_and_force_new_need_the_unlock_key_with_autolock(manager: Path, tmp_path: Path) -> None:
-    unlock_key = Home(manager).open_keys().lock()
+    unlock_key = DataDir(manager).open_keys().lock()
     path = tmp_path / "locked.backup"
     for work in (
         lambda key: back_up(manager, path, key),
@@ -111,7 +111,7 @@ def test_backup_and_force_new_refuse_a_node_that_is_not_a_manager(tmp_path: Path
 
 def test_force_new_starts_a_new_membership_epoch(manager: Path) -> None:
     identity = force_new(manager)
-    home = Home(manager)
+    home = DataDir(manager)
     keys = home.open_keys()
     directory = home.open_log(keys)
     membership = read_history(directory.disk, keys.log, directory.identity, Membership.sole("x")).last_membership
@@ -119,5 +119,5 @@ def test_force_new_starts_a_new_membership_epoch(manager: Path) -> None:
 
 
 def test_backup_is_encrypted_with_the_cluster_key(manager: Path, backup: Path) -> None:
-    with open_backup(backup, Home(manager).open_keys().cluster.sealer(Purpose.BACKUP)) as opened:
-        assert opened.identity.cluster == Home(manager).identity.cluster_id
+    with open_backup(backup, DataDir(manager).open_keys().cluster.sealer(Purpose.BACKUP)) as opened:
+        assert opened.identity.cluster == DataDir(manager).identity.cluster_id

@@ -8,8 +8,8 @@ from typing import Any
 
 import msgspec
 
-from stackd.docker_api.request import Asked
-from stackd.docker_api.service_cache import ServiceList
+from stackd.docker_api.request import DockerApiRequest
+from stackd.docker_api.service_cache import ServiceListCache
 from stackd.docker_api.services import service_body
 from stackd.engine.admit.inputs import ScaleService
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
@@ -28,14 +28,14 @@ def test_cached_service_list_matches_the_individually_rendered_services() -> Non
 
     async def story() -> None:
         async with LiveManager().running() as manager:
-            listed = ServiceList()
+            listed = ServiceListCache()
 
             def check() -> list[Any]:
                 view = manager.view
                 for query in questions * 2:
                     for sees in (True, False):
-                        asked = Asked(path=("services",), query=query, sees_values=sees)
-                        told = json.loads(msgspec.json.encode(listed.answer(view, asked)))
+                        asked = DockerApiRequest(path=("services",), query=query, sees_values=sees)
+                        told = json.loads(msgspec.json.encode(listed.render(view, asked)))
                         wanted = [service_body(view, view.services[one["ID"]], asked) for one in told]
                         assert told == json.loads(msgspec.json.encode(wanted))
                         assert len(told) == (1 if "filters" in query else len(view.services))

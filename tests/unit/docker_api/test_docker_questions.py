@@ -5,34 +5,34 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.time import Instant
-from stackd.docker_api.fields import has_label, time_text
-from stackd.docker_api.request import Asked, Filters, the_one
+from stackd.docker_api.fields import format_time, has_label
+from stackd.docker_api.request import DockerApiRequest, Filters, find_one
 from stackd.http.messages import HttpError
 
 
-def asked(filters: str) -> Asked:
-    return Asked(path=("services",), query={"filters": filters})
+def request_with(filters: str) -> DockerApiRequest:
+    return DockerApiRequest(path=("services",), query={"filters": filters})
 
 
 def found(word: str) -> str:
-    return the_one(("abc1=web", "abc2=db", "web=abc3"), word, "service", lambda one: one[:4].strip("="), lambda one: one[5:])
+    return find_one(("abc1=web", "abc2=db", "web=abc3"), word, "service", lambda one: one[:4].strip("="), lambda one: one[5:])
 
 
 @pytest.mark.parametrize("text", ['{"name":{"web":true,"db":false}}', '{"name":["web"]}'])
 def test_filters_accept_both_the_set_and_the_list_encoding(text: str) -> None:
-    assert Filters(asked(text), "name").values("name") == ["web"]
+    assert Filters(request_with(text), "name").values("name") == ["web"]
 
 
 def test_filter_matches_if_any_of_its_values_matches() -> None:
-    filters = Filters(asked('{"name":["web","db"]}'), "name", "id")
-    assert [name for name in ("web", "db", "cache") if filters.fit("name", name.startswith)] == ["web", "db"]
-    assert filters.fit("id", lambda _: False)
+    filters = Filters(request_with('{"name":["web","db"]}'), "name", "id")
+    assert [name for name in ("web", "db", "cache") if filters.matches("name", name.startswith)] == ["web", "db"]
+    assert filters.matches("id", lambda _: False)
 
 
 @pytest.mark.parametrize("text", ["{", "[]", '{"name":"web"}', '{"bogus":["web"]}', '{"name":{"web":1}}'])
 def test_malformed_or_unknown_filters_are_rejected(text: str) -> None:
     with pytest.raises(HttpError) as refused:
-        Filters(asked(text), "name")
+        Filters(request_with(text), "name")
     assert refused.value.status == 400
 
 
@@ -49,9 +49,9 @@ def test_object_lookup_rejects_ambiguous_and_unknown_references(word: str, statu
 
 
 def test_times_are_formatted_like_gos_rfc3339_nano() -> None:
-    assert time_text(Instant(0)) == "0001-01-01T00:00:00Z"
-    assert time_text(Instant(1_767_225_600_000_000_000)) == "2026-01-01T00:00:00Z"
-    assert time_text(Instant(1_767_225_600_012_300_000)) == "2026-01-01T00:00:00.0123Z"
+    assert format_time(Instant(0)) == "0001-01-01T00:00:00Z"
+    assert format_time(Instant(1_767_225_600_000_000_000)) == "2026-01-01T00:00:00Z"
+    assert format_time(Instant(1_767_225_600_012_300_000)) == "2026-01-01T00:00:00.0123Z"
 
 
 @pytest.mark.parametrize(("wanted", "fits"), [("a", True), ("a=1", True), ("a=2", False), ("b", False)])

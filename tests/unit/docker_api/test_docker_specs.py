@@ -8,10 +8,10 @@ import msgspec
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.docker_api.spec_from_json import Wanted, wanted_network, wanted_service
-from stackd.docker_api.spec_merge import merged
+from stackd.docker_api.spec_from_json import ParsedService, parse_network_spec, parse_service_spec
+from stackd.docker_api.spec_merge import merge_spec
 from stackd.docker_api.spec_to_json import service_spec
-from stackd.docker_api.validation import nonsense_in
+from stackd.docker_api.validation import validation_errors
 from stackd.engine.state.store import Store
 from stackd.http.messages import HttpError
 from stackd.spec.stack import CONTAINER, ContainerSpec, Device, Mount, MountType, Pool, TaskSpec
@@ -93,7 +93,7 @@ WEB: dict[str, Any] = {
 }
 
 
-def shown(wanted: Wanted, *, defaults: bool = False) -> dict[str, Any]:
+def shown(wanted: ParsedService, *, defaults: bool = False) -> dict[str, Any]:
     return service_spec(VIEW, wanted.name, wanted.stack, wanted.spec, wanted.settings, defaults=defaults)
 
 
@@ -103,7 +103,7 @@ def with_container(**fields: Any) -> dict[str, Any]:
 
 
 def test_full_service_spec_round_trips_through_docker_json() -> None:
-    assert shown(wanted_service(VIEW, WEB)) == WEB
+    assert shown(parse_service_spec(VIEW, WEB)) == WEB
 
 
 @pytest.mark.parametrize(
@@ -116,12 +116,12 @@ def test_full_service_spec_round_trips_through_docker_json() -> None:
     ],
 )
 def test_service_modes_round_trip_through_docker_json(mode: dict[str, Any]) -> None:
-    assert shown(wanted_service(VIEW, {**WEB, "Mode": mode}))["Mode"] == mode
+    assert shown(parse_service_spec(VIEW, {**WEB, "Mode": mode}))["Mode"] == mode
 
 
 def test_task_template_networks_override_the_top_level_networks() -> None:
-    def joined(told: dict[str, Any]) -> list[str]:
-        return [one.network for one in wanted_service(VIEW, told).spec.networks]
+    def joined(data: dict[str, Any]) -> list[str]:
+        return [one.network for one in parse_service_spec(VIEW, data).spec.networks]
 
     old = {**with_container(), "Networks": [{"Target": "host"}]}
     assert joined(old) == ["host"]
@@ -132,10 +132,10 @@ def test_task_template_networks_override_the_top_level_networks() -> None:
 def test_validation_reports_each_invalid_value_in_a_service_spec() -> None:
     health = {"Test": ["CMD", "x"], "Interval": 5}
     twice = [{"Type": "volume", "Target": "/a"}, {"Type": "tmpfs", "Target": "/a"}]
-    told = with_container(Mounts=twice, Healthcheck=health)
-    told["TaskTemplate"]["Resources"] = {"Limits": {"NanoCPUs": 1, "MemoryBytes": 1024}}
+    data = with_container(Mounts=twice, Healthcheck=health)
+    data["TaskTemplate"]["Resources"] = {"Limits": {"NanoCPUs": 1, "MemoryBytes": 1024}}
     ports = [{"TargetPort": target, "PublishedPort": 80} for target in (1, 2)]
-    found = nonsense_in(wanted_service(VIEW, {**told, "EndpointSpec": {"Ports": ports}}).spec)
+    found = validation_errors(parse_service_spec(VIEW, {**data, "EndpointSpec": {"Ports": ports}}).spec)
     assert [sentence.partition(":")[0] for sentence in found] == [
         "duplicate published ports provided",
         "duplicate mount point",
@@ -143,19 +143,19 @@ def test_validation_reports_each_invalid_value_in_a_service_spec() -> None:
         "invalid memory value 1024",
         "Interval in HealthConfig cannot be less than 1ms",
     ]
-    assert nonsense_in(wanted_service(VIEW, with_container()).spec) == ()
+    assert validation_errors(parse_service_spec(VIEW, with_container()).spec) == ()
 
 
 def test_service_spec_field_names_are_case_insensitive() -> None:
-    told = {**with_container(env=["A=1"], Labels={"Key": "Value"}), "mode": {"replicated": {"replicas": 3}}}
-    wanted = wanted_service(VIEW, told)
+    data = {**with_container(env=["A=1"], Labels={"Key": "Value"}), "mode": {"replicated": {"replicas": 3}}}
+    wanted = parse_service_spec(VIEW, data)
     assert (wanted.settings.replicas, wanted.spec.container.env) == (3, ("A=1",))
     assert wanted.spec.container.labels == (("Key", "Value"),)
 
 
 def test_omitted_service_spec_fields_get_their_defaults() -> None:
-    wanted = wanted_service(VIEW, with_container(Env=None))
-    assert wanted_service(VIEW, shown(wanted, defaults=True)) == wanted
+    wanted = parse_service_spec(VIEW, with_container(Env=None))
+    assert parse_service_spec(VIEW, shown(wanted, defaults=True)) == wanted
     assert (wanted.settings.replicas, wanted.spec) == (
         1,
         TaskSpec(container=ContainerSpec(image="busybox:1"), executor=CONTAINER),
@@ -184,36 +184,36 @@ def test_omitted_service_spec_fields_get_their_defaults() -> None:
 )
 def test_invalid_service_specs_are_rejected(told: dict[str, Any]) -> None:
     with pytest.raises((HttpError, StackdError)):
-        wanted_service(VIEW, told)
+        parse_service_spec(VIEW, told)
 
 
 def test_service_update_keeps_settings_that_docker_json_cannot_express() -> None:
-    web = wanted_service(VIEW, WEB)
+    web = parse_service_spec(VIEW, WEB)
     mounts = (msgspec.structs.replace(web.spec.container.mounts[0], content="abc"), *web.spec.container.mounts[1:])
     container = msgspec.structs.replace(web.spec.container, devices=(Device(source="/dev/fuse", target="/f"),), mounts=mounts)
     stored = msgspec.structs.replace(web.spec, container=container, fence=True)
-    before = wanted_service(VIEW, service_spec(VIEW, "shop_web", "shop", stored, web.settings)).spec
+    before = parse_service_spec(VIEW, service_spec(VIEW, "shop_web", "shop", stored, web.settings)).spec
     more = Mount(type=MountType.TMPFS, target="/more")
     sent = msgspec.structs.replace(
         before, container=msgspec.structs.replace(before.container, image="busybox:2", mounts=(*before.container.mounts, more))
     )
-    changed = merged(stored, before, sent)
+    changed = merge_spec(stored, before, sent)
     assert changed == msgspec.structs.replace(
         stored, container=msgspec.structs.replace(container, image="busybox:2", mounts=(*mounts, more))
     )
-    assert merged(stored, before, before) is stored
+    assert merge_spec(stored, before, before) is stored
 
 
 def test_network_spec_is_parsed_with_its_address_pools_and_stack() -> None:
-    told = {
+    data = {
         "Name": "shop_front",
         "Driver": "overlay",
         "Attachable": True,
         "IPAM": {"Driver": "default", "Config": [{"Subnet": "10.9.0.0/24", "Gateway": "10.9.0.1"}]},
         "Labels": {"com.docker.stack.namespace": "shop", "a": "b"},
     }
-    spec, stack = wanted_network(told)
+    spec, stack = parse_network_spec(data)
     assert (stack, spec.labels, spec.attachable) == ("shop", (("a", "b"),), True)
     assert spec.pools == (Pool(subnet="10.9.0.0/24", gateway="10.9.0.1"),)
     with pytest.raises(HttpError):
-        wanted_network({**told, "Ingress": True})
+        parse_network_spec({**data, "Ingress": True})

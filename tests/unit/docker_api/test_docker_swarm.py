@@ -8,18 +8,18 @@ from typing import Any
 import pytest
 
 from stackd.docker_api.swarm import (
-    NEW,
+    DEFAULT_SPEC,
     InitRequest,
     JoinRequest,
     SwarmChange,
     check_data_path,
     check_version,
+    ignored_settings_warnings,
     swarm_change,
-    without_effect,
 )
 from stackd.http.messages import HttpError
 
-SHOWN = {**NEW, "EncryptionConfig": {"AutoLockManagers": True}}
+SHOWN = {**DEFAULT_SPEC, "EncryptionConfig": {"AutoLockManagers": True}}
 
 
 @pytest.mark.parametrize(
@@ -57,18 +57,18 @@ def test_swarm_change_rejects_unsupported_and_invalid_settings(told: Any, says: 
 
 
 def test_swarm_settings_without_effect_are_stored_and_cause_a_warning() -> None:
-    def after(shown: Any, told: Any) -> Any:
-        return {**shown, **json.loads(swarm_change(shown, told).kept or "{}")}
+    def after(shown: Any, sent: Any) -> Any:
+        return {**shown, **json.loads(swarm_change(shown, sent).kept or "{}")}
 
     raft, dispatcher = {"SnapshotInterval": 5000, "KeepOldSnapshots": 3}, {"HeartbeatPeriod": 9}
     changed = after(SHOWN, {"Labels": {"a": "b"}, "Raft": raft, "Dispatcher": dispatcher})
-    assert (changed["Labels"], changed["Raft"]) == ({"a": "b"}, {**NEW["Raft"], **raft})
-    (warning,) = without_effect(changed)
+    assert (changed["Labels"], changed["Raft"]) == ({"a": "b"}, {**DEFAULT_SPEC["Raft"], **raft})
+    (warning,) = ignored_settings_warnings(changed)
     assert warning.endswith("no effect in stackd: Raft.SnapshotInterval, Raft.KeepOldSnapshots, Dispatcher.HeartbeatPeriod")
     assert after(changed, {"Raft": {"SnapshotInterval": 0, "KeepOldSnapshots": 0}})["Raft"]["KeepOldSnapshots"] == 0
     assert after(changed, {"Labels": {}})["Labels"] == {}
     assert swarm_change(changed, changed) == SwarmChange()
-    assert without_effect(SHOWN) == []
+    assert ignored_settings_warnings(SHOWN) == []
 
 
 def test_separate_data_path_address_or_port_is_rejected() -> None:

@@ -11,10 +11,10 @@ import urllib.request
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from stackd.api.control.dashboard import PICTURE, PictureNews
+from stackd.api.control.dashboard import WATCH_DASHBOARD, DashboardDelta
 from stackd.api.control.service import SYNC, WHO, SyncRequest
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.transport.client import Client
 from stackd.api.views import CallerView, StatusView
 from stackd.web.server import serve_page
@@ -23,16 +23,16 @@ from tests.support.fakes.control_service import a_status
 
 
 class Answers:
-    @answers(WHO)
+    @handles(WHO)
     async def who(self, request: Empty, caller: Caller) -> CallerView:
         return CallerView(name="ann", role="admin")
 
-    @answers(PICTURE)
-    async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[PictureNews]:
-        yield PictureNews(news=b'{"whole": true}')
+    @handles(WATCH_DASHBOARD)
+    async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[DashboardDelta]:
+        yield DashboardDelta(news=b'{"whole": true}')
         await asyncio.Event().wait()
 
-    @answers(SYNC)
+    @handles(SYNC)
     async def sync(self, request: SyncRequest, caller: Caller) -> StatusView:
         return a_status(leader=request.source)
 

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from stackd.api.control.dashboard import PICTURE, PictureNews
+from stackd.api.control.dashboard import WATCH_DASHBOARD, DashboardDelta
 from stackd.api.control.service import EVENTS, WHO, EventsRequest
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import answers
+from stackd.api.rpc.router import handles
 from stackd.api.transport.client import Client
 from stackd.api.views import CallerView, EventView
 from stackd.base.errors import Refused, StackdError
@@ -28,11 +28,11 @@ class Answers:
     def __init__(self) -> None:
         self.streams = 0
 
-    @answers(WHO)
+    @handles(WHO)
     async def who(self, request: Empty, caller: Caller) -> CallerView:
         return CallerView(name="ann", role="admin")
 
-    @answers(EVENTS)
+    @handles(EVENTS)
     async def events(self, request: EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
         self.streams += 1
         try:
@@ -45,9 +45,9 @@ class Answers:
         finally:
             self.streams -= 1
 
-    @answers(PICTURE)
-    async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[PictureNews]:
-        yield PictureNews(news=b'{"whole": true}')
+    @handles(WATCH_DASHBOARD)
+    async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[DashboardDelta]:
+        yield DashboardDelta(news=b'{"whole": true}')
         raise Refused("api.access.denied", "ann may not call Picture any more")
 
 
@@ -94,7 +94,7 @@ def test_dashboard_updates_fall_back_to_polling_for_an_older_manager() -> None:
     def unknown(_: Empty) -> None:
         raise StackdError("api.method.unknown", "the daemon does not know this call")
 
-    daemon.answers[PICTURE] = unknown
+    daemon.answers[WATCH_DASHBOARD] = unknown
 
     async def first() -> Any:
         async with aclosing(follow_picture(FromHere(lambda: nullcontext(daemon)))) as messages:

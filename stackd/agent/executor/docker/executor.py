@@ -39,8 +39,8 @@ from stackd.agent.executor.docker.registry_logins import EngineLogins
 from stackd.agent.executor.docker.secret_files import TaskFiles, memory_directory
 from stackd.agent.executor.docker.volumes import DockerVolumes
 from stackd.agent.executor.pid_limit import check_process_limit
-from stackd.api.agent.messages import KNOWS_NETWORKS, REMOVES_VOLUMES
-from stackd.api.control.swarm_migration import MOVES_STACKS
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, REMOVES_VOLUMES
+from stackd.api.control.swarm_migration import SWARM_MIGRATION_FEATURE
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
@@ -210,10 +210,12 @@ class DockerExecutor:
         # Always ask for network updates, because Docker may start later. Advertise overlay features only if containers can use
         # stackd's networks, since remote tasks can't reach them otherwise.
         networks = [
-            one for one in self._host.tasks.features if one == KNOWS_NETWORKS or (home is not None and home.supports_start_gate)
+            one
+            for one in self._host.tasks.features
+            if one == CLUSTER_NETWORKS_FEATURE or (home is not None and home.supports_start_gate)
         ]
         alone = [ON_ONE_ADDRESS] if shares and home is not None and home.default_ip else []
-        own = (*([SHARES_PORTS] if shares else []), *alone, *networks, MOVES_STACKS)
+        own = (*([SHARES_PORTS] if shares else []), *alone, *networks, SWARM_MIGRATION_FEATURE)
         return msgspec.structs.replace(description, features=(*description.features, *own))
 
     def event(self, event: ContainerEvent) -> None:

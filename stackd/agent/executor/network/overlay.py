@@ -16,7 +16,7 @@ from stackd.agent.executor.monitor.identity import identity
 from stackd.agent.executor.network.previous_ports import FormerPorts
 from stackd.agent.executor.network.proxy_namespace import ProxyNetwork
 from stackd.agent.executor.task_dir import TaskDirectory, TaskRecord
-from stackd.api.agent.messages import ENCRYPTS, KNOWS_NETWORKS, SPANS_NETWORKS
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_ENCRYPTION_FEATURE, OVERLAY_FEATURE
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.engine.allocate.networks import has_managed_addresses
@@ -56,9 +56,9 @@ class ClusterNetworks:
         if self._wiring is None:
             return ()
         return (
-            KNOWS_NETWORKS,
-            *([SPANS_NETWORKS] if self._wiring.has_tunnels else []),
-            *([ENCRYPTS, *words] if (words := self._wiring.key_features) else []),
+            CLUSTER_NETWORKS_FEATURE,
+            *([OVERLAY_FEATURE] if self._wiring.has_tunnels else []),
+            *([OVERLAY_ENCRYPTION_FEATURE, *words] if (words := self._wiring.key_features) else []),
         )
 
     @property

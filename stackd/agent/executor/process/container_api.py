@@ -21,7 +21,7 @@ from stackd.agent.executor import monitor
 from stackd.agent.executor.exec import Running
 from stackd.agent.executor.process.stats import Usage, memory_of_host, processes_of, usage_of
 from stackd.api.agent.messages import LogLine
-from stackd.api.agent.task_request import HEAD, AnswerHead, TaskRequest
+from stackd.api.agent.task_request import HEAD, TaskRequest, TaskResponseHead
 from stackd.base.errors import TaskFault
 from stackd.base.time import Instant
 
@@ -99,7 +99,7 @@ def answer_of(request: TaskRequest, task: Subject) -> Running:
 
 
 def _head(status: int = 200, headers: dict[str, str] = _JSON) -> tuple[str, bytes]:
-    return HEAD, AnswerHead(status=status, headers=headers).encode()
+    return HEAD, TaskResponseHead(status=status, headers=headers).encode()
 
 
 def _body(value: object) -> tuple[str, bytes]:

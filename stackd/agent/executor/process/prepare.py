@@ -20,7 +20,7 @@ from stackd.agent.executor.process.monitor_client import Monitor
 from stackd.agent.executor.process.plan.build import Place, hosts_of, make_plan
 from stackd.agent.executor.process.plan.unsupported import host_network
 from stackd.agent.executor.task_dir import HOSTS_FILE, NetworkRecord, PortRecord, ResolverRecord, TaskDirectory, TaskRecord
-from stackd.api.agent.messages import KNOWS_NETWORKS
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.base.errors import Retry, TaskFault
 from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.values import NodeDescription
@@ -158,7 +158,7 @@ def _reaches_out(context: TaskContext) -> bool:
 
 def _record(context: TaskContext, node: NodeDescription, place: Place, resolver: ResolverRecord | None) -> TaskRecord:
     task, spec = context.assignment, context.spec
-    addresses = addresses_on(context) if KNOWS_NETWORKS in node.features else {}
+    addresses = addresses_on(context) if CLUSTER_NETWORKS_FEATURE in node.features else {}
     return TaskRecord(
         name=task.name,
         stack=task.stack,
@@ -178,7 +178,7 @@ def _record(context: TaskContext, node: NodeDescription, place: Place, resolver:
             if place.address
         ),
         hosts=hosts_of(context, node, place),
-        attachments=task.attachments if place.address and KNOWS_NETWORKS in node.features else (),
+        attachments=task.attachments if place.address and CLUSTER_NETWORKS_FEATURE in node.features else (),
         hostname=spec.container.hostname,
         resolver=resolver,
     )

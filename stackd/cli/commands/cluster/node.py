@@ -8,7 +8,7 @@ from functools import partial
 import click
 import msgspec
 
-from stackd.api.cluster import REMOVE_NODE, UPDATE_NODE, RemoveNodeRequest, UpdateNodeRequest, several_nodes
+from stackd.api.cluster import REMOVE_NODE, UPDATE_NODE, RemoveNodeRequest, UpdateNodeRequest, ambiguous_node_error
 from stackd.api.control.service import NODES, TASKS, VERSION, VOLUMES, ListRequest
 from stackd.api.node import LOCAL_NODE
 from stackd.api.rpc.method import Empty
@@ -247,7 +247,7 @@ def _node(daemon: Daemon, name: str) -> NodeView:
     if not found:
         raise NotFound("node.unknown", f'no node named "{name}"', hint="run `stackd node ls` to list nodes")
     if len(found) > 1:
-        raise several_nodes(name, ((one.id, one.state) for one in found))
+        raise ambiguous_node_error(name, ((one.id, one.state) for one in found))
     return found[0]
 
 

@@ -94,11 +94,11 @@ def up(
         raise click.UsageError("specify either a directory or --git, not both", ctx)
     if (ref or path or allowed) and not git:
         raise click.UsageError("--ref, --path and --allow require --git", ctx)
-    from stackd.api.transport.client import hush_grpc
+    from stackd.api.transport.client import silence_grpc_logging
     from stackd.cli.commands.host.up_output import Announcer
     from stackd.daemon import UpOptions, run_up
 
-    hush_grpc()
+    silence_grpc_logging()
     options = UpOptions(
         data_dir=data_dir or default_data_dir(),
         source_dir=directory,

@@ -18,7 +18,7 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, output_option
 from stackd.cli.render.formats import list_document, table
 from stackd.cli.stack_files import read_stacks
-from stackd.daemon.doctor.facts import WantedPort
+from stackd.daemon.doctor.facts import RequiredPort
 
 if TYPE_CHECKING:
     from stackd.daemon.doctor.checks import Finding
@@ -42,15 +42,15 @@ def doctor(
     Works with or without a running daemon. With -f, also checks the ports that the given stacks publish. Exits with 1 if a
     problem prevents tasks from running; warnings don't affect the exit code.
     """
-    from stackd.daemon.doctor.checks import Level, examine, of_networks
-    from stackd.daemon.doctor.probes import look
+    from stackd.daemon.doctor.checks import Level, check_cluster_networks, run_checks
+    from stackd.daemon.doctor.probes import probe_host
 
     where = data_dir or default_data_dir(invocation.environment)
     version, services = _daemon(invocation, where)
     wanted = _ports_of_files(invocation, selection, services) if selection.paths else []
     wanted += _ports_of_idle(services)
-    findings = examine(look(where, docker_address=docker_host, wanted=wanted, daemon_version=version))
-    findings += of_networks(_networks(invocation) if version else ())
+    findings = run_checks(probe_host(where, docker_address=docker_host, wanted=wanted, daemon_version=version))
+    findings += check_cluster_networks(_networks(invocation) if version else ())
     click.echo(list_document("CheckList", map(_record, findings)) if invocation.as_json else _page(findings))
     if any(one.level is Level.PROBLEM for one in findings):
         ctx.exit(PROBLEMS)
@@ -77,17 +77,17 @@ def _networks(invocation: Invocation) -> tuple[NetworkNodeView, ...]:
         return ()
 
 
-def _ports_of_idle(services: Sequence[ServiceView]) -> list[WantedPort]:
+def _ports_of_idle(services: Sequence[ServiceView]) -> list[RequiredPort]:
     """Return the published ports of services with no running tasks, since a port conflict may be the cause."""
     idle = (service for service in services if service.replicas and not service.running)
-    return [WantedPort(port.published, port.protocol, one.name) for one in idle for port in one.ports if port.published]
+    return [RequiredPort(port.published, port.protocol, one.name) for one in idle for port in one.ports if port.published]
 
 
-def _ports_of_files(invocation: Invocation, selection: StackSelection, services: Sequence[ServiceView]) -> list[WantedPort]:
+def _ports_of_files(invocation: Invocation, selection: StackSelection, services: Sequence[ServiceView]) -> list[RequiredPort]:
     """Return the ports that the stack files publish, except those that the cluster's services already use."""
     ours = {(port.published, port.protocol) for service in services for port in service.ports}
     return [
-        WantedPort(port.published, port.protocol, f"{file.spec.name}_{service.name}")
+        RequiredPort(port.published, port.protocol, f"{file.spec.name}_{service.name}")
         for file in read_stacks(selection, invocation.environment)
         for service in file.spec.services
         for port in service.task.ports

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from stackd.api.control.ingress import NAMES_ROOT
+from stackd.api.control.ingress import INGRESS_ROOT_CA
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused
 from stackd.cli.commands.host.trust_store import find_store
@@ -28,7 +28,7 @@ def trust(invocation: Invocation, print_only: bool, remove: bool) -> None:
     constrained to these domains, so its key can't sign for any other name.
     """
     with invocation.daemon() as daemon:
-        root = daemon.call(NAMES_ROOT, Empty())
+        root = daemon.call(INGRESS_ROOT_CA, Empty())
     if print_only:
         click.echo(root.pem.decode(), nl=False)
         return

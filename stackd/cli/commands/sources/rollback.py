@@ -6,7 +6,7 @@ import time
 
 import click
 
-from stackd.api.control.revisions import DIFF, GO_BACK, DiffRequest, GoBackRequest, GoneBack
+from stackd.api.control.revisions import DIFF, ROLLBACK_REVISION, DiffRequest, RollbackRevisionRequest, RollbackRevisionResponse
 from stackd.api.control.service import SERVICES, ListRequest
 from stackd.base.sizes import format_short_duration
 from stackd.base.time import Duration
@@ -60,10 +60,10 @@ def rollback(invocation: Invocation, revision: str, source: str, approve_prune: 
     changed.
     """
     started = time.monotonic()
-    request = GoBackRequest(revision=revision, source=source, approve_prune=approve_prune)
+    request = RollbackRevisionRequest(revision=revision, source=source, approve_prune=approve_prune)
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest()).items
-        done = daemon.call(GO_BACK, request)
+        done = daemon.call(ROLLBACK_REVISION, request)
         click.echo(_stored(done), err=True)
         if not detach:
             expectation = Expectation(
@@ -80,7 +80,7 @@ def rollback(invocation: Invocation, revision: str, source: str, approve_prune: 
         click.echo(f"Converged: {count(len(done.services), 'service')} in {format_short_duration(time.monotonic() - started)}.")
 
 
-def _stored(done: GoneBack) -> str:
+def _stored(done: RollbackRevisionResponse) -> str:
     """Return a message that names the rollback's target revision and says how long the source is held there."""
     to, source = done.revision.commit[:_REVISION], done.revision.source
     if not source or done.left == done.revision.commit:

@@ -12,14 +12,14 @@ from stackd.api.control.sources import (
     PUT_SOURCE,
     REMOVE_SOURCE,
     RESUME_SOURCE,
+    SEND_TEST_NOTIFICATION,
     SOURCES,
     SUSPEND_SOURCE,
-    TRY_NEWS,
+    NotificationTestRequest,
     PutSourceRequest,
     RemoveSourceRequest,
     ResumeSourceRequest,
     SuspendSourceRequest,
-    TryNewsRequest,
 )
 from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView
@@ -213,7 +213,7 @@ def notify(ctx: click.Context, invocation: Invocation, name: str) -> None:
     The targets are the secrets listed under `notify` in the source's .stackd.yaml. Exits with 1 if any notification fails.
     """
     with invocation.daemon() as daemon:
-        found = daemon.call(TRY_NEWS, TryNewsRequest(name=name)).items
+        found = daemon.call(SEND_TEST_NOTIFICATION, NotificationTestRequest(name=name)).items
     if invocation.as_json:
         click.echo(list_document("ToldList", found))
     else:

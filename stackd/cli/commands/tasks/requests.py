@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from stackd.api.agent.task_request import HEAD, AnswerHead, TaskRequest, read_head
+from stackd.api.agent.task_request import HEAD, TaskRequest, TaskResponseHead, read_head
 from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecPiece, ExecRequest
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.cli.core.invocation import Daemon
 
 if TYPE_CHECKING:
-    from stackd.api.transport.client import Incoming
+    from stackd.api.transport.client import ResponseStream
 
 _MISSING = 404
 
@@ -27,7 +27,7 @@ class Answer:
     task: str
     session: str
     daemon: Daemon
-    pieces: Incoming[ExecPiece]
+    pieces: ResponseStream[ExecPiece]
 
     def write(self, data: bytes) -> int:
         """Send part of the request body. Return the number of bytes written, like a file object."""
@@ -37,7 +37,7 @@ class Answer:
     def end(self) -> None:
         self.daemon.call(EXEC_INPUT, ExecInputRequest(session=self.session, end=True))
 
-    def head(self) -> AnswerHead:
+    def head(self) -> TaskResponseHead:
         """Read the response status and headers. Raises NotFound for a missing file, or Refused with the task's message for
         other errors.
         """

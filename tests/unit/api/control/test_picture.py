@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.api.control.dashboard import Picture, news, table
+from stackd.api.control.dashboard import DashboardSnapshot, build_table, snapshot_delta
 from tests.support.fakes.control_service import a_node
 
 
-def nodes(*states: tuple[str, str], before: Picture | None = None) -> Picture:
+def nodes(*states: tuple[str, str], before: DashboardSnapshot | None = None) -> DashboardSnapshot:
     views = [msgspec.structs.replace(a_node(), id=name, hostname=name, state=state) for name, state in states]
-    return {"nodes": table("nodes", views, before or {})}
+    return {"nodes": build_table("nodes", views, before or {})}
 
 
 def test_dashboard_snapshot_reuses_unchanged_records() -> None:
@@ -24,6 +24,6 @@ def test_dashboard_snapshot_reuses_unchanged_records() -> None:
 def test_dashboard_delta_lists_only_new_and_removed_records() -> None:
     first = nodes(("east", "ready"), ("west", "ready"))
     second = nodes(("east", "ready"), ("north", "ready"), before=first)
-    assert news(first, second) == {"nodes": [second["nodes"]["north"]], "gone": {"nodes": ["west"]}}
-    assert news(second, nodes(("east", "ready"), ("north", "ready"), before=second)) == {}
-    assert news({}, first) == {"nodes": list(first["nodes"].values())}
+    assert snapshot_delta(first, second) == {"nodes": [second["nodes"]["north"]], "gone": {"nodes": ["west"]}}
+    assert snapshot_delta(second, nodes(("east", "ready"), ("north", "ready"), before=second)) == {}
+    assert snapshot_delta({}, first) == {"nodes": list(first["nodes"].values())}

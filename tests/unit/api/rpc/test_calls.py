@@ -22,7 +22,7 @@ from stackd.api.control.service import (
     VersionResponse,
 )
 from stackd.api.rpc.method import AnyMethod, Caller, Empty
-from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.api.views import EventView
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.engine.state.values import Principal, PrincipalKind
@@ -50,23 +50,23 @@ class Manager:
         self.follows: Manager | None = None
         self.counted: list[tuple[str, str, str]] = []
         self.ended = False
-        self.calls = Calls(handlers_of(self), access=OnlyAnn(), leader=self.leader, called=self.called)
+        self.calls = RpcRouter(handlers_of(self), access=OnlyAnn(), leader=self.leader, called=self.called)
 
     def called(self, method: str, outcome: str, answered: str, _seconds: float) -> None:
         self.counted.append((method, outcome, answered))
 
-    def leader(self) -> Way | None:
-        return Way(self.follows.calls) if self.follows is not None else None
+    def leader(self) -> InMemoryForwarder | None:
+        return InMemoryForwarder(self.follows.calls) if self.follows is not None else None
 
-    @answers(VERSION)
+    @handles(VERSION)
     async def version(self, request: Empty, caller: Caller) -> VersionResponse:
         return VersionResponse(version=self.name, data_dir="", pid=1)
 
-    @answers(SERVICES)
+    @handles(SERVICES)
     async def services(self, request: ListRequest, caller: Caller) -> Services:
         return Services(items=(), index=len(self.name))
 
-    @answers(EVENTS)
+    @handles(EVENTS)
     async def events(self, request: EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
         try:
             for seq in range(request.limit):
@@ -78,8 +78,8 @@ class Manager:
             self.ended = True
 
 
-class Way:
-    def __init__(self, calls: Calls) -> None:
+class InMemoryForwarder:
+    def __init__(self, calls: RpcRouter) -> None:
         self._calls = calls
 
     async def call(self, method: AnyMethod, payload: bytes, caller: Caller) -> bytes:
@@ -107,7 +107,7 @@ def refusal(call: Coroutine[Any, Any, object]) -> StackdError:
     return caught.value
 
 
-async def heard(manager: Manager, number: int, limit: int) -> list[EventView]:
+async def read_events(manager: Manager, number: int, limit: int) -> list[EventView]:
     """Read the first `number` events, then close the stream."""
     found: list[EventView] = []
     events = manager.calls.stream(EVENTS, EventsRequest(limit=limit), ANN)
@@ -127,9 +127,9 @@ def test_router_forwards_calls_to_the_leader_unless_the_method_is_local(leader: 
 
 
 def test_forwarded_stream_stops_on_the_leader_when_the_client_closes_it(leader: Manager, follower: Manager) -> None:
-    assert [event.message for event in asyncio.run(heard(follower, 2, limit=9))] == ["leader", "leader"]
+    assert [event.message for event in asyncio.run(read_events(follower, 2, limit=9))] == ["leader", "leader"]
     assert leader.ended
-    assert refusal(heard(follower, 2, limit=1)).code == "events.gone"
+    assert refusal(read_events(follower, 2, limit=1)).code == "events.gone"
     assert follower.counted[1] == ("Control.Events", "events.gone", "leader")
 
 
@@ -148,7 +148,7 @@ def test_router_does_not_forward_a_call_twice(leader: Manager, follower: Manager
 
 def test_method_without_a_handler_raises_the_routers_fallback_error(leader: Manager) -> None:
     assert refusal(leader.calls.call(INSPECT, NameRequest(name="x"), ANN)).code == "api.method.unknown"
-    worker = Calls({}, otherwise=Refused("daemon.not_a_manager", "this node is a worker"))
+    worker = RpcRouter({}, otherwise=Refused("daemon.not_a_manager", "this node is a worker"))
     assert refusal(worker.call(SERVICES, ListRequest(), ANN)).code == "daemon.not_a_manager"
 
 

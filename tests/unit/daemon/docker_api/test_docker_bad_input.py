@@ -14,7 +14,7 @@ import pytest
 
 from stackd.daemon.docker_api.router import BODY_BYTES
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
-from tests.support.fakes.docker_socket import SECONDS, DockerHost, SmallEngine, with_docker
+from tests.support.fakes.docker_socket import SECONDS, DockerHost, FakeDockerEngine, with_docker
 from tests.support.fakes.exec_node import PlainTasks, visits
 
 SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
@@ -78,29 +78,29 @@ REFUSED = [
 
 
 def test_invalid_docker_requests_get_an_error_status_and_message(caplog: pytest.LogCaptureFixture) -> None:
-    async def story(host: DockerHost) -> list[object]:
+    async def scenario(host: DockerHost) -> list[object]:
         wrong: list[object] = []
         async with a_task(host) as task:
             for method, path, body, status in REFUSED:
                 head = f"{method} /v1.41{path.replace('TASK', task)} HTTP/1.1\nContent-Length: {len(body)}"
-                answer = await host.ask(head, body.encode())
+                answer = await host.request(head, body.encode())
                 if answer[0] != status or not json.loads(answer[1])["message"]:
                     wrong.append((method, path, body[:60], status, answer))
         return wrong
 
-    assert with_docker(story, SmallEngine()) == []
+    assert with_docker(scenario, FakeDockerEngine()) == []
     assert [record.getMessage() for record in caplog.records if record.levelname == "ERROR"] == []
 
 
 @pytest.mark.parametrize("path", ["/services/create", "/networks/create", "/containers/TASK/exec", "/secrets/create"])
 def test_oversized_body_is_rejected_before_it_is_read(path: str) -> None:
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         async with a_task(host) as task:
             head = f"POST /v1.41{path.replace('TASK', task)} HTTP/1.1\nContent-Length: {BODY_BYTES + 1}"
-            status, body = await host.ask(head)
+            status, body = await host.request(head)
             assert (status, b"more than" in body) == (413, True)
 
-    with_docker(story)
+    with_docker(scenario)
 
 
 def test_docker_clients_that_disconnect_at_any_point_leak_nothing() -> None:
@@ -108,11 +108,11 @@ def test_docker_clients_that_disconnect_at_any_point_leak_nothing() -> None:
     number = f"1000.{os.getpid()}"
     started = json.dumps({"Cmd": ["sleep", number], "AttachStdin": True, "AttachStdout": True})
 
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         async with a_task(host) as task:
 
             async def an_exec() -> str:
-                made = await host.ask(
+                made = await host.request(
                     f"POST /v1.41/containers/{task}/exec HTTP/1.1\nContent-Length: {len(started)}", started.encode()
                 )
                 return str(json.loads(made[1])["Id"])
@@ -127,7 +127,7 @@ def test_docker_clients_that_disconnect_at_any_point_leak_nothing() -> None:
                     writer.transport.get_extra_info("socket").setsockopt(1, 13, struct.pack("ii", 1, 0))
                 writer.transport.abort()
 
-            await host.ask("GET /v1.41/services HTTP/1.1")
+            await host.request("GET /v1.41/services HTTP/1.1")
             before = _held()
             for half in (False, True):
                 for reset in (False, True):
@@ -146,7 +146,7 @@ def test_docker_clients_that_disconnect_at_any_point_leak_nothing() -> None:
                 while visits() or _is_running(number) or not _is_below(_held(), before):
                     await asyncio.sleep(0.05)
 
-    with_docker(story)
+    with_docker(scenario)
 
 
 def _held() -> tuple[int, int]:

@@ -10,31 +10,31 @@ from urllib.parse import quote
 import pytest
 
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
-from tests.support.fakes.docker_socket import SECONDS, DockerHost, SmallEngine, with_docker
+from tests.support.fakes.docker_socket import SECONDS, DockerHost, FakeDockerEngine, with_docker
 
 SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
 
 
-@pytest.mark.parametrize("engine", [SmallEngine(), None])
-def test_container_lookup_checks_the_local_docker_engine_before_the_cluster(engine: SmallEngine | None) -> None:
-    async def story(host: DockerHost) -> None:
+@pytest.mark.parametrize("engine", [FakeDockerEngine(), None])
+def test_container_lookup_checks_the_local_docker_engine_before_the_cluster(engine: FakeDockerEngine | None) -> None:
+    async def scenario(host: DockerHost) -> None:
         await host.manager.apply(SHOP)
         await host.manager.settle()
         (task,) = host.manager.tasks()
-        status, body = await host.ask(f"GET /v1.41/containers/shop_web.1.{task.id}/json HTTP/1.1")
+        status, body = await host.request(f"GET /v1.41/containers/shop_web.1.{task.id}/json HTTP/1.1")
         assert (status, json.loads(body)["Id"]) == (200, task.id)
-        status, body = await host.ask("GET /v1.41/containers/there/json HTTP/1.1")
+        status, body = await host.request("GET /v1.41/containers/there/json HTTP/1.1")
         assert status == (200 if engine is not None else 503)
-        assert (await host.ask("GET /v1.41/containers/nowhere/json HTTP/1.1"))[0] == (404 if engine is not None else 503)
+        assert (await host.request("GET /v1.41/containers/nowhere/json HTTP/1.1"))[0] == (404 if engine is not None else 503)
 
-    with_docker(story, engine)
+    with_docker(scenario, engine)
 
 
 def test_hijacked_connection_relays_all_bytes_to_and_from_the_engine() -> None:
-    engine = SmallEngine()
+    engine = FakeDockerEngine()
     sent = bytes(range(256)) * 40_000
 
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         reader, writer = await asyncio.open_unix_connection(str(host.socket))
         writer.write(b"POST /v1.41/echo HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
         assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 101 UPGRADED")
@@ -47,21 +47,21 @@ def test_hijacked_connection_relays_all_bytes_to_and_from_the_engine() -> None:
             while engine.open:
                 await asyncio.sleep(0.01)
 
-    with_docker(story, engine)
+    with_docker(scenario, engine)
 
 
 def test_network_endpoints_combine_cluster_and_local_networks() -> None:
-    engine = SmallEngine()
+    engine = FakeDockerEngine()
 
-    async def story(host: DockerHost) -> None:
-        async def post(path: str, told: object, status: int = 200) -> Any:
-            found = await host.post(path, told)
+    async def scenario(host: DockerHost) -> None:
+        async def post(path: str, data: object, status: int = 200) -> Any:
+            found = await host.post(path, data)
             assert found[0] == status, found
             return json.loads(found[1] or b"null")
 
         async def names(**filters: list[str]) -> list[str]:
             query = quote(json.dumps(filters))
-            found = json.loads((await host.ask(f"GET /v1.41/networks?filters={query} HTTP/1.1"))[1])
+            found = json.loads((await host.request(f"GET /v1.41/networks?filters={query} HTTP/1.1"))[1])
             return [one["Name"] for one in found if one["Scope"] == "swarm"]
 
         for name in ("used", "idle"):
@@ -71,18 +71,18 @@ def test_network_endpoints_combine_cluster_and_local_networks() -> None:
         assert await names(dangling=["true"]) == ["idle"]
         assert await names(dangling=["false"]) == await names(label=["a=used"]) == ["used"]
         assert (await names(type=["custom"]), await names(type=["builtin"])) == (["idle", "used"], [])
-        assert (await host.ask("GET /v1.41/networks/used?scope=local HTTP/1.1"))[0] == 404
+        assert (await host.request("GET /v1.41/networks/used?scope=local HTTP/1.1"))[0] == 404
 
         await host.manager.until(lambda: host.manager.running_tasks("web") == 1, seconds=SECONDS)
-        told = json.loads((await host.ask("GET /v1.41/networks/used?verbose=true HTTP/1.1"))[1])
-        (end,), (other,) = told["Containers"].values(), told["Services"]["web"]["Tasks"]
+        data = json.loads((await host.request("GET /v1.41/networks/used?verbose=true HTTP/1.1"))[1])
+        (end,), (other,) = data["Containers"].values(), data["Services"]["web"]["Tasks"]
         assert end["Name"] == other["Name"] == f"web.1.{host.manager.tasks('web')[0].id}"
         assert end["IPv4Address"].partition("/")[0] == other["EndpointIP"] != ""
-        assert [peer["Name"] for peer in told["Peers"]] == ["host1"]
+        assert [peer["Name"] for peer in data["Peers"]] == ["host1"]
 
         for name, status in (("used", 400), ("docker0", 404)):  # the fake engine returns 404 for any other request
-            told = await post("/containers/create", {"Image": "a", "HostConfig": {"NetworkMode": name}}, status)
-            assert ("docker network connect used" in told["message"]) == (status == 400)
+            data = await post("/containers/create", {"Image": "a", "HostConfig": {"NetworkMode": name}}, status)
+            assert ("docker network connect used" in data["message"]) == (status == 400)
         refused = await post(
             "/services/create", {"Name": "x", "TaskTemplate": {**task, "Networks": [{"Target": "docker0"}]}}, 403
         )
@@ -92,29 +92,29 @@ def test_network_endpoints_combine_cluster_and_local_networks() -> None:
         assert b"stackd.data" in engine.heads[-1], "what stackd has made there stays"
         assert await names() == ["used"]
 
-    with_docker(story, engine)
+    with_docker(scenario, engine)
 
 
 def test_config_label_update_requires_the_current_version() -> None:
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         spec = {"Name": "page", "Data": "aGk="}
         assert (await host.post("/configs/create", {**spec, "Labels": {"a": "1"}}))[0] == 201
-        seen = json.loads((await host.ask("GET /configs/page HTTP/1.1"))[1])
+        seen = json.loads((await host.request("GET /configs/page HTTP/1.1"))[1])
         update = f"/configs/page/update?version={seen['Version']['Index']}"
         assert await host.post(update, {**spec, "Labels": {"b": "2"}}) == (200, b"")
-        after = json.loads((await host.ask("GET /configs/page HTTP/1.1"))[1])
+        after = json.loads((await host.request("GET /configs/page HTTP/1.1"))[1])
         assert (after["Spec"], after["ID"]) == ({**spec, "Labels": {"b": "2"}}, seen["ID"])
         status, body = await host.post(update, {**spec, "Labels": {}})
         assert (status, b"out of sequence" in body) == (500, True)
         for wrong in ({"Name": "other"}, {**spec, "Data": "aG8="}):
             assert (await host.post(update, wrong))[0] == 400
 
-    with_docker(story)
+    with_docker(scenario)
 
 
 @pytest.mark.parametrize(("version", "status"), [("1.23", 400), ("1.24", 200), ("1.41", 200), ("1.42", 400)])
 def test_docker_api_rejects_unsupported_versions(version: str, status: int) -> None:
-    async def story(host: DockerHost) -> None:
-        assert (await host.ask(f"GET /v{version}/services HTTP/1.1"))[0] == status
+    async def scenario(host: DockerHost) -> None:
+        assert (await host.request(f"GET /v{version}/services HTTP/1.1"))[0] == status
 
-    with_docker(story, SmallEngine(api="1.41"))
+    with_docker(scenario, FakeDockerEngine(api="1.41"))

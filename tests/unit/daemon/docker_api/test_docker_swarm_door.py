@@ -29,139 +29,141 @@ from stackd.api.node import (
     LocalNodeView,
 )
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import Calls, answers, handlers_of
+from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.api.views import ClusterView
 from stackd.base.errors import Refused, Unavailable
-from stackd.daemon.docker_api.swarm import NO_TOKEN, SwarmDoor
-from stackd.docker_api.request import Asked
-from stackd.docker_api.swarm import NEW
+from stackd.daemon.docker_api.swarm import NO_TOKEN, SwarmHandlers
+from stackd.docker_api.request import DockerApiRequest
+from stackd.docker_api.swarm import DEFAULT_SPEC
 from stackd.http.messages import HttpError
 from tests.support.builders.live_manager import ANN
 from tests.support.fakes.control_service import some_settings
 
 HERE = LocalNodeView(node_id="n1", cluster="c1", state="manager")
-SHOWN = {"Version": {"Index": 7}, "Spec": NEW}
+SHOWN = {"Version": {"Index": 7}, "Spec": DEFAULT_SPEC}
 
 
-class Both:
+class StubHandlers:
     """Stub Node and Cluster handlers that record their requests. `refusal` is the error for join, leave and token calls."""
 
     def __init__(self, refusal: Exception | None = None) -> None:
-        self.asked: list[Any] = []
+        self.requests: list[Any] = []
         self.refusal = refusal
 
-    @answers(LOCAL_NODE)
+    @handles(LOCAL_NODE)
     async def here(self, request: Empty, caller: Caller) -> LocalNodeView:
         return HERE
 
-    @answers(INIT_CLUSTER)
+    @handles(INIT_CLUSTER)
     async def init(self, request: InitRequest, caller: Caller) -> LocalNodeView:
-        self.asked.append(request)
+        self.requests.append(request)
         return HERE
 
-    @answers(JOIN_CLUSTER)
+    @handles(JOIN_CLUSTER)
     async def join(self, request: JoinClusterRequest, caller: Caller) -> LocalNodeView:
-        self.asked.append(request)
+        self.requests.append(request)
         refusal, self.refusal = self.refusal, None
         if refusal is not None:
             raise refusal
         return HERE
 
-    @answers(LEAVE_CLUSTER)
+    @handles(LEAVE_CLUSTER)
     async def leave(self, request: LeaveClusterRequest, caller: Caller) -> LocalNodeView:
-        self.asked.append(request)
+        self.requests.append(request)
         if self.refusal is not None and not request.force:
             raise self.refusal
         return HERE
 
-    @answers(JOIN_TOKEN)
+    @handles(JOIN_TOKEN)
     async def token(self, request: JoinTokenRequest, caller: Caller) -> JoinTokenResponse:
         if self.refusal is not None:
             raise self.refusal
         return JoinTokenResponse(token=f"for a {request.role}", addresses=())
 
-    @answers(ROTATE_TOKEN)
+    @handles(ROTATE_TOKEN)
     async def rotate(self, request: JoinTokenRequest, caller: Caller) -> JoinTokenResponse:
-        self.asked.append(request)
+        self.requests.append(request)
         return JoinTokenResponse(token="new", addresses=())
 
-    @answers(SET_AUTOLOCK)
+    @handles(SET_AUTOLOCK)
     async def autolock(self, request: AutolockRequest, caller: Caller) -> UnlockKeyResponse:
-        self.asked.append(request)
+        self.requests.append(request)
         return UnlockKeyResponse(key="k")
 
-    @answers(UPDATE_CLUSTER)
+    @handles(UPDATE_CLUSTER)
     async def update(self, request: ClusterRequest, caller: Caller) -> ClusterView:
-        self.asked.append(request)
+        self.requests.append(request)
         return some_settings()
 
 
-def change(both: Both, command: str, body: object = None, *, from_afar: bool = False, **query: str) -> Any:
+def change(handlers: StubHandlers, command: str, body: object = None, *, remote: bool = False, **query: str) -> Any:
     """Send a `docker swarm` command to the handlers, and return the response."""
-    calls = Calls(handlers_of(both))
+    calls = RpcRouter(handlers_of(handlers))
 
     async def read(word: str) -> Any:
         return SHOWN
 
     async def main() -> Any:
-        door = SwarmDoor(None if from_afar else calls, lambda: calls)
-        return await door.change(Asked(path=("swarm", command), query=query), msgspec.json.encode(body), ANN, read)
+        swarm_handlers = SwarmHandlers(None if remote else calls, lambda: calls)
+        return await swarm_handlers.change(
+            DockerApiRequest(path=("swarm", command), query=query), msgspec.json.encode(body), ANN, read
+        )
 
     return asyncio.run(main())
 
 
 def test_swarm_init_applies_the_requested_settings() -> None:
-    both = Both()
+    handlers = StubHandlers()
     body = {"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": "eth0", "AutoLockManagers": True, "SubnetSize": 26, "Spec": None}
-    assert change(both, "init", body) == "n1"
-    assert both.asked == [InitRequest(advertise="eth0"), ClusterRequest(subnet_bits=26), AutolockRequest(on=True)]
+    assert change(handlers, "init", body) == "n1"
+    assert handlers.requests == [InitRequest(advertise="eth0"), ClusterRequest(subnet_bits=26), AutolockRequest(on=True)]
 
 
 @pytest.mark.parametrize(
     "body", [{"ForceNewCluster": True}, {"Spec": {"CAConfig": {"ExternalCAs": [{}]}}}, {"Availability": "x"}]
 )
 def test_swarm_init_with_unsupported_options_changes_nothing(body: dict[str, object]) -> None:
-    both = Both()
+    handlers = StubHandlers()
     with pytest.raises(HttpError) as refused:
-        change(both, "init", body)
-    assert (refused.value.status, both.asked) == (400, [])
+        change(handlers, "init", body)
+    assert (refused.value.status, handlers.requests) == (400, [])
 
 
 def test_swarm_join_tries_each_manager_address_in_turn() -> None:
-    both = Both(Unavailable("api.manager.unreachable", "nobody there"))
-    change(both, "join", {"RemoteAddrs": ["10.0.0.1:2377", "10.0.0.2"], "JoinToken": "t", "Availability": "drain"})
-    assert [(one.manager, one.availability) for one in both.asked] == [("10.0.0.1:2377", "drain"), ("10.0.0.2", "drain")]
+    handlers = StubHandlers(Unavailable("api.manager.unreachable", "nobody there"))
+    change(handlers, "join", {"RemoteAddrs": ["10.0.0.1:2377", "10.0.0.2"], "JoinToken": "t", "Availability": "drain"})
+    assert [(one.manager, one.availability) for one in handlers.requests] == [("10.0.0.1:2377", "drain"), ("10.0.0.2", "drain")]
 
 
 def test_forced_swarm_leave_first_tries_to_leave_cleanly() -> None:
-    polite, alone = Both(), Both(Refused("node.demote.last", "it is the last manager"))
+    polite, alone = StubHandlers(), StubHandlers(Refused("node.demote.last", "it is the last manager"))
     change(polite, "leave", force="1")
     change(alone, "leave", force="1")
-    assert polite.asked == [LeaveClusterRequest()]
-    assert alone.asked == [LeaveClusterRequest(), LeaveClusterRequest(force=True)]
+    assert polite.requests == [LeaveClusterRequest()]
+    assert alone.requests == [LeaveClusterRequest(), LeaveClusterRequest(force=True)]
     with pytest.raises(HttpError, match="--force") as refused:
         change(alone, "leave")
     assert refused.value.status == 503
 
 
 def test_swarm_update_applies_changed_settings_and_rotates_tokens() -> None:
-    both = Both()
-    spec = {**NEW, "Orchestration": {"TaskHistoryRetentionLimit": 3}}
-    change(both, "update", spec, version="7", rotateWorkerToken="true", rotateManagerToken="false")
-    assert both.asked == [ClusterRequest(history=3), JoinTokenRequest(role="worker")]  # type: ignore[arg-type]
+    handlers = StubHandlers()
+    spec = {**DEFAULT_SPEC, "Orchestration": {"TaskHistoryRetentionLimit": 3}}
+    change(handlers, "update", spec, version="7", rotateWorkerToken="true", rotateManagerToken="false")
+    assert handlers.requests == [ClusterRequest(history=3), JoinTokenRequest(role="worker")]  # type: ignore[arg-type]
     for query in (
         {"version": "6"},
         {"version": "7", "rotateWorkerToken": "maybe"},
         {"version": "7", "rotateManagerUnlockKey": "1"},
     ):
         with pytest.raises(HttpError):
-            change(both, "update", None, **query)
+            change(handlers, "update", None, **query)
 
 
 def test_remote_clients_cannot_init_join_leave_or_unlock() -> None:
     for command in ("init", "join", "leave", "unlock"):
         with pytest.raises(HttpError) as refused:
-            change(Both(), command, {}, from_afar=True)
+            change(StubHandlers(), command, {}, remote=True)
         assert refused.value.status == 403
 
 
@@ -176,6 +178,6 @@ def test_remote_clients_cannot_init_join_leave_or_unlock() -> None:
 def test_swarm_inspect_shows_join_tokens_only_to_authorized_callers(
     refusal: Refused | None, tokens: dict[str, str] | None
 ) -> None:
-    calls = Calls(handlers_of(Both(refusal)))
-    shown = asyncio.run(SwarmDoor(calls, lambda: calls).shown({"ID": "c1"}, ANN))
+    calls = RpcRouter(handlers_of(StubHandlers(refusal)))
+    shown = asyncio.run(SwarmHandlers(calls, lambda: calls).with_join_tokens({"ID": "c1"}, ANN))
     assert shown.get("JoinTokens") == tokens

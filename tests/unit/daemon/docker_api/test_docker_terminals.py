@@ -13,7 +13,7 @@ SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(co
 
 
 def test_exec_resize_applies_before_and_after_the_start() -> None:
-    async def story(host: DockerHost) -> None:
+    async def scenario(host: DockerHost) -> None:
         async with asyncio.TaskGroup() as group:
             host.manager.logs.commands = PlainTasks(group).session
             await host.manager.apply(SHOP)
@@ -22,10 +22,10 @@ def test_exec_resize_applies_before_and_after_the_start() -> None:
             script = "while stty size; do sleep 0.1; done"
             wanted = json.dumps({"Cmd": ["sh", "-c", script], "Tty": True, "AttachStdin": True, "AttachStdout": True})
             head = f"POST /v1.41/containers/{task.id}/exec HTTP/1.1\nContent-Length: {len(wanted)}"
-            made = json.loads((await host.ask(head, wanted.encode()))[1])["Id"]
+            made = json.loads((await host.request(head, wanted.encode()))[1])["Id"]
 
             async def resize(rows: int, columns: int) -> None:
-                assert (await host.ask(f"POST /v1.41/exec/{made}/resize?h={rows}&w={columns} HTTP/1.1"))[0] == 200
+                assert (await host.request(f"POST /v1.41/exec/{made}/resize?h={rows}&w={columns} HTTP/1.1"))[0] == 200
 
             await resize(30, 100)
             reader, writer = await asyncio.open_unix_connection(str(host.socket))
@@ -35,8 +35,8 @@ def test_exec_resize_applies_before_and_after_the_start() -> None:
                 await reader.readuntil(b"30 100\r\n")
                 await resize(40, 120)
                 await reader.readuntil(b"40 120\r\n")
-            again = await host.ask(f"POST /v1.41/exec/{made}/start HTTP/1.1\nContent-Length: 2", b"{}")
+            again = await host.request(f"POST /v1.41/exec/{made}/start HTTP/1.1\nContent-Length: 2", b"{}")
             assert again[0] == 409
             writer.close()
 
-    with_docker(story)
+    with_docker(scenario)

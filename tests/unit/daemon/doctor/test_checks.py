@@ -6,44 +6,50 @@ from dataclasses import replace
 
 import pytest
 
-from stackd.daemon.doctor.checks import GIGABYTE, Finding, Level, complaints, examine, in_words
-from stackd.daemon.doctor.facts import Engine, HostFacts, PortWay, Room, TakenPort, WantedPort
+from stackd.daemon.doctor.checks import GIGABYTE, Finding, Level, format_finding, run_checks, startup_findings
+from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortConflict, PortMode, RequiredPort
 
 SERVER = HostFacts(
     root=True,
     kernel="6.1.0-18-amd64",
-    engine=Engine.ANSWERS,
+    engine=DockerState.ANSWERS,
     engine_address="unix:///var/run/docker.sock",
     engine_version="20.10.24",
-    disk_bytes=Room(80 * GIGABYTE, 100 * GIGABYTE),
-    inodes=Room(5_000_000, 6_000_000),
+    disk_bytes=DiskCapacity(80 * GIGABYTE, 100 * GIGABYTE),
+    inodes=DiskCapacity(5_000_000, 6_000_000),
     open_files=1_048_576,
     processes=127_000,
     git="git version 2.39.2",
-    ports_seen=3,
+    ports_checked=3,
     version="0.1.0",
 )
 """A Debian server with all dependencies installed."""
 
 BARE = replace(
-    SERVER, engine=Engine.NONE, engine_version="", port_way=PortWay.RELAY, port_reason="no nft", has_nftables=False, git=""
+    SERVER,
+    engine=DockerState.NONE,
+    engine_version="",
+    port_mode=PortMode.RELAY,
+    port_reason="no nft",
+    has_nftables=False,
+    git="",
 )
 """A fresh Debian installation, without Docker, nftables or git."""
 
 
 def found(facts: HostFacts, name: str) -> Finding:
-    (one,) = (finding for finding in examine(facts) if finding.name == name)
+    (one,) = (finding for finding in run_checks(facts) if finding.name == name)
     return one
 
 
 def test_doctor_reports_only_ok_for_a_fully_equipped_host() -> None:
-    assert {finding.level for finding in examine(SERVER)} == {Level.OK}
-    assert complaints(examine(SERVER)) == ()
+    assert {finding.level for finding in run_checks(SERVER)} == {Level.OK}
+    assert startup_findings(run_checks(SERVER)) == ()
 
 
 def test_doctor_lists_the_packages_to_install_on_a_bare_host() -> None:
-    assert {finding.level for finding in examine(BARE)} == {Level.OK, Level.WARNING}
-    assert [in_words(one) for one in complaints(examine(BARE))] == [
+    assert {finding.level for finding in run_checks(BARE)} == {Level.OK, Level.WARNING}
+    assert [format_finding(one) for one in startup_findings(run_checks(BARE))] == [
         "Docker Engine not found: tasks run as host processes; to run an image, set `x-stackd: {executor: container}` "
         "(fix: apt-get update && apt-get install docker.io)"
     ]
@@ -52,7 +58,7 @@ def test_doctor_lists_the_packages_to_install_on_a_bare_host() -> None:
 
 
 def test_doctor_reports_network_faults_and_how_they_are_repaired() -> None:
-    assert [one.name for one in examine(SERVER)].count("networks") == 0
+    assert [one.name for one in run_checks(SERVER)].count("networks") == 0
     assert found(replace(SERVER, interfaces=3), "networks").level is Level.OK
     hurt = replace(SERVER, interfaces=3, network_faults=("eth1 of shop_web.1.x lacks 10.0.16.5/20",))
     assert (found(hurt, "networks").level, found(hurt, "networks").remedy) == (Level.WARNING, "start the daemon")
@@ -65,7 +71,7 @@ def test_doctor_reports_which_networks_containers_use() -> None:
     assert "entrypoint" in found(SERVER, "containers").message
     podman = replace(SERVER, engine_networks="the engine is Podman")
     assert found(podman, "networks").message == "using Docker's networks: the engine is Podman"
-    assert "containers" not in {one.name for facts in (podman, BARE) for one in examine(facts)}
+    assert "containers" not in {one.name for facts in (podman, BARE) for one in run_checks(facts)}
 
 
 def test_doctor_gives_generic_install_advice_on_other_distributions() -> None:
@@ -74,7 +80,7 @@ def test_doctor_gives_generic_install_advice_on_other_distributions() -> None:
 
 
 def test_doctor_suggests_sudo_commands_to_a_non_root_user() -> None:
-    facts = replace(BARE, root=False, port_way=PortWay.DIRECT, images_trouble="the kernel forbids it")
+    facts = replace(BARE, root=False, port_mode=PortMode.DIRECT, images_error="the kernel forbids it")
     assert found(facts, "git").remedy == "sudo apt-get update && sudo apt-get install git"
     assert "not running as root, so tasks run as plain processes" in found(facts, "kernel").message
     assert "cannot use images: the kernel forbids it" in found(facts, "docker").message
@@ -83,28 +89,28 @@ def test_doctor_suggests_sudo_commands_to_a_non_root_user() -> None:
 @pytest.mark.parametrize(
     ("engine", "executor", "level", "remedy"),
     [
-        (Engine.DENIED, "", Level.WARNING, "usermod -aG docker"),
-        (Engine.SILENT, "", Level.WARNING, "systemctl restart docker"),
-        (Engine.SILENT, "docker", Level.PROBLEM, "systemctl restart docker"),
-        (Engine.NONE, "docker", Level.PROBLEM, "apt-get install docker.io"),
-        (Engine.NONE, "process", Level.WARNING, "apt-get install docker.io"),
+        (DockerState.DENIED, "", Level.WARNING, "usermod -aG docker"),
+        (DockerState.SILENT, "", Level.WARNING, "systemctl restart docker"),
+        (DockerState.SILENT, "docker", Level.PROBLEM, "systemctl restart docker"),
+        (DockerState.NONE, "docker", Level.PROBLEM, "apt-get install docker.io"),
+        (DockerState.NONE, "process", Level.WARNING, "apt-get install docker.io"),
     ],
 )
 def test_unavailable_docker_is_a_problem_only_for_the_docker_executor(
-    engine: Engine, executor: str, level: Level, remedy: str
+    engine: DockerState, executor: str, level: Level, remedy: str
 ) -> None:
     docker = found(replace(SERVER, engine=engine, executor=executor), "docker")
     assert (docker.level, remedy in docker.remedy, docker.matters) == (level, True, True)
 
 
 def test_doctor_reports_a_process_executor_even_if_docker_is_running() -> None:
-    facts = replace(SERVER, executor="process", port_way=PortWay.RELAY, port_reason="no nft")
+    facts = replace(SERVER, executor="process", port_mode=PortMode.RELAY, port_reason="no nft")
     assert "this node was set up to run tasks as processes" in found(facts, "docker").message
     assert found(facts, "publishing").level is Level.WARNING
 
 
 def test_doctor_suggests_privileged_mode_to_root_in_a_container() -> None:
-    facts = replace(BARE, confined=True, port_way=PortWay.DIRECT)
+    facts = replace(BARE, confined=True, port_mode=PortMode.DIRECT)
     assert found(facts, "kernel").remedy == "start the container with --privileged"
 
 
@@ -126,7 +132,7 @@ def test_kernel_without_bridge_support_is_a_problem_for_process_tasks() -> None:
 def test_doctor_names_the_resource_limits_that_cannot_be_enforced(
     groups: int, unlimited: tuple[str, ...], level: Level, words: str
 ) -> None:
-    limits = found(replace(BARE, groups=groups, unlimited=unlimited), "limits")
+    limits = found(replace(BARE, cgroup_version=groups, unlimited=unlimited), "limits")
     assert (limits.level, words in limits.message) == (level, True)
 
 
@@ -136,14 +142,14 @@ def test_doctor_suggests_no_package_if_the_kernel_rejects_nftables_rules() -> No
 
 
 def test_published_port_used_by_another_program_is_a_problem() -> None:
-    taken = TakenPort(WantedPort(8080, "tcp", "hello_web"), "nginx, process 77")
+    taken = PortConflict(RequiredPort(8080, "tcp", "hello_web"), "nginx, process 77")
     ports = found(replace(SERVER, taken_ports=(taken,)), "ports")
     assert ports.level is Level.PROBLEM
     assert ports.message == "port 8080/tcp, published by hello_web, is already in use by nginx, process 77"
 
 
 def test_manager_port_in_use_is_only_a_warning() -> None:
-    taken = TakenPort(WantedPort(2377, "tcp", "", "manager API for nodes and users"))
+    taken = PortConflict(RequiredPort(2377, "tcp", "", "manager API for nodes and users"))
     ports = found(replace(SERVER, taken_ports=(taken,)), "ports")
     assert (ports.level, ports.message) == (Level.WARNING, "port 2377/tcp (manager API for nodes and users) is already in use")
 
@@ -156,13 +162,13 @@ def test_unsynchronized_clock_is_a_warning(synchronized: bool | None, level: Lev
 @pytest.mark.parametrize(
     ("disk_bytes", "inodes", "level"),
     [
-        (Room(GIGABYTE, 100 * GIGABYTE), Room(0, 0), Level.WARNING),
-        (Room(GIGABYTE // 100, 100 * GIGABYTE), Room(0, 0), Level.PROBLEM),
-        (Room(80 * GIGABYTE, 100 * GIGABYTE), Room(10, 6_000_000), Level.PROBLEM),
-        (Room(80 * GIGABYTE, 100 * GIGABYTE), Room(0, 0), Level.OK),
+        (DiskCapacity(GIGABYTE, 100 * GIGABYTE), DiskCapacity(0, 0), Level.WARNING),
+        (DiskCapacity(GIGABYTE // 100, 100 * GIGABYTE), DiskCapacity(0, 0), Level.PROBLEM),
+        (DiskCapacity(80 * GIGABYTE, 100 * GIGABYTE), DiskCapacity(10, 6_000_000), Level.PROBLEM),
+        (DiskCapacity(80 * GIGABYTE, 100 * GIGABYTE), DiskCapacity(0, 0), Level.OK),
     ],
 )
-def test_disk_check_considers_both_free_bytes_and_inodes(disk_bytes: Room, inodes: Room, level: Level) -> None:
+def test_disk_check_considers_both_free_bytes_and_inodes(disk_bytes: DiskCapacity, inodes: DiskCapacity, level: Level) -> None:
     assert found(replace(SERVER, disk_bytes=disk_bytes, inodes=inodes), "disk").level is level
 
 
@@ -189,4 +195,4 @@ def test_outdated_git_is_a_warning_with_an_upgrade_hint() -> None:
 
 def test_startup_findings_list_problems_before_warnings() -> None:
     facts = replace(BARE, writable=False)
-    assert [one.name for one in complaints(examine(facts))] == ["disk", "docker"]
+    assert [one.name for one in startup_findings(run_checks(facts))] == ["disk", "docker"]

@@ -50,7 +50,7 @@ def message(path: str = "/hooks/main", secret: str = SECRET, body: bytes = b'{"r
     return f"{head}Connection: close\r\n\r\n".encode() + body
 
 
-async def answer(port: int, request: bytes, **options: Any) -> tuple[int, bytes]:
+async def send_request(port: int, request: bytes, **options: Any) -> tuple[int, bytes]:
     async with connected(port, **options) as client:
         await client.say(request)
         head, _, body = (await client.rest()).partition(b"\r\n\r\n")
@@ -67,16 +67,16 @@ def test_only_a_correctly_signed_webhook_triggers_a_sync() -> None:
                 message("/hooks/other", secret=""),
                 b"POST /hooks/main HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
             ):
-                assert (await answer(port, request))[0] == 403
-            assert (await answer(port, b"GET /hooks/main HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"))[0] == 405
-            assert (await answer(port, message("/")))[0] == 404
+                assert (await send_request(port, request))[0] == 403
+            assert (await send_request(port, b"GET /hooks/main HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"))[0] == 405
+            assert (await send_request(port, message("/")))[0] == 404
             assert manager.asked == []
-            assert (await answer(port, message()))[0] == 202
-            status, body = await answer(port, message("/hooks/main?wait"))
+            assert (await send_request(port, message()))[0] == 202
+            status, body = await send_request(port, message("/hooks/main?wait"))
             assert (status, json.loads(body)["state"]) == (200, "rolling")
             assert manager.asked == [SyncRequest(source="main", only_news=True)] * 2
             manager.error = Refused("source.suspended", "it is suspended")
-            status, body = await answer(port, message("/hooks/main?wait"))
+            status, body = await send_request(port, message("/hooks/main?wait"))
             assert (status, json.loads(body)["code"]) == (409, "source.suspended")
 
     asyncio.run(main())
@@ -88,10 +88,10 @@ def test_concurrent_webhooks_share_one_queued_poll() -> None:
         manager.may_answer.clear()
         async with serve_hooks("127.0.0.1", 0, lambda: manager, None, None) as port:
             for _ in range(10):
-                assert (await answer(port, message()))[0] == 202
+                assert (await send_request(port, message()))[0] == 202
             assert len(manager.asked) == 1
             manager.may_answer.set()
-            assert (await answer(port, message("/hooks/main?wait")))[0] == 200
+            assert (await send_request(port, message("/hooks/main?wait")))[0] == 200
             assert len(manager.asked) <= 3
 
     asyncio.run(main())
@@ -100,7 +100,7 @@ def test_concurrent_webhooks_share_one_queued_poll() -> None:
 def test_webhook_returns_503_on_a_node_that_is_not_a_manager() -> None:
     async def main() -> None:
         async with serve_hooks("127.0.0.1", 0, lambda: None, None, None) as port:
-            assert (await answer(port, message()))[0] == 503
+            assert (await send_request(port, message()))[0] == 503
 
     asyncio.run(main())
 
@@ -118,12 +118,12 @@ def test_public_webhook_listener_requires_a_certificate_and_reloads_it(tmp_path:
                     pass
             assert refused.value.code == "api.hooks.certificate"
         async with serve_hooks("127.0.0.1", 0, lambda: manager, certificate, key) as port:
-            assert (await answer(port, message(), ssl=trusting(authority), server_hostname="localhost"))[0] == 202
+            assert (await send_request(port, message(), ssl=trusting(authority), server_hostname="localhost"))[0] == 202
             other.issue("server")  # overwrites the same files
             async with asyncio.timeout(10):
                 while True:
                     try:
-                        await answer(port, message(), ssl=trusting(other), server_hostname="localhost")
+                        await send_request(port, message(), ssl=trusting(other), server_hostname="localhost")
                         break
                     except OSError:
                         await asyncio.sleep(0.01)

@@ -10,7 +10,7 @@ import pytest
 
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import Refused, StackdError
-from stackd.daemon.roles.listen_addresses import Addresses, changed, check_free, chosen, is_here
+from stackd.daemon.roles.listen_addresses import Addresses, check_free, is_local_address, resolve_addresses, update_addresses
 from tests.support.hosts.node import free_port
 
 
@@ -29,12 +29,12 @@ from tests.support.hosts.node import free_port
 def test_missing_parts_of_listen_and_advertise_addresses_get_defaults(
     listen: str, advertise: str, listens: str, advertised: str
 ) -> None:
-    found = chosen(listen, advertise)
+    found = resolve_addresses(listen, advertise)
     assert (str(found.listen), str(found.advertise)) == (listens, advertised)
 
 
 def test_joining_node_advertises_the_address_that_the_manager_saw() -> None:
-    assert str(chosen("0.0.0.0:5000", "", seen_as="10.0.0.9").advertise) == "10.0.0.9:5000"
+    assert str(resolve_addresses("0.0.0.0:5000", "", seen_as="10.0.0.9").advertise) == "10.0.0.9:5000"
 
 
 @pytest.mark.parametrize(
@@ -52,20 +52,20 @@ def test_address_update_keeps_the_parts_that_are_not_given(
     former: Sequence[str], listen: str, advertise: str, now: Sequence[str]
 ) -> None:
     before = Addresses(ManagerAddress.parse(former[0]), ManagerAddress.parse(former[1]))
-    found = changed(before, listen, advertise)
+    found = update_addresses(before, listen, advertise)
     assert (str(found.listen), str(found.advertise)) == now
 
 
 def test_local_address_check_accepts_only_this_hosts_addresses() -> None:
-    assert is_here("127.0.0.1")
-    assert is_here("0.0.0.0")
-    assert is_here("example.org")  # host names aren't resolved
-    assert not is_here("192.0.2.1")
+    assert is_local_address("127.0.0.1")
+    assert is_local_address("0.0.0.0")
+    assert is_local_address("example.org")  # host names aren't resolved
+    assert not is_local_address("192.0.2.1")
 
 
 def test_default_advertise_address_is_neither_loopback_nor_wildcard() -> None:
     with contextlib.suppress(Refused):  # a host with no address, or with several and no route
-        assert chosen("", "").advertise.host not in ("", "0.0.0.0", "127.0.0.1")
+        assert resolve_addresses("", "").advertise.host not in ("", "0.0.0.0", "127.0.0.1")
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test_default_advertise_address_is_neither_loopback_nor_wildcard() -> None:
 )
 def test_invalid_listen_or_advertise_address_is_rejected(listen: str, advertise: str, code: str) -> None:
     with pytest.raises(StackdError) as caught:
-        chosen(listen, advertise)
+        resolve_addresses(listen, advertise)
     assert caught.value.code == code
 
 

@@ -14,12 +14,12 @@ from stackd.api.content import CONTENT_METHODS
 from stackd.api.control.service import DOWN, METHODS, SERVICES, VERSION, DownRequest, ListRequest, VersionResponse
 from stackd.api.node import NODE_METHODS
 from stackd.api.rpc.method import Empty
-from stackd.api.rpc.router import Calls, Handlers, handlers_of
+from stackd.api.rpc.router import Handlers, RpcRouter, handlers_of
 from stackd.base.errors import StackdError
-from stackd.daemon.listeners.dashboard import PagePort
-from stackd.daemon.local_api.node import LocalNode
+from stackd.daemon.listeners.dashboard import DashboardListener
+from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.main import local_caller
-from stackd.daemon.roles.base import NOT_A_MANAGER, Bystander
+from stackd.daemon.roles.base import NOT_A_MANAGER, NonManagerHandlers
 from stackd.manager.cluster.handlers import ClusterControl
 from stackd.manager.images.content_replicator import Contents
 from stackd.manager.images.push import PushDesk
@@ -33,7 +33,7 @@ class Daemon:
     def __init__(self) -> None:
         self.stopped = False
         version = VersionResponse(version="1", data_dir="/d", pid=7, node_id="n1")
-        self.calls = Calls(handlers_of(Bystander(NOT_A_MANAGER, version, self.stop)), otherwise=NOT_A_MANAGER)
+        self.calls = RpcRouter(handlers_of(NonManagerHandlers(NOT_A_MANAGER, version, self.stop)), otherwise=NOT_A_MANAGER)
 
     async def stop(self) -> None:
         self.stopped = True
@@ -70,7 +70,10 @@ def test_every_rpc_method_has_exactly_one_handler() -> None:
 
     ours = [
         play(handlers),
-        *(handlers_of(object.__new__(kind)) for kind in (ClusterControl, Contents, GuestDesk, LocalNode, PagePort, PushDesk)),
+        *(
+            handlers_of(object.__new__(kind))
+            for kind in (ClusterControl, Contents, GuestDesk, NodeHandlers, DashboardListener, PushDesk)
+        ),
     ]
     assert sorted(one.full_name for part in ours for one in part) == sorted(
         one.full_name for one in (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS, *NODE_METHODS)

@@ -6,8 +6,8 @@ import random
 from pathlib import Path
 
 from stackd.base.time import SECOND, Instant
-from stackd.daemon.roles.manager_client import Reach
-from stackd.daemon.state.data_dir import Home
+from stackd.daemon.roles.manager_client import ManagerClient
+from stackd.daemon.state.data_dir import DataDir
 from stackd.daemon.state.identity import new_identity
 from stackd.engine.state.values import Role
 from stackd.security.authority import CertificateAuthority
@@ -17,12 +17,12 @@ NOW = Instant(1_800_000_000 * SECOND)
 
 
 def test_configured_manager_addresses_stay_in_use_alongside_published_ones(tmp_path: Path) -> None:
-    home, authority, key = Home(tmp_path), CertificateAuthority.create(NOW), NodeKey.create()
+    data_dir, authority, key = DataDir(tmp_path), CertificateAuthority.create(NOW), NodeKey.create()
     identity = new_identity(random.Random(1), "process")
     named = NodeIdentity(identity.node_id, Role.WORKER, identity.cluster_id)
-    home.enter(identity, authority.issue(key.request(), named, NOW), key, authority.root.pem, NOW)
-    assert home.credentials is not None
-    reach = Reach(home, home.credentials, ("10.0.0.101:2377", "10.0.0.102:2377"))
-    home.remember_managers(("10.0.0.101:2377", "10.0.0.2:2377"))  # the second manager's new address isn't published yet
-    reach.redirect("10.0.0.2:2377")
-    assert list(reach.managers()) == ["10.0.0.2:2377", "10.0.0.101:2377", "10.0.0.102:2377"]
+    data_dir.save_membership(identity, authority.issue(key.request(), named, NOW), key, authority.root.pem, NOW)
+    assert data_dir.credentials is not None
+    client = ManagerClient(data_dir, data_dir.credentials, ("10.0.0.101:2377", "10.0.0.102:2377"))
+    data_dir.save_managers(("10.0.0.101:2377", "10.0.0.2:2377"))  # the second manager's new address isn't published yet
+    client.redirect("10.0.0.2:2377")
+    assert list(client.managers()) == ["10.0.0.2:2377", "10.0.0.101:2377", "10.0.0.102:2377"]

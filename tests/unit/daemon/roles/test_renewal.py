@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
-from stackd.api.agent.messages import Standing
+from stackd.api.agent.messages import NodeConfig
 from stackd.api.cluster import RenewResponse
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import DAY, SECOND, Duration, Instant
-from stackd.daemon.roles.certificate_renewal import EXPIRED_SECONDS, Renewal
-from stackd.daemon.state.ca_copy import AuthorityCopy, renew_if_expired
-from stackd.daemon.state.data_dir import Home
+from stackd.daemon.roles.certificate_renewal import EXPIRED_SECONDS, CertificateRenewer
+from stackd.daemon.state.ca_copy import CaCopy, renew_if_expired
+from stackd.daemon.state.data_dir import DataDir
 from stackd.daemon.state.identity import Identity
 from stackd.engine.state.values import Role
 from stackd.manager.auth.issuer import new_authority
@@ -43,28 +43,28 @@ class Node:
         self.authority = CertificateAuthority.create(BEGIN)
         self.roots = self.authority.root.pem
         self.role = Role.WORKER
-        self.home = Home(path)
-        self.asked = 0
-        self.trouble = 0
+        self.home = DataDir(path)
+        self.requests = 0
+        self.failures_left = 0
         self.renewals = 0
         self.signs = False
         key = NodeKey.create()
         identity = Identity(node_id=NodeId("n1"), cluster_id="c1", executor="process", managers=("a:2377",))
-        self.home.enter(identity, self.certificate(key.request(), BEGIN), key, self.roots, BEGIN)
+        self.home.save_membership(identity, self.certificate(key.request(), BEGIN), key, self.roots, BEGIN)
         assert self.home.credentials is not None
         self.credentials = self.home.credentials
         reach: Any = self
-        self.renewal = Renewal(
+        self.renewal = CertificateRenewer(
             self.home, self.credentials, reach, LoopClock(), random.Random(1), self._renewed, self._renew_alone
         )
 
     def certificate(self, request: bytes, now: Instant) -> bytes:
         return self.authority.issue(request, NodeIdentity(NodeId("n1"), self.role, "c1"), now)
 
-    async def ask(self, _method: object, request: Any) -> RenewResponse:
-        self.asked += 1
-        if self.trouble:
-            self.trouble -= 1
+    async def call(self, _method: object, request: Any) -> RenewResponse:
+        self.requests += 1
+        if self.failures_left:
+            self.failures_left -= 1
             raise Unavailable("daemon.no_manager", "nobody is there")
         certificate = self.certificate(request.request, LoopClock().now())
         return RenewResponse(certificate=certificate, roots=self.roots, managers=("b:2377",))
@@ -87,10 +87,10 @@ def node(tmp_path: Path) -> Node:
     return Node(tmp_path)
 
 
-def play(node: Node, story: Callable[[], Awaitable[None]]) -> None:
+def play(node: Node, scenario: Callable[[], Awaitable[None]]) -> None:
     async def main() -> None:
         life = asyncio.create_task(node.renewal.run())
-        await story()
+        await scenario()
         life.cancel()
         await asyncio.wait([life])
 
@@ -100,63 +100,63 @@ def play(node: Node, story: Callable[[], Awaitable[None]]) -> None:
 def test_certificate_is_renewed_in_the_second_half_of_each_lifetime(node: Node) -> None:
     first = node.credentials.presented.not_after
 
-    async def story() -> None:
+    async def scenario() -> None:
         await asyncio.sleep(44 * 86400)
-        assert node.asked == 0
+        assert node.requests == 0
         await asyncio.sleep(30 * 86400)
-        assert (node.asked, node.renewals) == (1, 1)
+        assert (node.requests, node.renewals) == (1, 1)
         assert node.credentials.presented.not_after > first
         assert node.home.identity.managers == ("b:2377",)
         await asyncio.sleep(74 * 86400)
-        assert node.asked in (2, 3)  # each time after 45 to 72 days
+        assert node.requests in (2, 3)  # each time after 45 to 72 days
 
-    play(node, story)
+    play(node, scenario)
 
 
 def test_renewal_requested_by_a_manager_happens_within_the_given_period(node: Node) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         await asyncio.sleep(10)
         node.role = Role.MANAGER
-        node.renewal.heed(Standing(managers=("c:2377",), roots=node.roots, renew_within_ns=Duration(100 * SECOND)))
-        node.renewal.heed(Standing(managers=("c:2377",), roots=node.roots, renew_within_ns=Duration(0)))
+        node.renewal.apply_config(NodeConfig(managers=("c:2377",), roots=node.roots, renew_within_ns=Duration(100 * SECOND)))
+        node.renewal.apply_config(NodeConfig(managers=("c:2377",), roots=node.roots, renew_within_ns=Duration(0)))
         due = (node.renewal.due - LoopClock().now()) / SECOND
         assert 0 < due < 100
         await asyncio.sleep(due - 1)
-        assert node.asked == 0
+        assert node.requests == 0
         await asyncio.sleep(2)
         assert node.renewal.certificate().role is Role.MANAGER
         await asyncio.sleep(1000)
         assert node.renewals == 1
 
-    play(node, story)
+    play(node, scenario)
 
 
 def test_certificate_is_not_renewed_after_the_request_is_withdrawn(node: Node) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         await asyncio.sleep(1)
-        node.renewal.heed(Standing(renew_within_ns=Duration(100 * SECOND)))
-        node.renewal.heed(Standing())
+        node.renewal.apply_config(NodeConfig(renew_within_ns=Duration(100 * SECOND)))
+        node.renewal.apply_config(NodeConfig())
         await asyncio.sleep(200)
-        assert node.asked == 0
+        assert node.requests == 0
 
-    play(node, story)
+    play(node, scenario)
 
 
 def test_renewal_retries_until_a_manager_is_reachable(node: Node) -> None:
-    async def story() -> None:
-        node.trouble = 4
-        node.renewal.heed(Standing(renew_within_ns=Duration(0)))
+    async def scenario() -> None:
+        node.failures_left = 4
+        node.renewal.apply_config(NodeConfig(renew_within_ns=Duration(0)))
         await asyncio.sleep(4)
-        assert node.asked == 1
+        assert node.requests == 1
         await asyncio.sleep(120)
-        assert (node.asked, node.renewals) == (5, 1)
+        assert (node.requests, node.renewals) == (5, 1)
 
-    play(node, story)
+    play(node, scenario)
 
 
 def test_certificate_that_expired_without_a_leader_is_renewed_once_the_node_can_sign(node: Node) -> None:
-    async def story() -> None:
-        node.trouble = 10**6
+    async def scenario() -> None:
+        node.failures_left = 10**6
         await asyncio.sleep(91 * 86400)
         assert node.credentials.presented.expired(LoopClock().now())
         assert node.renewals == 0
@@ -166,27 +166,27 @@ def test_certificate_that_expired_without_a_leader_is_renewed_once_the_node_can_
         assert not node.credentials.presented.expired(LoopClock().now())
         assert node.renewals == 1
 
-    play(node, story)
+    play(node, scenario)
 
 
 def test_new_ca_roots_from_a_manager_are_trusted_immediately(node: Node) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         both = node.roots + CertificateAuthority.create(BEGIN).root.pem
-        node.renewal.heed(Standing(roots=both))
+        node.renewal.apply_config(NodeConfig(roots=both))
         assert node.credentials.material().roots == both
 
-    play(node, story)
+    play(node, scenario)
 
 
 def test_manager_renews_its_expired_certificate_with_the_ca_copy(node: Node) -> None:
     key = RootKey.generate()
     sealer = key.sealer(Purpose.AUTHORITY)
-    copy = AuthorityCopy(node.home.path)
+    copy = CaCopy(node.home.path)
 
-    async def story() -> None:
+    async def scenario() -> None:
         renew_if_expired(node.credentials, copy, sealer, LoopClock())
         assert copy.load() is None
-        copy.keep(new_authority(sealer, "c1", BEGIN))
+        copy.save(new_authority(sealer, "c1", BEGIN))
         before = node.credentials.material()
         renew_if_expired(node.credentials, copy, sealer, LoopClock())
         assert node.credentials.material() == before
@@ -197,4 +197,4 @@ def test_manager_renews_its_expired_certificate_with_the_ca_copy(node: Node) -> 
         renew_if_expired(node.credentials, copy, sealer, LoopClock())
         assert node.credentials.presented.not_after > LoopClock().now() + 89 * DAY
 
-    run(story())
+    run(scenario())

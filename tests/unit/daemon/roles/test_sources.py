@@ -15,7 +15,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.options import UpOptions
-from stackd.daemon.roles.initial_source import Naming, asked_source
+from stackd.daemon.roles.initial_source import InitialSourceRegistration, source_from_options
 from stackd.daemon.roles.sources import SeenFrom, followed_sources, origin_of, runner_of
 from stackd.engine.admit.inputs import Applied, PutSource, RaiseLevel, ReportSource, UpdateCluster
 from stackd.engine.state.model import Source
@@ -39,25 +39,25 @@ def git(location: str) -> Source:
 
 
 def test_up_has_no_source_by_default(tmp_path: Path) -> None:
-    assert asked_source(options(tmp_path), ME) is None
+    assert source_from_options(options(tmp_path), ME) is None
 
 
 def test_directory_source_is_stored_with_its_absolute_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    source = asked_source(options(tmp_path, source_dir=Path("stacks")), ME)
+    source = source_from_options(options(tmp_path, source_dir=Path("stacks")), ME)
     assert source == Source(name=MAIN, kind=SourceKind.DIRECTORY, location=str(tmp_path / "stacks"), node=ME)
 
 
 @pytest.mark.parametrize("url", ["https://git.test/ops.git", "ssh://git@git.test/ops.git", "git@git.test:ops.git"])
 def test_git_source_is_stored_with_its_url(tmp_path: Path, url: str) -> None:
     interval = Duration(5 * SECOND)
-    source = asked_source(options(tmp_path, git=url, ref="live", path="stacks", interval_ns=interval), ME)
+    source = source_from_options(options(tmp_path, git=url, ref="live", path="stacks", interval_ns=interval), ME)
     assert source == Source(name=MAIN, kind=SourceKind.GIT, location=url, ref="live", path="stacks", interval_ns=interval)
 
 
 def test_local_git_source_is_stored_with_its_absolute_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    source = asked_source(options(tmp_path, git="./ops"), ME)
+    source = source_from_options(options(tmp_path, git="./ops"), ME)
     assert source is not None
     assert source.location == str(tmp_path / "ops")
 
@@ -65,13 +65,13 @@ def test_local_git_source_is_stored_with_its_absolute_path(tmp_path: Path, monke
 @pytest.mark.parametrize("fields", [{"git": "ext::sh -c id"}, {"git": "-x"}])
 def test_up_rejects_an_unsafe_git_url(tmp_path: Path, fields: dict[str, str]) -> None:
     with pytest.raises(StackdError):
-        asked_source(options(tmp_path, **fields), ME)
+        source_from_options(options(tmp_path, **fields), ME)
 
 
 def test_command_line_source_replaces_the_stored_source_only_once(tmp_path: Path) -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(PutSource(source=git("https://git.test/old"), principal=SYSTEM))
-        naming = Naming(asked_source(options(tmp_path, git="https://git.test/new"), ME))
+        naming = InitialSourceRegistration(source_from_options(options(tmp_path, git="https://git.test/new"), ME))
         await naming.record(manager.writer)
         assert [source.location for source in manager.view.sources.values()] == ["https://git.test/new"]
         await manager.submit(PutSource(source=git("https://git.test/newer"), principal=SYSTEM))

@@ -11,7 +11,7 @@ import pytest
 from stackd.base.errors import StackdError
 from stackd.base.records import encode
 from stackd.base.time import SECOND, Instant
-from stackd.daemon.state.data_dir import Home, NodeMode
+from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.daemon.state.identity import Identity, new_identity
 from stackd.engine.state.values import Role
 from stackd.raft.membership import Membership, decode_membership
@@ -27,90 +27,90 @@ def an_identity() -> Identity:
     return new_identity(random.Random(1), "process")
 
 
-def enter(home: Home, role: Role) -> None:
+def enter(data_dir: DataDir, role: Role) -> None:
     authority, key, identity = CertificateAuthority.create(NOW), NodeKey.create(), an_identity()
     named = NodeIdentity(identity.node_id, role, identity.cluster_id)
-    home.enter(identity, authority.issue(key.request(), named, NOW), key, authority.root.pem, NOW)
+    data_dir.save_membership(identity, authority.issue(key.request(), named, NOW), key, authority.root.pem, NOW)
 
 
 def mode_of(path: Path) -> NodeMode:
     """Return the node's mode as the next start would see it."""
-    return Home(path).mode
+    return DataDir(path).mode
 
 
 def test_empty_data_directory_is_idle_and_has_no_identity(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    assert (home.mode, home.known) == (NodeMode.IDLE, None)
+    data_dir = DataDir(tmp_path)
+    assert (data_dir.mode, data_dir.saved_identity) == (NodeMode.IDLE, None)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_identity_alone_is_idle_and_with_a_raft_log_is_a_single_node_cluster(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    home.remember(an_identity())
+    data_dir = DataDir(tmp_path)
+    data_dir.save(an_identity())
     assert mode_of(tmp_path) is NodeMode.IDLE
-    home.open_log(home.open_keys())
-    assert home.mode is mode_of(tmp_path) is NodeMode.ALONE
+    data_dir.open_log(data_dir.open_keys())
+    assert data_dir.mode is mode_of(tmp_path) is NodeMode.ALONE
 
 
 def test_certificate_alone_is_a_worker_and_with_a_raft_log_is_a_manager(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    enter(home, Role.MANAGER)
-    assert home.mode is mode_of(tmp_path) is NodeMode.WORKER
+    data_dir = DataDir(tmp_path)
+    enter(data_dir, Role.MANAGER)
+    assert data_dir.mode is mode_of(tmp_path) is NodeMode.WORKER
     key = RootKey.generate()
-    home.become_manager(key.material, "", MEMBERS)
-    assert home.mode is mode_of(tmp_path) is NodeMode.MANAGER
-    again = Home(tmp_path)
+    data_dir.become_manager(key.material, "", MEMBERS)
+    assert data_dir.mode is mode_of(tmp_path) is NodeMode.MANAGER
+    again = DataDir(tmp_path)
     assert again.open_keys().cluster.material == key.material
     assert decode_membership(again.identity.membership).voter_ids == {"first"}
 
 
 def test_new_manager_of_an_autolocked_cluster_is_locked_from_the_start(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    enter(home, Role.MANAGER)
-    other = Home(tmp_path / "other")
+    data_dir = DataDir(tmp_path)
+    enter(data_dir, Role.MANAGER)
+    other = DataDir(tmp_path / "other")
     (tmp_path / "other").mkdir()
-    other.remember(an_identity())
+    other.save(an_identity())
     unlock_key = other.open_keys().lock()
-    home.become_manager(RootKey.generate().material, unlock_key, MEMBERS)
+    data_dir.become_manager(RootKey.generate().material, unlock_key, MEMBERS)
     with pytest.raises(StackdError) as caught:
-        home.open_keys()
+        data_dir.open_keys()
     assert caught.value.code == "security.key.locked"
-    assert home.open_keys(unlock_key).autolock
+    assert data_dir.open_keys(unlock_key).autolock
 
 
 def test_demoted_manager_keeps_only_its_identity_and_certificate(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    enter(home, Role.MANAGER)
-    home.become_manager(RootKey.generate().material, "", MEMBERS)
-    home.end_as_manager()
-    assert home.mode is mode_of(tmp_path) is NodeMode.WORKER
+    data_dir = DataDir(tmp_path)
+    enter(data_dir, Role.MANAGER)
+    data_dir.become_manager(RootKey.generate().material, "", MEMBERS)
+    data_dir.remove_manager_state()
+    assert data_dir.mode is mode_of(tmp_path) is NodeMode.WORKER
     assert sorted(path.name for path in tmp_path.iterdir()) == ["node.json", "tls"]
-    home.become_manager(RootKey.generate().material, "", MEMBERS)
-    assert home.mode is NodeMode.MANAGER
+    data_dir.become_manager(RootKey.generate().material, "", MEMBERS)
+    assert data_dir.mode is NodeMode.MANAGER
 
 
 def test_reset_empties_the_data_directory(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    enter(home, Role.MANAGER)
-    home.become_manager(RootKey.generate().material, "", MEMBERS)
-    home.forget()
-    assert home.mode is NodeMode.IDLE
+    data_dir = DataDir(tmp_path)
+    enter(data_dir, Role.MANAGER)
+    data_dir.become_manager(RootKey.generate().material, "", MEMBERS)
+    data_dir.reset()
+    assert data_dir.mode is NodeMode.IDLE
     assert list(tmp_path.iterdir()) == []
 
 
 def test_joining_key_is_reused_until_the_join_succeeds(tmp_path: Path) -> None:
-    key = Home(tmp_path).joining_key()
-    home = Home(tmp_path)
-    assert home.joining_key().pem() == key.pem()
+    key = DataDir(tmp_path).joining_key()
+    data_dir = DataDir(tmp_path)
+    assert data_dir.joining_key().pem() == key.pem()
     assert (tmp_path / "joining.pem").stat().st_mode & 0o777 == 0o600
-    enter(home, Role.WORKER)
+    enter(data_dir, Role.WORKER)
     assert not (tmp_path / "joining.pem").exists()
 
 
 def test_manager_addresses_are_saved_and_an_empty_list_is_ignored(tmp_path: Path) -> None:
-    home = Home(tmp_path)
-    home.remember(msgspec.structs.replace(an_identity(), managers=("a:2377",)))
-    home.remember_managers(())
-    assert Home(tmp_path).identity.managers == ("a:2377",)
-    home.remember_managers(("b:2377", "a:2377"))
-    assert Home(tmp_path).identity.managers == ("b:2377", "a:2377")
+    data_dir = DataDir(tmp_path)
+    data_dir.save(msgspec.structs.replace(an_identity(), managers=("a:2377",)))
+    data_dir.save_managers(())
+    assert DataDir(tmp_path).identity.managers == ("a:2377",)
+    data_dir.save_managers(("b:2377", "a:2377"))
+    assert DataDir(tmp_path).identity.managers == ("b:2377", "a:2377")

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.daemon.state.data_dir import Home
+from stackd.daemon.state.data_dir import DataDir
 from stackd.daemon.state.identity import Identity, load_identity, new_identity, save_identity
 
 
@@ -63,6 +63,6 @@ def test_raft_log_without_an_identity_is_refused(tmp_path: Path) -> None:
     (tmp_path / "raft").mkdir()
     (tmp_path / "raft/identity.json").touch()
     with pytest.raises(StackdError) as refused:
-        Home(tmp_path)
+        DataDir(tmp_path)
     assert refused.value.code == "daemon.identity.missing"
     assert [path.name for path in tmp_path.iterdir()] == ["raft"]

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 import msgspec
 import pytest
 
-from stackd.api.transport.join_protocol import JoinAnswer, JoinRequest, Redirect, RenewalRequest
+from stackd.api.transport.join_protocol import JoinRequest, JoinResponse, Redirect, RenewalRequest
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import DAY, HOUR, Duration, Instant
@@ -69,13 +69,13 @@ class Desk:
             self.store.apply(self.store.index + 1, encode_transaction(decision.transaction))
         return decision.replies[0]
 
-    def join(self, key: NodeKey, secret: str, **fields: str) -> JoinAnswer | Redirect:
+    def join(self, key: NodeKey, secret: str, **fields: str) -> JoinResponse | Redirect:
         request = JoinRequest(secret=secret, request=key.request(), hostname="box", peer="10.0.0.9", **fields)
         return asyncio.run(self.joiners.join(request))
 
-    def joined(self, key: NodeKey, role: Role, **fields: str) -> JoinAnswer:
+    def joined(self, key: NodeKey, role: Role, **fields: str) -> JoinResponse:
         answer = self.join(key, self.issuer.token(role).secret, **fields)
-        assert isinstance(answer, JoinAnswer)
+        assert isinstance(answer, JoinResponse)
         return answer
 
 
@@ -254,7 +254,7 @@ def test_cluster_member_can_renew_an_expired_certificate(desk: Desk) -> None:
     key = NodeKey.create()
     node_id = desk.joined(key, Role.WORKER).node_id
     answer = asyncio.run(desk.joiners.renew(expired(desk, key, node_id)))
-    assert isinstance(answer, JoinAnswer)
+    assert isinstance(answer, JoinResponse)
     assert verify_certificate(answer.certificate, answer.roots, NOW).node.node_id == node_id
 
 

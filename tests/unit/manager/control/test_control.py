@@ -39,7 +39,7 @@ from stackd.api.control.service import (
     UpdateRequest,
 )
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.rpc.router import Calls
+from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.engine.admit.inputs import PutSource, RemoveNode
 from stackd.engine.state.model import Source
@@ -60,7 +60,7 @@ def two_services() -> StackSpec:
     return a_stack("shop", a_service("web"), a_service("db", "db:v1"))
 
 
-async def watch(calls: Calls, request: ListRequest, pushed: list[Services]) -> None:
+async def watch(calls: RpcRouter, request: ListRequest, pushed: list[Services]) -> None:
     async for services in calls.stream(WATCH, request, ANN):
         pushed.append(services)  # noqa: PERF401 (the list is looked at while it grows)
 

@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.api.control.service import NameRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.ids import NetworkId, NodeId
@@ -37,9 +37,9 @@ class Nodes:
 @pytest.mark.parametrize(
     ("executor", "words", "faults"),
     [
-        ("process", (KNOWS_NETWORKS,), [("the network is missing",)]),
-        ("docker", (KNOWS_NETWORKS, SPANS_NETWORKS), [("the network is missing",)]),
-        ("docker", (KNOWS_NETWORKS,), []),  # managed by Docker Engine
+        ("process", (CLUSTER_NETWORKS_FEATURE,), [("the network is missing",)]),
+        ("docker", (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE), [("the network is missing",)]),
+        ("docker", (CLUSTER_NETWORKS_FEATURE,), []),  # managed by Docker Engine
     ],
 )
 def test_missing_network_is_a_fault_unless_docker_engine_manages_it(

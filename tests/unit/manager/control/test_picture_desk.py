@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.api.control.dashboard import PICTURE
+from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.service import EVENTS, NODES, SERVICES, STATUS, TASKS, Empty, EventsRequest, ListRequest, ScaleRequest
 from stackd.api.control.service import SCALE as SCALE_SERVICE
 from stackd.simulation.stacks import a_service, a_stack
@@ -68,7 +68,7 @@ async def caught_up(manager: LiveManager, page: Page) -> None:
 
 def test_dashboard_deltas_add_up_to_the_results_of_the_list_rpcs() -> None:
     async def story(manager: LiveManager) -> None:
-        page = Page(manager.calls.stream(PICTURE, Empty(), ANN))
+        page = Page(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN))
         await caught_up(manager, page)
         await manager.apply(a_stack("shop", a_service(replicas=3), a_service("db")))
         await caught_up(manager, page)
@@ -89,7 +89,7 @@ def test_dashboard_refreshes_tasks_when_their_service_or_node_changes() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=20)))
         await manager.settle()
-        page = Page(manager.calls.stream(PICTURE, Empty(), ANN))
+        page = Page(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN))
         await caught_up(manager, page)
         known = manager.registration()
         description = msgspec.structs.replace(known.description, hostname="renamed")
@@ -112,7 +112,7 @@ def test_ten_dashboard_viewers_share_one_refresh() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3)))
         await manager.settle()
-        pages = [Page(manager.calls.stream(PICTURE, Empty(), ANN)) for _ in range(10)]
+        pages = [Page(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN)) for _ in range(10)]
         first = await asyncio.gather(*(page.hear() for page in pages))
         assert all(message == first[0] for message in first)
         assert first[0]["whole"]
@@ -129,7 +129,7 @@ def test_ten_dashboard_viewers_share_one_refresh() -> None:
 def test_idle_dashboard_stream_sends_keepalives() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.settle()
-        page = Page(manager.calls.stream(PICTURE, Empty(), ANN))
+        page = Page(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN))
         await page.hear()
         began = asyncio.get_running_loop().time()
         assert await page.hear() == {}

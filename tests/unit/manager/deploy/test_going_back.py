@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.api.control.revisions import DIFF, GO_BACK, DiffRequest, GoBackRequest
+from stackd.api.control.revisions import DIFF, ROLLBACK_REVISION, DiffRequest, RollbackRevisionRequest
 from stackd.api.control.service import HISTORY, STATUS, HistoryRequest
 from stackd.api.control.sources import (
     APPROVE_SOURCE,
@@ -32,7 +32,7 @@ def test_rollback_restores_all_stacks_and_holds_the_source_until_a_newer_commit(
         await repository.push("aaaa1111", shop="v1", blog="v1")
         await repository.push("bbbb2222", shop="v2", blog="v2", wiki="v1")
 
-        done = await manager.calls.call(GO_BACK, GoBackRequest(), ANN)
+        done = await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(), ANN)
         assert (done.revision.commit, done.left, done.changed) == ("aaaa1111", "bbbb2222", True)
         assert done.gone == ("wiki_web",)
         assert repository.images() == {"shop_web": "v1", "blog_web": "v1"}
@@ -61,17 +61,17 @@ def test_second_rollback_goes_further_back_and_resume_deploys_the_current_commit
         for number in (1, 2, 3):
             await repository.push(f"commit{number}", shop=f"v{number}")
         for expected in ("v2", "v1"):
-            await manager.calls.call(GO_BACK, GoBackRequest(), ANN)
+            await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(), ANN)
             assert repository.images() == {"shop_web": expected}
             assert manager.view.sources.get("main").hold.commit == "commit3"
         with pytest.raises(NotFound, match="no earlier converged revision"):
-            await manager.calls.call(GO_BACK, GoBackRequest(), ANN)
+            await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(), ANN)
         await manager.calls.call(RESUME_SOURCE, ResumeSourceRequest(name="main"), ANN)
         await repository.look()
         assert repository.images() == {"shop_web": "v3"}
 
-        await manager.calls.call(GO_BACK, GoBackRequest(revision="commit1"), ANN)
-        await manager.calls.call(GO_BACK, GoBackRequest(revision="commit3"), ANN)
+        await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision="commit1"), ANN)
+        await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision="commit3"), ANN)
         assert manager.view.sources.get("main").hold is None, "it is where it was"
 
     play(story)
@@ -85,7 +85,7 @@ def test_rollback_finds_a_revision_by_the_id_prefix_that_apply_prints() -> None:
         (first,) = manager.view.revisions.values()
         await repository.push("bbbb2222", shop="v2")
         assert len(first.id) > 12
-        done = await manager.calls.call(GO_BACK, GoBackRequest(revision=first.id[:12]), ANN)
+        done = await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision=first.id[:12]), ANN)
         assert done.revision.commit == "aaaa1111"
 
     play(story)
@@ -98,10 +98,10 @@ def test_rollback_that_removes_most_stacks_needs_approve_prune() -> None:
         await repository.push("aaaa1111", shop="v1")
         await repository.push("bbbb2222", shop="v1", blog="v1", wiki="v1")
         with pytest.raises(Refused) as refused:
-            await manager.calls.call(GO_BACK, GoBackRequest(), ANN)
+            await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(), ANN)
         assert refused.value.code == "revision.prune"
         assert len(repository.images()) == 3
-        await manager.calls.call(GO_BACK, GoBackRequest(approve_prune=True), ANN)
+        await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(approve_prune=True), ANN)
         assert list(repository.images()) == ["shop_web"]
 
     play(story)
@@ -119,7 +119,7 @@ def test_rollback_changes_nothing_if_the_revisions_mounted_files_are_gone() -> N
         await repository.push("aaaa1111", shop="v1")
         await repository.push("bbbb2222", shop="v2")
         with pytest.raises(Unavailable):
-            await RevisionDesk(manager.writer, gone).go_back(GoBackRequest(), ANN)
+            await RevisionDesk(manager.writer, gone).go_back(RollbackRevisionRequest(), ANN)
         assert repository.images() == {"shop_web": "v2"}
 
     play(story)
@@ -189,7 +189,7 @@ def test_deployer_can_roll_back_to_a_revision_with_the_sources_host_permissions(
         await repository.push("bbbb2222", shop="v2", privileged=True)
         deployer = Caller(principal=Principal(kind=PrincipalKind.CERTIFICATE, name="dan"), role=UserRole.DEPLOYER)
         for commit, image in (("aaaa1111", "v1"), ("bbbb2222", "v2")):
-            await manager.calls.call(GO_BACK, GoBackRequest(revision=commit), deployer)
+            await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision=commit), deployer)
             assert repository.images() == {"shop_web": image}
 
     play(story)

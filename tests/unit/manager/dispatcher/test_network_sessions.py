@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.api.agent.messages import KNOWS_NETWORKS, Assignments, Hello, Welcome
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, Assignments, Hello, Welcome
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.ids import NetworkId
 from stackd.engine.state.model import Network
@@ -69,7 +69,7 @@ def heard(*features: str) -> list[Any]:
 
 
 def test_agent_receives_a_network_before_tasks_on_it() -> None:
-    messages = heard(KNOWS_NETWORKS)
+    messages = heard(CLUSTER_NETWORKS_FEATURE)
     assert [type(one) for one in messages] == [Welcome, *(3 * [NodeNetworks, Assignments])]
     known, after = [], {}
     for message in messages:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from stackd.api.agent.messages import Assignments, Goodbye, Heartbeat, Hello, Standing, Welcome
+from stackd.api.agent.messages import Assignments, Goodbye, Heartbeat, Hello, NodeConfig, Welcome
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
@@ -68,7 +68,7 @@ def session(story: Callable[[Desk, Any, Welcome], Awaitable[None]], *rows: Row, 
 
 def test_welcome_lists_the_managers_leader_first_and_the_trusted_roots() -> None:
     async def story(_desk: Desk, _agent: Any, welcome: Welcome) -> None:
-        assert welcome.standing == Standing(managers=("z:2377", "a:2377"), roots=b"old;")
+        assert welcome.standing == NodeConfig(managers=("z:2377", "a:2377"), roots=b"old;")
 
     managers = (
         status("m1", manager=ManagerStatus(address="a:2377")),
@@ -80,7 +80,7 @@ def test_welcome_lists_the_managers_leader_first_and_the_trusted_roots() -> None
 
 def test_standalone_node_gets_an_empty_node_config() -> None:
     async def story(_desk: Desk, _agent: Any, welcome: Welcome) -> None:
-        assert welcome.standing == Standing()
+        assert welcome.standing == NodeConfig()
 
     session(story, a_node(), status())
 
@@ -102,7 +102,7 @@ def test_demoted_manager_is_asked_to_renew_after_its_removal_from_raft() -> None
     async def story(desk: Desk, agent: Any, welcome: Welcome) -> None:
         desk.write(a_node(Role.WORKER))  # does not change the node's config yet
         desk.write(status(shown=certificate(Role.MANAGER)))
-        assert await agent.receive() == Standing(roots=b"old;", renew_within_ns=0)  # type: ignore[arg-type]
+        assert await agent.receive() == NodeConfig(roots=b"old;", renew_within_ns=0)  # type: ignore[arg-type]
 
     session(story, AUTHORITY, a_node(Role.MANAGER), manager)
 

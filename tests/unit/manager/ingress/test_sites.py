@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS, TAKES_NAMES
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_FEATURE, OVERLAY_FEATURE
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import pairs
 from stackd.base.time import DAY, MINUTE, Instant
@@ -31,7 +31,7 @@ class Told:
         self.cluster = ToyCluster(2)
         for number in (1, 2):
             described = a_description(number)
-            words = (*described.features, KNOWS_NETWORKS, SPANS_NETWORKS, TAKES_NAMES)
+            words = (*described.features, CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, INGRESS_FEATURE)
             described = msgspec.structs.replace(described, features=words)
             self.cluster.submit(RegisterNode(id=NodeId(f"node{number}"), description=described, address=f"192.0.2.{number}"))
         self.sites = Sites(self.cluster.view, opened)

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from stackd.api.agent.messages import LEADS_PORTS_ON
+from stackd.api.agent.messages import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.engine.state.model import Row
@@ -24,7 +24,7 @@ from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a
 HERE = NodeId("n1")
 
 
-def a_node(node: str, *, features: tuple[str, ...] = (LEADS_PORTS_ON,), **more: Any) -> NodeStatus:
+def a_node(node: str, *, features: tuple[str, ...] = (ROUTING_MESH_FEATURE,), **more: Any) -> NodeStatus:
     description = NodeDescription(hostname=node, features=features)
     status = NodeStatus(id=NodeId(node), state=NodeState.READY, at=NOW, address=f"192.0.2.{node[1:]}", description=description)
     return msgspec.structs.replace(status, **more)

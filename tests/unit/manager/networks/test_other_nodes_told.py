@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from stackd.api.agent.messages import KNOWS_NETWORKS, SPANS_NETWORKS
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.base.ids import NetworkId, NodeId, TaskId
 from stackd.base.records import encode
 from stackd.engine.state.model import AttachedContainer, Network, Row, Task
@@ -28,7 +28,7 @@ HERE, THERE = "n1", "n2"
 
 
 def a_node(node: str, *, state: NodeState = NodeState.READY, features: tuple[str, ...] | None = None) -> NodeStatus:
-    words = (KNOWS_NETWORKS, SPANS_NETWORKS) if features is None else features
+    words = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE) if features is None else features
     description = NodeDescription(hostname=node, features=words)
     return NodeStatus(id=NodeId(node), state=state, at=NOW, address=f"192.0.2.{node[1:]}", description=description)
 
@@ -96,13 +96,13 @@ def test_leader_change_does_not_remove_tasks_from_load_balancing() -> None:
 
 @pytest.mark.parametrize("old", [HERE, THERE])
 def test_older_node_exchanges_no_remote_endpoints_until_it_is_upgraded(old: str) -> None:
-    told = Told(a_node(old, features=(KNOWS_NETWORKS,)))
+    told = Told(a_node(old, features=(CLUSTER_NETWORKS_FEATURE,)))
     assert told.after() == []
     assert told.after(a_node(old)) == [("192.0.2.2", False)]
 
 
 def test_encrypted_network_routes_through_wireguard_between_nodes_with_keys() -> None:
-    words = (KNOWS_NETWORKS, SPANS_NETWORKS)
+    words = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE)
     with_keys = [a_node(node, features=(*words, f"{KEY}{node}")) for node in (HERE, THERE)]
     told = Told(*with_keys, options=(("encrypted", ""),))
     assert told.after() == [("fd53:7461:636b:6400::c000:202", False)]

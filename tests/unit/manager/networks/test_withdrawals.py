@@ -8,7 +8,15 @@ from typing import Any
 import msgspec
 import pytest
 
-from stackd.api.agent.messages import KNOWS_NETWORKS, LEADS_PORTS_ON, SPANS_NETWORKS, Assignments, Hello, Settle, Settled
+from stackd.api.agent.messages import (
+    CLUSTER_NETWORKS_FEATURE,
+    OVERLAY_FEATURE,
+    ROUTING_MESH_FEATURE,
+    Assignments,
+    Hello,
+    NetworkBarrier,
+    NetworkBarrierAck,
+)
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.state.status import NodeStatus
@@ -20,7 +28,7 @@ from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Port
 from tests.support.builders.manager import NOW, Desk, a_service, a_spec, a_spec_row, a_task, a_task_status
 
-WORDS = (KNOWS_NETWORKS, SPANS_NETWORKS, LEADS_PORTS_ON)
+WORDS = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, ROUTING_MESH_FEATURE)
 SPEC = msgspec.structs.replace(a_spec(), ports=(Port(target=80, published=8080),))
 
 
@@ -46,8 +54,8 @@ class Node:
         )
         while True:
             match await self._ours.receive():
-                case Settle(number=number) if not self.sleeps:
-                    await self._ours.send(Settled(number=number))
+                case NetworkBarrier(number=number) if not self.sleeps:
+                    await self._ours.send(NetworkBarrierAck(number=number))
                 case Assignments(tasks=tasks):
                     now = asyncio.get_running_loop().time()
                     self.stops_at.update((one.id, now) for one in tasks if one.desired > TaskState.COMPLETE)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from stackd.api.control.service import CREATE_SECRET, STATUS, FileRequest
-from stackd.api.control.sources import TRY_NEWS, TryNewsRequest
+from stackd.api.control.sources import SEND_TEST_NOTIFICATION, NotificationTestRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Problem, Retry, StackdError
 from stackd.base.time import HOUR, MINUTE, Instant
@@ -203,19 +203,19 @@ def test_forge_receives_each_commit_status_once() -> None:
 
 def test_test_notification_reports_the_result_for_each_target() -> None:
     async def story(manager: LiveManager, repository: Repository, _: Targets) -> None:
-        request = TryNewsRequest(name="main")
+        request = NotificationTestRequest(name="main")
         with pytest.raises(NotFound, match="no notification targets"):
-            await manager.calls.call(TRY_NEWS, request, ANN)
+            await manager.calls.call(SEND_TEST_NOTIFICATION, request, ANN)
         with recording_server() as listener:
             await manager.calls.call(CREATE_SECRET, FileRequest(name="web", data=listener.address.encode()), ANN)
             repository.settings = read_settings(b"notify: [web, pager]")
             await repository.push("aaaa1111", shop="v1")
-            web, pager = (await manager.calls.call(TRY_NEWS, request, ANN)).items
+            web, pager = (await manager.calls.call(SEND_TEST_NOTIFICATION, request, ANN)).items
             assert (web.error, pager.error_code) == ("", "news.secret")
             status = manager.view.source_statuses.get("main")
             await manager.submit(ReportNotifications(name="main", told=status.told, untold="pager: nobody answers"))
             await manager.calls.call(CREATE_SECRET, FileRequest(name="pager", data=listener.address.encode()), ANN)
-            await manager.calls.call(TRY_NEWS, request, ANN)
+            await manager.calls.call(SEND_TEST_NOTIFICATION, request, ANN)
             assert manager.view.source_statuses.get("main").untold == ""
         assert listener.requests[0].body["news"][0]["event"] == "test"
 

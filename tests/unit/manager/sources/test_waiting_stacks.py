@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from stackd.api.control.revisions import GO_BACK, GoBackRequest
+from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.control.service import HISTORY, STATUS, HistoryRequest
 from stackd.api.control.sources import APPROVE_SOURCE, ApproveSourceRequest
 from stackd.api.rpc.method import Empty
@@ -126,7 +126,7 @@ def test_rollback_restores_a_partly_deployed_revision_as_it_ran() -> None:
         await approve(manager, "bbbb2222")
         await repository.push("cccc3333", shop="v2", blog="v3")
         assert repository.images() == {"shop_web": "v1", "blog_web": "v3"}, "the approval was for another commit"
-        await manager.calls.call(GO_BACK, GoBackRequest(revision="bbbb2222"), ANN)
+        await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision="bbbb2222"), ANN)
         assert repository.images() == {"shop_web": "v1", "blog_web": "v2"}
 
     play(story)

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from stackd.api.agent.volumes import (
-    MAKES_BACKUPS,
+    BACKUP_FEATURE,
     BackUp,
-    BackupMade,
+    BackupResult,
     ListSnapshots,
     OpenRepository,
     Restore,
@@ -84,7 +84,7 @@ class Node:
                 if leaves:
                     self.works.take_in(VolumeReport(number=request.number, stops=True))
                     report = msgspec.structs.replace(report, is_over=False)
-                made = BackupMade(snapshot="dddd", size_bytes=9, added_bytes=1, held_ns=Duration(5))
+                made = BackupResult(snapshot="dddd", size_bytes=9, added_bytes=1, held_ns=Duration(5))
                 report = msgspec.structs.replace(report, made=made)
             case ListSnapshots():
                 report = msgspec.structs.replace(report, snapshots=SNAPSHOTS)
@@ -99,7 +99,7 @@ def beside(story: Callable[..., object]) -> None:
     async def main(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         description = manager.registration().description
-        able = msgspec.structs.replace(description, features=(*description.features, MAKES_BACKUPS))
+        able = msgspec.structs.replace(description, features=(*description.features, BACKUP_FEATURE))
         await manager.submit(msgspec.structs.replace(manager.registration(), description=able))
         node = manager.logs.volumes = Node()
         await manager.apply(SHOP)

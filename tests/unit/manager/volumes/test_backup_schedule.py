@@ -6,7 +6,7 @@ import asyncio
 
 import msgspec
 
-from stackd.api.agent.volumes import MAKES_BACKUPS, BackUp, BackupMade, Tidy, VolumeReport, VolumeRequest
+from stackd.api.agent.volumes import BACKUP_FEATURE, BackUp, BackupResult, ExpireSnapshots, VolumeReport, VolumeRequest
 from stackd.api.control.backups import ADD_BACKUP_TARGET, AddTargetRequest
 from stackd.backup.repository import Repository
 from stackd.base.levels import FEATURE_LEVEL
@@ -41,7 +41,7 @@ class SlowNode:
     def __init__(self) -> None:
         self.at_work = 0
         self.made: list[tuple[float, str]] = []
-        self.tidied: list[tuple[int, Tidy]] = []
+        self.tidied: list[tuple[int, ExpireSnapshots]] = []
         self.works = VolumeWorks(self._hear)
 
     def _hear(self, request: VolumeRequest) -> None:
@@ -53,13 +53,13 @@ class SlowNode:
                 over = msgspec.structs.replace(over, code="backup.before.failed", error="no such database")
             loop.call_later(MAKING_SECONDS, self._finish, over)
             return
-        if isinstance(request.work, Tidy):
+        if isinstance(request.work, ExpireSnapshots):
             self.tidied.append((self.at_work, request.work))
         self.works.take_in(over)
 
     def _finish(self, over: VolumeReport) -> None:
         self.at_work -= 1
-        made = None if over.error else BackupMade(snapshot="a", size_bytes=1, added_bytes=1, held_ns=Duration(0))
+        made = None if over.error else BackupResult(snapshot="a", size_bytes=1, added_bytes=1, held_ns=Duration(0))
         self.works.take_in(msgspec.structs.replace(over, made=made))
 
 
@@ -74,7 +74,7 @@ def test_scheduled_backups_run_and_old_snapshots_are_removed_only_while_the_targ
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         registration = manager.registration()
-        features = (*registration.description.features, MAKES_BACKUPS)
+        features = (*registration.description.features, BACKUP_FEATURE)
         able = msgspec.structs.replace(registration.description, features=features)
         await manager.submit(msgspec.structs.replace(registration, description=able))
         node = manager.logs.volumes = SlowNode()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.api.agent.volumes import MAKES_BACKUPS
+from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.base.time import DAY, HOUR, MINUTE, Instant
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import BackupTarget
@@ -59,7 +59,7 @@ def test_obstacles_to_scheduled_backups_produce_warnings() -> None:
     ]
     target = BackupTarget(name="nas", location="/nas", sealed=b"", created_at=Instant(1))
     cluster.put(replace(cluster.view.cluster, backup_targets=(target,)))
-    cluster.describe_node(1, features=(MAKES_BACKUPS,))
+    cluster.describe_node(1, features=(BACKUP_FEATURE,))
     assert list(backup_warnings(cluster.view, "shop")) == []
     assert [one.message for one in backup_warnings(a_shop().view, "shop")] == ["shop_web has a backup schedule but no volume"]
 

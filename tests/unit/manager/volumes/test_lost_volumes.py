@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.api.agent.volumes import MAKES_BACKUPS
+from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND, Instant
 from stackd.engine.admit.inputs import RaiseLevel
@@ -27,7 +27,7 @@ def a_cluster(when_lost: WhenLost = WhenLost.RESTORE, *, backed_up: bool = True)
         for copy in list(cluster.view.volumes.values()):
             cluster.put(replace(copy, backup=VolumeBackup(target="nas", at=Instant(1), snapshot="a")))
     for number in (1, 2, 4):
-        cluster.describe_node(number, features=(MAKES_BACKUPS,))
+        cluster.describe_node(number, features=(BACKUP_FEATURE,))
     (task,) = cluster.running()
     cluster.crash(int(task.node_id.removeprefix("node")))
     cluster.rounds(30, SECOND)

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator
 
 from stackd.agent.executor.docker.engine.client import engine_away
 from stackd.agent.executor.docker.engine.exec import CHUNK
-from stackd.api.agent.task_request import HEAD, AnswerHead, TaskRequest
+from stackd.api.agent.task_request import HEAD, TaskRequest, TaskResponseHead
 from stackd.http.client import UPGRADE, read_head, send_request
 
 _PASSED_ON = ("Content-Type", "X-Docker-Container-Path-Stat")
@@ -45,7 +45,7 @@ class EngineAnswer:
         except OSError as error:
             raise engine_away(error) from error
         headers = {name: received[name.lower()] for name in _PASSED_ON if name.lower() in received}
-        yield HEAD, AnswerHead(status=200 if status == _SWITCHED else status, headers=headers).encode()
+        yield HEAD, TaskResponseHead(status=200 if status == _SWITCHED else status, headers=headers).encode()
         with contextlib.suppress(OSError):  # the client will notice that the body is truncated
             while data := await self._reader.read(CHUNK):
                 yield "", data

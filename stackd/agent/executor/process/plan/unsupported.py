@@ -11,7 +11,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.monitor.rootfs.mountinfo import mounts
-from stackd.api.agent.messages import KNOWS_NETWORKS
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.base.errors import TaskFault
 from stackd.engine.state.model import OVERLAY
 from stackd.engine.state.values import NodeDescription
@@ -41,7 +41,7 @@ def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bo
     for mount in container.mounts:
         _check_mount(mount)
     _check_log(spec.log)
-    _check_networks(context, is_connected=bool(context.assignment.attachments) and KNOWS_NETWORKS in node.features)
+    _check_networks(context, is_connected=bool(context.assignment.attachments) and CLUSTER_NETWORKS_FEATURE in node.features)
     if any(port.published == 0 for port in spec.ports):
         text = "no host port was assigned to a published port"
         raise TaskFault("agent.process.port_unset", text, hint="write PUBLISHED:TARGET, such as 8080:80")

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from stackd.agent.executor.docker.engine.container_api import EngineAnswer
-from stackd.api.agent.task_request import AnswerHead, read_request
+from stackd.api.agent.task_request import TaskResponseHead, read_request
 from stackd.http.messages import Hijack, Request, Response
 from stackd.http.server import serve_unix
 from stackd.http.stream import Stream
@@ -34,8 +34,8 @@ async def engine(request: Request) -> Response | Hijack:
     return Response(404, b'{"message":"no such thing"}', {"Content-Type": "application/json"})
 
 
-def answers(folder: Path, *texts: str, given: bytes = b"") -> list[tuple[AnswerHead, bytes]]:
-    async def main() -> list[tuple[AnswerHead, bytes]]:
+def answers(folder: Path, *texts: str, given: bytes = b"") -> list[tuple[TaskResponseHead, bytes]]:
+    async def main() -> list[tuple[TaskResponseHead, bytes]]:
         async with serve_unix(folder / "engine", engine):
             address = f"unix://{folder}/engine"
             return [await said(await EngineAnswer.begin(address, "c1", read_request(text)), given) for text in texts]
@@ -45,12 +45,15 @@ def answers(folder: Path, *texts: str, given: bytes = b"") -> list[tuple[AnswerH
 
 def test_container_request_returns_dockers_status_selected_headers_and_whole_body(tmp_path: Path) -> None:
     files, missing = answers(tmp_path, "GET archive?path=%2Fa+b", "GET top")
-    assert files == (AnswerHead(status=200, headers={"Content-Type": "application/x-tar", **STAT}), b"files" * 100_000)
-    assert missing == (AnswerHead(status=404, headers={"Content-Type": "application/json"}), b'{"message":"no such thing"}')
+    assert files == (TaskResponseHead(status=200, headers={"Content-Type": "application/x-tar", **STAT}), b"files" * 100_000)
+    assert missing == (
+        TaskResponseHead(status=404, headers={"Content-Type": "application/json"}),
+        b'{"message":"no such thing"}',
+    )
 
 
 def test_container_request_forwards_uploads_and_attached_stdin_to_docker(tmp_path: Path) -> None:
     given = b"abc" * 300_000
     written, attached = answers(tmp_path, "PUT archive?path=/", "POST attach?stdin=1&stream=1", given=given)
-    assert written == (AnswerHead(status=200), b"900000")
+    assert written == (TaskResponseHead(status=200), b"900000")
     assert attached[1] == b"ready " + given.upper()

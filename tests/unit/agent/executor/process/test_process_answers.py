@@ -17,7 +17,7 @@ import pytest
 from stackd.agent.executor.process.container_api import Subject, answer_of
 from stackd.agent.executor.process.stats import processes_of, usage_of
 from stackd.api.agent.messages import LogLine
-from stackd.api.agent.task_request import AnswerHead, read_request
+from stackd.api.agent.task_request import TaskResponseHead, read_request
 from stackd.base.time import Instant
 from tests.support.contracts.task_access_contract import said
 
@@ -34,7 +34,7 @@ def a_task(root: Path | str = "", *, terminal: bool = False) -> Subject:
     return Subject(os.getpid(), "t1", "web.1.t1", str(root), "", terminal, 1 << 30, logs, ended)
 
 
-def answer(text: str, task: Subject, given: bytes = b"") -> tuple[AnswerHead, bytes]:
+def answer(text: str, task: Subject, given: bytes = b"") -> tuple[TaskResponseHead, bytes]:
     return asyncio.run(said(answer_of(read_request(text), task), given))
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerAnswer, DockerRequest
+from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest, DockerResponse
 from stackd.api.control.service import ApplyRequest, ApplyResponse
 from stackd.cli.commands.services.option_table import applied
 from tests.support.fakes.cli_runner import Stackd
@@ -122,13 +122,13 @@ def test_service_update_sends_docker_options_through_the_docker_api(stackd: Stac
     networks = [{"Id": "n1", "Name": "front"}]
     sent: list[DockerRequest] = []
 
-    def read(request: DockerRequest) -> DockerAnswer:
+    def read(request: DockerRequest) -> DockerResponse:
         told = networks if request.path == ("networks",) else {"ID": "s1", "Version": {"Index": 7}, "Spec": job}
-        return DockerAnswer(status=200, body=msgspec.json.encode(told))
+        return DockerResponse(status=200, body=msgspec.json.encode(told))
 
-    def write(request: DockerRequest) -> DockerAnswer:
+    def write(request: DockerRequest) -> DockerResponse:
         sent.append(request)
-        return DockerAnswer(status=200 if len(sent) == 1 else 400, body=b'{"message":"no"}')
+        return DockerResponse(status=200 if len(sent) == 1 else 400, body=b'{"message":"no"}')
 
     stackd.control.answers |= {READ_DOCKER: read, WRITE_DOCKER: write}
     options = ("--max-concurrent", "2", "--args", "echo a", "--log-opt", "a=b", "--no-resolve-image", "--detach")

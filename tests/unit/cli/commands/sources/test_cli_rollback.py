@@ -5,15 +5,22 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from stackd.api.control.revisions import DIFF, GO_BACK, DiffRequest, DiffView, GoBackRequest, GoneBack
+from stackd.api.control.revisions import (
+    DIFF,
+    ROLLBACK_REVISION,
+    DiffRequest,
+    DiffView,
+    RollbackRevisionRequest,
+    RollbackRevisionResponse,
+)
 from tests.support.fakes.cli_runner import Stackd
 from tests.support.fakes.control_service import a_revision, a_service
 
 NEWER = "3f2a91c0aa7b4c5d6e7f"
 
 
-def gone_back(*services: str, **fields: object) -> GoneBack:
-    return GoneBack(revision=a_revision(back_from=NEWER), left=NEWER, changed=True, services=services, **fields)
+def gone_back(*services: str, **fields: object) -> RollbackRevisionResponse:
+    return RollbackRevisionResponse(revision=a_revision(back_from=NEWER), left=NEWER, changed=True, services=services, **fields)
 
 
 def pushed(stackd: Stackd, snapshots: Sequence[object]) -> None:
@@ -33,17 +40,17 @@ def test_diff_prints_one_line_per_change(stackd: Stackd) -> None:
 
 
 def test_rollback_reports_the_source_hold_and_waits_for_convergence(stackd: Stackd) -> None:
-    stackd.control.answers[GO_BACK] = lambda _: gone_back("shop_web", submissions=(7,))
+    stackd.control.answers[ROLLBACK_REVISION] = lambda _: gone_back("shop_web", submissions=(7,))
     pushed(stackd, (a_service(spec_version=7),))
     done = stackd("rollback", "8c0d")
     assert done.code == 0, done.err
     assert "Rolled back to 8c0d2e1f9a7b. Source main is held there until it has a newer commit than 3f2a91c0aa7b.\n" in done.err
     assert "Converged: 1 service" in done.out
-    assert GoBackRequest(revision="8c0d") in stackd.control.requests
+    assert RollbackRevisionRequest(revision="8c0d") in stackd.control.requests
 
 
 def test_rollback_fails_if_another_change_supersedes_it(stackd: Stackd) -> None:
-    stackd.control.answers[GO_BACK] = lambda _: gone_back("shop_web", submissions=(7,))
+    stackd.control.answers[ROLLBACK_REVISION] = lambda _: gone_back("shop_web", submissions=(7,))
     pushed(stackd, (a_service(spec_version=8),))
     assert stackd("rollback").code != 0
     assert stackd("rollback", "--detach").code == 0

@@ -11,16 +11,16 @@ from stackd.api.control.sources import (
     APPROVE_SOURCE,
     PUT_SOURCE,
     RESUME_SOURCE,
+    SEND_TEST_NOTIFICATION,
     SOURCES,
     SUSPEND_SOURCE,
-    TRY_NEWS,
     ApproveSourceRequest,
+    NotificationResultView,
+    NotificationTestView,
     PutSourceRequest,
     RemoveSourceRequest,
     SourcesView,
     SuspendSourceRequest,
-    ToldView,
-    TryNewsView,
 )
 from stackd.api.node import InitRequest
 from stackd.api.views import SuspensionView, WaitView
@@ -216,8 +216,10 @@ def test_source_on_failure_revert_is_shown_and_can_be_set(stackd: Stackd) -> Non
 
 
 def test_source_notify_exits_with_1_if_a_notification_fails(stackd: Stackd) -> None:
-    broken = ToldView(name="pager", error='there is no secret "pager"', error_code="news.secret", hint="make one")
-    stackd.control.answers[TRY_NEWS] = lambda _: TryNewsView(items=(ToldView(name="chat"), broken))
+    broken = NotificationResultView(name="pager", error='there is no secret "pager"', error_code="news.secret", hint="make one")
+    stackd.control.answers[SEND_TEST_NOTIFICATION] = lambda _: NotificationTestView(
+        items=(NotificationResultView(name="chat"), broken)
+    )
     ended = stackd("source", "notify", "main")
     assert ended.code == 1
     assert ended.out == 'TARGET   RESULT\nchat     told\npager    there is no secret "pager" (make one)\n'

@@ -15,12 +15,12 @@ from stackd.api.control.backups import (
     RESTORE_VOLUME,
     SNAPSHOTS,
     AddTargetRequest,
-    BackupNews,
+    BackupProgress,
     BackupRequest,
     BackupTargets,
     BackupTargetView,
     RestoredView,
-    RestoreNews,
+    RestoreProgress,
     RestoreRequest,
     Snapshots,
     SnapshotView,
@@ -52,11 +52,11 @@ def _answers(stackd: Stackd) -> None:
     stackd.control.answers |= {
         ADD_BACKUP_TARGET: lambda _: NAS,
         BACKUP_TARGETS: lambda _: BackupTargets(items=(NAS,)),
-        BACK_UP_VOLUME: lambda _: [BackupNews(step="reads the volume: 40%"), BackupNews(backup=MADE)],
+        BACK_UP_VOLUME: lambda _: [BackupProgress(step="reads the volume: 40%"), BackupProgress(backup=MADE)],
         SNAPSHOTS: lambda _: Snapshots(
             items=(SnapshotView(id="5f3a2b1c", volume="shop_data", target="nas", at=AT, node="east"),)
         ),
-        RESTORE_VOLUME: lambda _: [RestoreNews(step="restores"), RestoreNews(restored=restored)],
+        RESTORE_VOLUME: lambda _: [RestoreProgress(step="restores"), RestoreProgress(restored=restored)],
     }
 
 
