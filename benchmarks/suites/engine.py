@@ -34,8 +34,8 @@ from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState, Owner, Principal, PrincipalKind
 from stackd.engine.step import step
-from stackd.manager.deploy.plan import Asked, make_plan
-from stackd.manager.deploy.staging import Prepared, prepare
+from stackd.manager.deploy.plan import PlanOptions, make_plan
+from stackd.manager.deploy.staging import PreparedStacks, prepare
 from stackd.manager.views import status_view
 from stackd.security.keys import RootKey
 from stackd.simulation.stacks import a_service, a_stack
@@ -301,14 +301,14 @@ def measure_apply(replicas: int) -> None:
     bench = Bench(10)
     key = RootKey(bytes(32))
 
-    def command(image: str) -> tuple[Prepared, DeployRevision]:
+    def command(image: str) -> tuple[PreparedStacks, DeployRevision]:
         prepared = prepare([(a_stack("bench", a_service(image=image, replicas=replicas)), Owner())], key)
         return prepared, DeployRevision(label=image, source="", stacks=prepared.manifests, principal=SOMEBODY)
 
     def ask(image: str, *, brief: bool) -> float:
         prepared, deployment = command(image)
         store, begin = bench.store, time.process_time()
-        make_plan(store.freeze().view, store.fork(), prepared, deployment, asked=Asked(brief=brief))
+        make_plan(store.freeze().view, store.fork(), prepared, deployment, asked=PlanOptions(brief=brief))
         return time.process_time() - begin
 
     prepared, deployment = command("img:v1")

@@ -20,11 +20,11 @@ from stackd.engine.state.store import Changes
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.core.writer import Writer
-from stackd.manager.dispatcher.dispatcher import HEARTBEAT, Dispatcher, turn_away
+from stackd.manager.dispatcher.dispatcher import HEARTBEAT, Dispatcher, reject_agent
 from stackd.manager.dispatcher.session import AgentSession, Now
 from stackd.raft.consensus import Consensus
 
-NOT_LEADING = "this manager is not the leader"
+NOT_LEADER = "this manager is not the leader"
 
 
 class LeaderRole:
@@ -64,12 +64,12 @@ class LeaderRole:
     async def run(self) -> None:
         """Follow leadership changes until cancelled."""
         async with asyncio.TaskGroup() as group:
-            present: asyncio.Task[None] | None = None
+            current: asyncio.Task[None] | None = None
             async for change in self._consensus.leadership():
-                if present is not None:
-                    present.cancel()
-                    self._lay_down(group)
-                present = group.create_task(self._lead(), name="sessions") if change.is_leader else None
+                if current is not None:
+                    current.cancel()
+                    self._step_down(group)
+                current = group.create_task(self._lead(), name="sessions") if change.is_leader else None
 
     async def serve(
         self,
@@ -83,12 +83,12 @@ class LeaderRole:
         if self._dispatcher is not None:
             await self._dispatcher.serve(stream, address=address, node=node, peer=peer)
             return
-        await turn_away(stream, Goodbye(reason=NOT_LEADING, leader=self._leader_address()))
+        await reject_agent(stream, Goodbye(reason=NOT_LEADER, leader=self._leader_address()))
 
     def session(self, node_id: NodeId) -> AgentSession:
         """Return the session of a node. Raises Unavailable if this manager is not the leader or the node is not connected."""
         if self._dispatcher is None:
-            raise Unavailable("manager.no_leader", NOT_LEADING, hint="try again in a moment")
+            raise Unavailable("manager.no_leader", NOT_LEADER, hint="try again in a moment")
         return self._dispatcher.session(node_id)
 
     async def close(self) -> None:
@@ -105,11 +105,11 @@ class LeaderRole:
                 group.create_task(controller.run(self._on_failure), name=f"controller {controller.name}")
             await self._dispatcher.run()
 
-    def _lay_down(self, group: asyncio.TaskGroup) -> None:
+    def _step_down(self, group: asyncio.TaskGroup) -> None:
         """End the term's sessions in the background, so that a new term as leader need not wait for them."""
         former, self._dispatcher = self._dispatcher, None
         if former is not None:
-            group.create_task(former.stop(NOT_LEADING, self._leader_address()), name="goodbye")
+            group.create_task(former.stop(NOT_LEADER, self._leader_address()), name="goodbye")
 
     def _notice(self, changes: Changes) -> None:
         if self._dispatcher is not None:

@@ -16,36 +16,36 @@ from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin
-from stackd.manager.auth.authorization import Access
+from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.auth.autolock import Autolock, KeyFile
 from stackd.manager.auth.issuer import Issuer
-from stackd.manager.auth.root_rotation import RootRotation
-from stackd.manager.cluster.backup_scheduler import ClusterBackups
-from stackd.manager.cluster.handlers import ClusterControl
-from stackd.manager.cluster.join import Joiners
-from stackd.manager.cluster.role_manager import MEMBERS_SECONDS, RoleManager
-from stackd.manager.cluster.state_backup import Backups
+from stackd.manager.auth.root_rotation import RootRotationReconciler
+from stackd.manager.cluster.backup_scheduler import ClusterBackupScheduler
+from stackd.manager.cluster.handlers import ClusterHandlers
+from stackd.manager.cluster.join import JoinHandlers
+from stackd.manager.cluster.role_manager import MEMBER_POLL_SECONDS, RoleManager
+from stackd.manager.cluster.state_backup import StateBackupReader
 from stackd.manager.core.controller import Controller
-from stackd.manager.core.peers import Managers
+from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.writer import Meter, Writer
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT
 from stackd.manager.dispatcher.session import AgentSession
 from stackd.manager.images.registry_logins import login_for
-from stackd.manager.ingress.acme_orders import Claims
-from stackd.manager.ingress.certificates import LOOK_SECONDS as CERTIFICATES_SECONDS
-from stackd.manager.ingress.certificates import NameCertificates
+from stackd.manager.ingress.acme_orders import AcmeOrders
+from stackd.manager.ingress.certificates import RENEWAL_CHECK_SECONDS as CERTIFICATES_SECONDS
+from stackd.manager.ingress.certificates import CertificateReconciler
 from stackd.manager.leader import LeaderRole
-from stackd.manager.notify.sender import LOOK_SECONDS, NEWSWORTHY, Telling
-from stackd.manager.sources.handlers import opened_credentials
-from stackd.manager.volumes.auto_restore import LostVolumes
-from stackd.manager.volumes.backup_scheduler import BackupSchedule
+from stackd.manager.notify.sender import NOTIFY_INTERVAL_SECONDS, NOTIFY_WATCHES, NotificationSender
+from stackd.manager.sources.handlers import unseal_credentials
+from stackd.manager.volumes.auto_restore import AutoRestorer
+from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.raft import consensus
 from stackd.security.keys import Purpose, RootKey
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Foundation:
+class ManagerDeps:
     """A manager's dependencies: its identity, the restored store, Raft, the cluster key and the node's key file."""
 
     node_id: NodeId
@@ -61,7 +61,7 @@ class Manager:
 
     def __init__(
         self,
-        foundation: Foundation,
+        deps: ManagerDeps,
         clock: SteadyClock,
         entropy: Entropy,
         *,
@@ -69,25 +69,25 @@ class Manager:
         heartbeat: Duration = HEARTBEAT,
         meter: Meter | None = None,
     ) -> None:
-        self.consensus = members = foundation.consensus
-        key = self._key = foundation.cluster_key
+        self.consensus = members = deps.consensus
+        key = self._key = deps.cluster_key
         sealer = key.sealer(Purpose.AUTHORITY)
-        self.managers = Managers(foundation.node_id, members)
+        self.managers = ManagerPeers(deps.node_id, members)
         self.writer = writer = Writer(
-            foundation.store,
+            deps.store,
             members,
             clock,
             entropy,
             meter=meter,
-            cluster_id=foundation.cluster_id,
-            follows=lambda: self.managers.follows,
+            cluster_id=deps.cluster_id,
+            follows=lambda: self.managers.is_follower,
         )
         self.issuer = Issuer(lambda: writer.view.authority, sealer, clock)
-        self.access = Access(self._view)
-        self.joiners = Joiners(self._view, writer.submit, self.issuer, self.managers)
-        self.autolock = Autolock(self._view, sealer, foundation.key_file, lambda: members.log_end)
-        states = Backups(writer, members, key.sealer(Purpose.BACKUP), foundation.key_file.copy)
-        self.cluster = ClusterControl(
+        self.access = Authorizer(self._view)
+        self.joiners = JoinHandlers(self._view, writer.submit, self.issuer, self.managers)
+        self.autolock = Autolock(self._view, sealer, deps.key_file, lambda: members.log_end)
+        states = StateBackupReader(writer, members, key.sealer(Purpose.BACKUP), deps.key_file.copy)
+        self.cluster = ClusterHandlers(
             writer=writer,
             consensus=members,
             managers=self.managers,
@@ -97,20 +97,22 @@ class Manager:
             backups=states,
         )
         backups = VolumeBackups(self._view, writer.execute, key, self._session)
-        claims = Claims(self._view, writer.submit, key, clock, self._settled, lambda: writer.applied.index)
+        acme_orders = AcmeOrders(self._view, writer.submit, key, clock, self._settled, lambda: writer.applied.index)
         roles = RoleManager(self._view, writer.submit, members, self.managers)
-        rotation = RootRotation(self._view, writer.submit, self.issuer)
-        certificates = NameCertificates(self._view, writer.submit, key, clock, claims)
+        rotation = RootRotationReconciler(self._view, writer.submit, self.issuer)
+        certificates = CertificateReconciler(self._view, writer.submit, key, clock, acme_orders)
         controllers = (
-            Controller("roles", roles.look, (Node, NodeStatus), MEMBERS_SECONDS),
-            Controller("root-rotation", rotation.look, (CertificateAuthority, Node, NodeStatus)),
-            Controller("certificates", certificates.look, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
-            Controller("notifications", Telling(writer, key, clock).look, NEWSWORTHY, LOOK_SECONDS),
-            claims.controller,
-            claims.renewal_controller,
-            BackupSchedule(writer, backups, clock).controller,
-            LostVolumes(writer, backups, clock).controller,
-            ClusterBackups(writer, states, backups, clock).controller,
+            Controller("roles", roles.reconcile, (Node, NodeStatus), MEMBER_POLL_SECONDS),
+            Controller("root-rotation", rotation.reconcile, (CertificateAuthority, Node, NodeStatus)),
+            Controller("certificates", certificates.reconcile, (Certificate, Cluster, Node, Service), CERTIFICATES_SECONDS),
+            Controller(
+                "notifications", NotificationSender(writer, key, clock).reconcile, NOTIFY_WATCHES, NOTIFY_INTERVAL_SECONDS
+            ),
+            acme_orders.controller,
+            acme_orders.renewal_controller,
+            VolumeBackupScheduler(writer, backups, clock).controller,
+            AutoRestorer(writer, backups, clock).controller,
+            ClusterBackupScheduler(writer, states, backups, clock).controller,
             *controllers,
         )
         self.role = LeaderRole(
@@ -129,7 +131,7 @@ class Manager:
     def hook_secret(self, source: str) -> str:
         """Return a source's webhook secret, or "" if it has none. Raises as `unseal_credentials` does."""
         row = self.writer.view.sources.get(source)
-        return opened_credentials(row, self._key).hook if row is not None else ""
+        return unseal_credentials(row, self._key).hook if row is not None else ""
 
     def login_for(self, image: str) -> RegistryLogin | None:
         """Return the cluster's login for an image's registry, or None. Raises as `unseal_login` does."""

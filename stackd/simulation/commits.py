@@ -29,7 +29,7 @@ from stackd.engine.state.view import View
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot, StackReader
-from stackd.manager.sources.deployer import Proposals
+from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.views.revisions import history
 from stackd.simulation.cluster import ANSWER_SECONDS, ASK_AGAIN_SECONDS, SimulatedCluster, Violation
 from stackd.simulation.faults import Faults
@@ -218,7 +218,7 @@ class CommitHistory:
         while not commit.answered:
             try:
                 async with asyncio.timeout(ANSWER_SECONDS):
-                    proposals = Proposals(self.cluster.leader.writer, self.cluster.key)
+                    proposals = SourceDeployer(self.cluster.leader.writer, self.cluster.key)
                     await SourceRunner(NAME, self, proposals, VirtualClock()).sync_now(approve_prune=True)
                 if commit.is_broken:
                     self._find(f"commit {commit.label} was accepted although it contains an invalid file")

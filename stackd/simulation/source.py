@@ -18,7 +18,7 @@ from stackd.engine.state.values import SYSTEM, PrincipalKind, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.sources.deployer import Proposals
+from stackd.manager.sources.deployer import SourceDeployer
 from stackd.simulation.cluster import ANSWER_SECONDS, ASK_AGAIN_SECONDS, SimulatedCluster
 from stackd.simulation.loop import VirtualClock
 from stackd.simulation.population import GOOD_IMAGES, LAST_IMAGE
@@ -103,7 +103,7 @@ class FollowedSource:
         while True:
             try:
                 async with asyncio.timeout(ANSWER_SECONDS):
-                    proposals = Proposals(self._cluster.leader.writer, self._cluster.key)
+                    proposals = SourceDeployer(self._cluster.leader.writer, self._cluster.key)
                     await SourceRunner(NAME, self, proposals, VirtualClock()).sync_now(approve_prune=approve)
                 break
             except TimeoutError:

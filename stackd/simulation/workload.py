@@ -33,7 +33,7 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
 )
 from stackd.engine.state.values import SYSTEM, Availability, Owner
-from stackd.manager.deploy.staging import Prepared, prepare
+from stackd.manager.deploy.staging import PreparedStacks, prepare
 from stackd.simulation.cluster import SimulatedCluster, Violation
 from stackd.simulation.population import Population, in_its_last_version
 from stackd.spec.stack import ServiceSpec, StackSpec
@@ -212,7 +212,7 @@ class Workload:
         command = DeployRevision(label=kind, source="", stacks=prepared.manifests, principal=SYSTEM)
         return Change(kind, (_staged(prepared), command))
 
-    def _prepare(self, stack: StackSpec) -> Prepared:
+    def _prepare(self, stack: StackSpec) -> PreparedStacks:
         return prepare([(stack, Owner())], self._cluster.key)
 
     def _on_service(self, kind: str, command: Callable[[str], Input]) -> Change | None:
@@ -229,7 +229,7 @@ class Workload:
         return (stack, self._chance.choice(stack.services)) if stack else None
 
 
-def _staged(prepared: Prepared) -> StageContent:
+def _staged(prepared: PreparedStacks) -> StageContent:
     return StageContent(specs=prepared.specs, blobs=prepared.blobs)
 
 

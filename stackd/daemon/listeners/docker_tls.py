@@ -15,7 +15,7 @@ from stackd.base.ids import NodeId
 from stackd.base.time import Clock
 from stackd.daemon.listeners.server_certificate import ServerCertificate
 from stackd.http.messages import Request
-from stackd.manager.auth.authorization import Access
+from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.auth.issuer import Issuer
 from stackd.security.identity import read_certificate
 from stackd.security.tls import mutual_context
@@ -32,7 +32,7 @@ class DockerPort:
     def __init__(
         self,
         issuer: Callable[[], Issuer],
-        access: Callable[[], Access],
+        access: Callable[[], Authorizer],
         node_id: Callable[[], NodeId],
         places: Callable[[], tuple[str, ...]],
         clock: Clock,

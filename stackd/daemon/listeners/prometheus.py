@@ -54,7 +54,7 @@ class Gauges:
 def gather_manager(role: ManagerRole, members: Sequence[Member], gauges: Gauges) -> None:
     """Add a manager's gauges for Raft, the writer queue and agent sessions."""
     manager, log = role.manager, role.member.log_position
-    gauges.number("stackd_raft_leader", "1 if this manager is the leader.", manager.managers.leads)
+    gauges.number("stackd_raft_leader", "1 if this manager is the leader.", manager.managers.is_leader)
     gauges.number(
         "stackd_raft_leader_known",
         "1 if this manager is in contact with a leader.",

@@ -302,7 +302,7 @@ class NodeHandlers:
                 hint="run `stackd down` to shut the cluster down, or use --force to discard it and all its state",
             )
         changes = self._supervisor.changes
-        if isinstance(role, ManagerRole) and role.manager.managers.leads:
+        if isinstance(role, ManagerRole) and role.manager.managers.is_leader:
             me = Caller(principal=Principal(kind=PrincipalKind.NODE, name=self._data_dir.identity.node_id))
             await role.manager.cluster.leave(LeaveRequest(), me)
         else:

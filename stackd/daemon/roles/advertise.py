@@ -18,7 +18,7 @@ from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.api.transport.node_client import call_manager
 from stackd.base.errors import StackdError, Unavailable
-from stackd.manager.core.peers import Managers
+from stackd.manager.core.peers import ManagerPeers
 from stackd.raft.consensus import Cluster
 
 log = logging.getLogger(__name__)
@@ -28,7 +28,7 @@ CHECK_INTERVAL_SECONDS = 5.0
 
 
 async def keep_address(
-    managers: Managers, consensus: Cluster, advertise: ManagerAddress, material: Callable[[], TlsMaterial]
+    managers: ManagerPeers, consensus: Cluster, advertise: ManagerAddress, material: Callable[[], TlsMaterial]
 ) -> None:
     """Keep this manager's published address equal to `advertise`, until cancelled."""
     while True:
@@ -44,8 +44,10 @@ async def keep_address(
         await asyncio.sleep(CHECK_INTERVAL_SECONDS)
 
 
-async def _publish_address(managers: Managers, consensus: Cluster, advertise: ManagerAddress, material: TlsMaterial) -> None:
-    leader = managers.elsewhere()
+async def _publish_address(
+    managers: ManagerPeers, consensus: Cluster, advertise: ManagerAddress, material: TlsMaterial
+) -> None:
+    leader = managers.remote_leader()
     if leader is None:
         await consensus.add(managers.me, advertise.consensus)
         return

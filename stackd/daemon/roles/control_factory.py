@@ -16,11 +16,11 @@ from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.base.errors import Refused, Unavailable
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.base import NonManagerHandlers
-from stackd.daemon.roles.sources import Following
+from stackd.daemon.roles.sources import SourceController
 from stackd.manager.control.build import Control
-from stackd.manager.control.handlers import Identity
-from stackd.manager.deploy.image_tags import Tags
-from stackd.manager.images.content_replicator import Contents
+from stackd.manager.control.handlers import ManagerIdentity
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.manager import Manager
 from stackd.security.keyring import NodeKeys
 
@@ -75,19 +75,21 @@ class ControlFactory:
     stop: Callable[[], Awaitable[None]]
     metrics: Metrics | None = None
 
-    def control(self, manager: Manager, keys: NodeKeys, following: Following, contents: Contents, tags: Tags) -> NodeControl:
+    def control(
+        self, manager: Manager, keys: NodeKeys, following: SourceController, contents: ContentReplicator, tags: TagResolver
+    ) -> NodeControl:
         """Build the Control handlers of a manager."""
         return NodeControl(
-            identity=Identity(
+            identity=ManagerIdentity(
                 node_id=manager.managers.me, version=__version__, data_dir=str(self.options.data_dir), pid=os.getpid()
             ),
             writer=manager.writer,
-            keeper=keys.cluster,
+            sealer=keys.cluster,
             sources=following,
             session_of=manager.role.session,
             node_idle=self.node_idle,
             stop=self.stop,
-            have_contents=contents.have,
+            have_contents=contents.ensure_local,
             tags=tags,
         )
 

@@ -22,7 +22,7 @@ from stackd.engine.admit.inputs import PutSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.remote import validate_remote
-from stackd.manager.core.peers import Managers
+from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 
@@ -72,11 +72,11 @@ class InitialSourceRegistration:
                 log.info("failed to store the source, retrying: source=%s code=%s", self.asked.name, error.code)
                 await asyncio.sleep(RETRY_SECONDS)
 
-    async def send_to_leader(self, managers: Managers, material: Callable[[], TlsMaterial]) -> None:
+    async def send_to_leader(self, managers: ManagerPeers, material: Callable[[], TlsMaterial]) -> None:
         """Send the source to the leader, retrying while another manager leads."""
         while self.asked is not None and not self.done.is_set():
             try:
-                if (leader := managers.elsewhere()) is not None:
+                if (leader := managers.remote_leader()) is not None:
                     await call_manager(str(leader), material(), NAME_SOURCE, _request(self.asked))
                     self.done.set()
                     return

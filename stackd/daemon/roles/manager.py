@@ -37,7 +37,7 @@ from stackd.daemon.roles.advertise import keep_address
 from stackd.daemon.roles.base import ALONE, MANAGER, REMOVED
 from stackd.daemon.roles.control_factory import ControlFactory
 from stackd.daemon.roles.manager_client import ManagerClient
-from stackd.daemon.roles.sources import Following
+from stackd.daemon.roles.sources import SourceController
 from stackd.daemon.roles.tag_lookup import RegistryTagLookup
 from stackd.daemon.state.ca_copy import CaCopy, renew_if_expired
 from stackd.daemon.state.credentials import Credentials
@@ -48,12 +48,12 @@ from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.manager.auth.peer_check import PeerCheck
 from stackd.manager.control.build import Control
-from stackd.manager.deploy.image_tags import Tags
-from stackd.manager.dispatcher.dispatcher import turn_away
-from stackd.manager.images.content_replicator import Contents, Hold
-from stackd.manager.images.push import PushDesk
-from stackd.manager.manager import Foundation, Manager
-from stackd.manager.networks.attached_containers import GuestDesk
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.dispatcher.dispatcher import reject_agent
+from stackd.manager.images.content_replicator import ContentReplicator, Hold
+from stackd.manager.images.push import ImagePushHandlers
+from stackd.manager.manager import Manager, ManagerDeps
+from stackd.manager.networks.attached_containers import AttachedContainerHandlers
 from stackd.raft.address import listen
 from stackd.raft.credentials import PeerCredentials
 from stackd.raft.member import ClusterMember
@@ -70,7 +70,7 @@ _REMOVED = "raft.member.removed"
 
 
 @dataclass(frozen=True, slots=True)
-class Network:
+class ManagerNetwork:
     """Credentials and addresses with which a manager serves other nodes. A standalone manager has none."""
 
     credentials: Credentials
@@ -87,9 +87,9 @@ class ManagerRole:
         manager: Manager,
         member: ClusterMember,
         control: Control,
-        contents: Contents,
+        contents: ContentReplicator,
         group: asyncio.TaskGroup,
-        network: Network | None,
+        network: ManagerNetwork | None,
         renew_expired: Callable[[], None],
         called: CallObserver | None,
     ) -> None:
@@ -105,28 +105,33 @@ class ManagerRole:
         self._network = network
         self._route = None
         if network is not None:
-            self._route = LeaderRoute(self._leader_elsewhere, network.credentials.material, group)
+            self._route = LeaderRoute(self._remote_leader, network.credentials.material, group)
         self.calls = RpcRouter(
             control.handlers
-            | handlers_of(manager.cluster, contents, PushDesk(contents, manager.writer), GuestDesk(manager.writer)),
+            | handlers_of(
+                manager.cluster,
+                contents,
+                ImagePushHandlers(contents, manager.writer),
+                AttachedContainerHandlers(manager.writer),
+            ),
             access=manager.access,
             leader=self._route.leader if self._route is not None else None,
             called=called,
         )
 
-    def _leader_elsewhere(self) -> ManagerAddress | None:
+    def _remote_leader(self) -> ManagerAddress | None:
         """Return the leader's address, or None if this manager is the leader.
 
         A newly elected leader serves no request until it has applied all previously acknowledged entries. Raises
         Unavailable("manager.no_leader"), or Refused("daemon.removed") if this node was removed from the cluster.
         """
         try:
-            address = self.manager.managers.elsewhere()
+            address = self.manager.managers.remote_leader()
         except Unavailable:
             if self._network is not None and self._network.reach.is_removed:
                 raise REMOVED from None
             raise
-        if address is None and not self.manager.writer.leads:
+        if address is None and not self.manager.writer.is_leader:
             raise Unavailable(
                 "manager.no_leader", "this manager was just elected leader and is not ready yet", hint="try again in a moment"
             )
@@ -140,13 +145,13 @@ class ManagerRole:
     async def connect(self) -> Stream[FromManager, FromAgent]:
         """Open the local agent's stream: in memory on the leader, otherwise over the network to the leader."""
         network, managers = self._network, self.manager.managers
-        if network is None or managers.leads:
-            return self._connect_here()
+        if network is None or managers.is_leader:
+            return self._connect_locally()
         if managers.leader_address:
             network.reach.redirect(managers.leader_address)
         return await network.reach.stream(but=str(network.advertise))
 
-    def _connect_here(self) -> Stream[FromManager, FromAgent]:
+    def _connect_locally(self) -> Stream[FromManager, FromAgent]:
         ours, theirs = memory_pair()
         node_id = self.manager.managers.me
         host = self._network.advertise.host if self._network is not None else ""
@@ -159,9 +164,9 @@ class ManagerRole:
         """Authorize and serve an agent that has opened a stream on the node listener."""
         try:
             peer = peer_of(context)
-            node_id = self.manager.access.agent(peer)
+            node_id = self.manager.access.authorize_agent(peer)
         except StackdError as error:
-            await turn_away(stream, Goodbye(reason=error.message, code=error.code))
+            await reject_agent(stream, Goodbye(reason=error.message, code=error.code))
             return
         await self.manager.role.serve(stream, address=peer.address, peer=node_id)
 
@@ -187,15 +192,15 @@ class ManagerRole:
             yield
             return
         manager, network = self.manager, self._network
-        material, place = network.credentials.material, network.listen
+        material, address = network.credentials.material, network.listen
         methods = (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS)
         handlers = (
             *grpc_handlers(methods, lambda _: self.calls, by_certificate(manager.access.identify)),
             dispatcher_handlers(self.serve_agent),
         )
         async with AsyncExitStack() as listeners:
-            await listeners.enter_async_context(serve_tls(str(place), material, handlers))
-            await listeners.enter_async_context(serve_joiners(place.host, place.port + 2, material, manager.joiners))
+            await listeners.enter_async_context(serve_tls(str(address), material, handlers))
+            await listeners.enter_async_context(serve_joiners(address.host, address.port + 2, material, manager.joiners))
             yield
 
     async def close(self) -> None:
@@ -205,10 +210,10 @@ class ManagerRole:
 
 
 @asynccontextmanager
-async def managing(
+async def run_manager(
     home: DataDir,
     keys: NodeKeys,
-    network: Network | None,
+    network: ManagerNetwork | None,
     clock: SteadyClock,
     controls: ControlFactory,
     carrier: ContentFetcher,
@@ -221,12 +226,12 @@ async def managing(
             renew_if_expired(network.credentials, copy, keys.cluster.sealer(Purpose.AUTHORITY), clock)
 
     renew_expired()
-    state = _State()
-    member = _member(home, keys, network, state, controls.options.managers)
+    state = _StoreHolder()
+    member = _create_member(home, keys, network, state, controls.options.managers)
     snapshot = await member.start()
     try:
         state.store = Store() if snapshot is None else Store.restore(snapshot)
-        foundation = Foundation(
+        deps = ManagerDeps(
             node_id=home.identity.node_id,
             cluster_id=home.identity.cluster_id,
             store=state.store,
@@ -234,19 +239,22 @@ async def managing(
             cluster_key=keys.cluster,
             key_file=keys,
         )
-        following = Following(controls.options, foundation.node_id, keys.cluster, clock)
-        asking = RegistryTagLookup(home, lambda: manager.writer.view, keys.cluster.open_blob)
-        tags = Tags(lambda: manager.writer.view, asking.resolve)
-        controllers = (following.controller, tags.controller)
-        manager = Manager(foundation, clock, random.SystemRandom(), controllers=controllers, meter=controls.metrics)
-        contents = Contents(carrier, manager.writer, member, manager.managers, _holding(network))
-        following.attach(manager.writer, contents, tags)
+        source_controller = SourceController(controls.options, deps.node_id, keys.cluster, clock)
+        tag_lookup = RegistryTagLookup(home, lambda: manager.writer.view, keys.cluster.open_blob)
+        tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve)
+        controllers = (source_controller.controller, tags.controller)
+        manager = Manager(deps, clock, random.SystemRandom(), controllers=controllers, meter=controls.metrics)
+        contents = ContentReplicator(carrier, manager.writer, member, manager.managers, _make_hold_client(network))
+        source_controller.attach(manager.writer, contents, tags)
         if network is not None:
             copy.follow(manager.writer)
         ending = asyncio.Event()
         async with asyncio.TaskGroup() as group:
-            life = group.create_task(outlive(_live(manager, contents, network, following), ending), name="manager")
-            control = controls.control(manager, keys, following, contents, tags)
+            life = group.create_task(
+                ignore_shutdown_errors(_run_background_tasks(manager, contents, network, source_controller), ending),
+                name="manager",
+            )
+            control = controls.control(manager, keys, source_controller, contents, tags)
             role = ManagerRole(manager, member, control, contents, group, network, renew_expired, controls.called)
             async with role.listening():
                 yield role
@@ -257,7 +265,7 @@ async def managing(
         await member.close()
 
 
-def _holding(network: Network | None) -> Hold:
+def _make_hold_client(network: ManagerNetwork | None) -> Hold:
     """Return a function that asks another manager to store content."""
 
     async def hold(address: str, request: HoldContentsRequest) -> ContentsHeld:
@@ -267,21 +275,24 @@ def _holding(network: Network | None) -> Hold:
     return hold
 
 
-async def _live(manager: Manager, contents: Contents, network: Network | None, following: Following) -> None:
+async def _run_background_tasks(
+    manager: Manager, contents: ContentReplicator, network: ManagerNetwork | None, source_controller: SourceController
+) -> None:
     """Run all of the manager's background tasks until cancelled."""
     async with asyncio.TaskGroup() as group:
         group.create_task(manager.run(), name="manager's parts")
         group.create_task(contents.run(), name="contents")
-        group.create_task(following.raise_if_refused(), name="initial source")
+        group.create_task(source_controller.raise_if_refused(), name="initial source")
         if network is not None:
             address = keep_address(manager.managers, manager.consensus, network.advertise, network.credentials.material)
             group.create_task(address, name="advertise address")
             group.create_task(
-                following.naming.send_to_leader(manager.managers, network.credentials.material), name="forward initial source"
+                source_controller.naming.send_to_leader(manager.managers, network.credentials.material),
+                name="forward initial source",
             )
 
 
-async def outlive(life: Coroutine[Any, Any, None], ending: asyncio.Event) -> None:
+async def ignore_shutdown_errors(life: Coroutine[Any, Any, None], ending: asyncio.Event) -> None:
     """Await `life`, ignoring a StackdError raised after `ending` is set, so that it does not affect the next role."""
     try:
         await life
@@ -291,7 +302,7 @@ async def outlive(life: Coroutine[Any, Any, None], ending: asyncio.Event) -> Non
         log.info("ignoring an error during role shutdown: reason=%s", errors.exceptions[0])
 
 
-class _State:
+class _StoreHolder:
     """Holder of the store that peer certificates are checked against. The store is empty until the log is open."""
 
     def __init__(self) -> None:
@@ -301,7 +312,9 @@ class _State:
         return self.store.view
 
 
-def _member(home: DataDir, keys: NodeKeys, network: Network | None, state: _State, elsewhere: Sequence[str]) -> ClusterMember:
+def _create_member(
+    home: DataDir, keys: NodeKeys, network: ManagerNetwork | None, state: _StoreHolder, elsewhere: Sequence[str]
+) -> ClusterMember:
     """Create the Raft member. `elsewhere` lists extra addresses (HOST[:PORT]) at which to look for peers.
 
     Raises the errors of opening the log, or StackdError("raft.address.unusable").

@@ -29,10 +29,10 @@ from stackd.gitops.source_git import GitLocation, GitSource
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.image_tags import Tags
-from stackd.manager.images.content_replicator import Contents
-from stackd.manager.sources.deployer import Proposals
-from stackd.manager.sources.handlers import opened_credentials
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.images.content_replicator import ContentReplicator
+from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.handlers import unseal_credentials
 from stackd.security.keys import RootKey
 from stackd.spec.files import Packed, PackedFile
 from stackd.util.retry import wait_event
@@ -40,7 +40,7 @@ from stackd.util.retry import wait_event
 log = logging.getLogger(__name__)
 
 
-class ContentShelf:
+class MountedFileStore:
     """Storage for the files that stacks from git mount, from which nodes fetch them. Implements `gitops.mounted.Shelf`."""
 
     def __init__(self, store: ContentStore) -> None:
@@ -53,20 +53,20 @@ class ContentShelf:
         return Packed(*self._store.add(lambda into: pack(files, into)))
 
 
-class SeenFrom:
+class HostLabelledOrigin:
     """Origin wrapper that adds the host name to errors, because SSH keys, known hosts and networks differ by manager."""
 
-    def __init__(self, place: Callable[[], str], origin: SnapshotProvider) -> None:
-        self._place = place
+    def __init__(self, host_name: Callable[[], str], origin: SnapshotProvider) -> None:
+        self._host_name = host_name
         self._origin = origin
 
     async def snapshot(self) -> SourceSnapshot:
         try:
             return await self._origin.snapshot()
         except StackdError as exc:
-            if not (place := self._place()):
+            if not (host_name := self._host_name()):
                 raise
-            raise StackdError(exc.code, f"on {place}: {exc.message}", hint=exc.hint, retry=exc.retry) from exc
+            raise StackdError(exc.code, f"on {host_name}: {exc.message}", hint=exc.hint, retry=exc.retry) from exc
 
     async def changed(self) -> None:
         await self._origin.changed()
@@ -75,10 +75,10 @@ class SeenFrom:
         await self._origin.close()
 
 
-REGISTER_SECONDS = 10.0
+REGISTER_TIMEOUT_SECONDS = 10.0
 """Maximum time that the first poll waits for the leader's own agent. Without a node, all tasks would briefly be pending."""
 
-BEGIN_SECONDS = REGISTER_SECONDS + 5.0
+START_TIMEOUT_SECONDS = REGISTER_TIMEOUT_SECONDS + 5.0
 """Maximum time that a sync request waits for source polling to start."""
 
 
@@ -89,7 +89,7 @@ MIRRORS = "git"
 """Subdirectory of the data directory that holds one mirror for each git source."""
 
 
-class Following:
+class SourceController:
     """Controller that runs a poller for each source on the leader. Implements `SourceControl` for the sync handlers.
 
     Call `attach` before the controller runs.
@@ -102,18 +102,18 @@ class Following:
         self._key = key
         self._clock = clock
         self._writer: Writer | None = None
-        self._contents: Contents | None = None
-        self._tags: Tags | None = None
+        self._contents: ContentReplicator | None = None
+        self._tags: TagResolver | None = None
         self._sources = SourceRunners()
-        self._followed: dict[str, Source] = {}
+        self._polled: dict[str, Source] = {}
         self._level = 0
-        self._turn = asyncio.Lock()
-        self._has_begun = asyncio.Event()
-        self._is_over = False
+        self._lock = asyncio.Lock()
+        self._started = asyncio.Event()
+        self._is_stopped = False
         self._refusals: asyncio.Queue[StackdError] = asyncio.Queue()
         self.controller = Controller("sources", self.run)
 
-    def attach(self, writer: Writer, contents: Contents | None = None, tags: Tags | None = None) -> None:
+    def attach(self, writer: Writer, contents: ContentReplicator | None = None, tags: TagResolver | None = None) -> None:
         self._writer, self._contents, self._tags = writer, contents, tags
 
     async def run(self) -> None:
@@ -126,41 +126,41 @@ class Following:
         except StackdError as error:
             self._refusals.put_nowait(error)
             return
-        if self._is_over:
+        if self._is_stopped:
             return
-        self._sources, self._followed = SourceRunners(), {}
+        self._sources, self._polled = SourceRunners(), {}
         try:
             async with asyncio.TaskGroup() as group:
                 running = group.create_task(self._sources.run(), name="sources")
                 while not running.done():
                     seen = writer.applied.index
-                    await self._catch_up(writer)
-                    self._has_begun.set()
+                    await self._reconcile_pollers(writer)
+                    self._started.set()
                     await self._resume_due(writer)
-                    await self._until_news(writer, seen, running)
+                    await self._wait_for_change(writer, seen, running)
         finally:
-            self._has_begun.clear()
+            self._started.clear()
             self._sources = SourceRunners()
 
     async def raise_if_refused(self) -> None:
         """Raise the error if the cluster refuses the source named on the command line. Retrying cannot help."""
         raise await self._refusals.get()
 
-    async def _catch_up(self, writer: Writer) -> None:
+    async def _reconcile_pollers(self, writer: Writer) -> None:
         """Start and stop pollers to match the sources in the store."""
-        async with self._turn:
-            wanted = {source.name: source for source in followed_sources(writer.view)}
+        async with self._lock:
+            wanted = {source.name: source for source in active_sources(writer.view)}
             level = writer.view.cluster.feature_level if writer.view.cluster is not None else 0
-            if (wanted, level) == (self._followed, self._level) and self._has_begun.is_set():
+            if (wanted, level) == (self._polled, self._level) and self._started.is_set():
                 return
             is_upgraded, self._level = level != self._level, level  # a higher level stores more of each poll
-            for name in [name for name, source in self._followed.items() if is_upgraded or wanted.get(name) != source]:
+            for name in [name for name, source in self._polled.items() if is_upgraded or wanted.get(name) != source]:
                 await self._sources.remove(name)
-                del self._followed[name]
+                del self._polled[name]
             for name, source in wanted.items():
-                if name not in self._followed:
-                    self._followed[name] = source
-                    runner = runner_of(
+                if name not in self._polled:
+                    self._polled[name] = source
+                    runner = create_runner(
                         source,
                         self._options,
                         writer,
@@ -172,27 +172,27 @@ class Following:
                     )
                     self._sources.add(runner)
             await asyncio.to_thread(
-                _forget_mirrors, self._options.data_dir / MIRRORS, {one.name for one in writer.view.sources.values()}
+                _remove_stale_mirrors, self._options.data_dir / MIRRORS, {one.name for one in writer.view.sources.values()}
             )
 
     async def _resume_due(self, writer: Writer) -> None:
         """Resume the sources whose suspension has expired. A failed write is retried on the next pass."""
         now = self._clock.now()
-        for name in [name for name, until in _suspended(writer.view).items() if until <= now]:
+        for name in [name for name, until in _resume_times(writer.view).items() if until <= now]:
             try:
                 await writer.submit(SuspendSource(name=name, principal=SYSTEM, resume=True))
             except StackdError as error:
                 log.info("failed to resume source: source=%s code=%s", name, error.code)
 
-    async def _until_news(self, writer: Writer, seen: int, running: asyncio.Task[None]) -> None:
+    async def _wait_for_change(self, writer: Writer, seen: int, running: asyncio.Task[None]) -> None:
         """Wait until an entry after `seen` is applied, a suspension expires, or polling stops."""
-        due = min(_suspended(writer.view).values(), default=None)
+        due = min(_resume_times(writer.view).values(), default=None)
         seconds = None if due is None else max(RESUME_SECONDS, (due - self._clock.now()) / SECOND)
-        news = asyncio.ensure_future(writer.applied.wait_past(seen))
+        changed = asyncio.ensure_future(writer.applied.wait_past(seen))
         try:
-            await asyncio.wait((news, running), timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((changed, running), timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            news.cancel()
+            changed.cancel()
 
     async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool, insist: bool) -> None:
         """Poll a source now. Raises Refused("source.suspended"), or the errors of `SourceRunners.sync_now`."""
@@ -200,28 +200,28 @@ class Following:
         known = self._writer.view.sources.get(source)
         if known is not None and known.suspension is not None:
             raise Refused("source.suspended", f'source "{source}" is suspended', hint=f"run `stackd source resume {source}`")
-        if not await wait_event(self._has_begun, BEGIN_SECONDS):
+        if not await wait_event(self._started, START_TIMEOUT_SECONDS):
             raise Unavailable("source.starting", "this manager has not started polling sources yet", hint="try again")
-        await self._catch_up(self._writer)
+        await self._reconcile_pollers(self._writer)
         await self._sources.sync_now(source, approve_prune=approve_prune, adopt=adopt, force=insist)
 
-    def last_looks(self) -> Mapping[str, Instant]:
+    def last_polls(self) -> Mapping[str, Instant]:
         return self._sources.last_polls()
 
     async def stop_sources(self) -> None:
-        self._is_over = True
+        self._is_stopped = True
         await self._sources.stop()
 
     async def _wait_for_agent(self, writer: Writer) -> None:
         try:
-            async with asyncio.timeout(REGISTER_SECONDS):
+            async with asyncio.timeout(REGISTER_TIMEOUT_SECONDS):
                 while not _is_ready(writer, self._node_id):
                     await writer.applied.wait_past(writer.applied.index)
         except TimeoutError:
             pass  # other nodes can run the tasks
 
 
-def followed_sources(view: View) -> list[Source]:
+def active_sources(view: View) -> list[Source]:
     """Return the sources that are not suspended, normalized so that any difference requires a new poller.
 
     A git source without its own allow list gets the cluster's.
@@ -236,14 +236,14 @@ def followed_sources(view: View) -> list[Source]:
     return sorted(bound, key=lambda source: source.name)
 
 
-def _forget_mirrors(home: Path, sources: Container[str]) -> None:
+def _remove_stale_mirrors(home: Path, sources: Container[str]) -> None:
     """Delete the git mirrors of sources that no longer exist."""
     for mirror in home.iterdir() if home.is_dir() else ():
         if mirror.name not in sources:
             shutil.rmtree(mirror, ignore_errors=True)
 
 
-def _suspended(view: View) -> dict[str, Instant]:
+def _resume_times(view: View) -> dict[str, Instant]:
     """Return the time at which each temporarily suspended source is resumed."""
     suspended = ((source.name, source.suspension) for source in view.sources.values())
     return {name: suspension.until for name, suspension in suspended if suspension is not None and suspension.until}
@@ -254,7 +254,7 @@ def _is_ready(writer: Writer, node_id: NodeId) -> bool:
     return status is not None and status.state is NodeState.READY
 
 
-def runner_of(
+def create_runner(
     source: Source,
     options: UpOptions,
     writer: Writer,
@@ -262,54 +262,60 @@ def runner_of(
     clock: Clock,
     node: NodeId,
     *,
-    contents: Contents | None = None,
-    tags: Tags | None = None,
+    contents: ContentReplicator | None = None,
+    tags: TagResolver | None = None,
 ) -> SourceRunner:
     """Create the poller of a source on this node.
 
     `contents` stores the files that stacks mount; with None, stacks cannot mount files. `tags` resolves image tags.
     """
 
-    def place() -> str:
+    def host_name() -> str:
         """Return this host's name for error messages, or "" if it is the only manager. Another leader may not fail alike."""
-        return node_name(writer.view, node) if _managers(writer.view) > 1 else ""
+        return node_name(writer.view, node) if _count_managers(writer.view) > 1 else ""
 
     try:
         origin = _origin_on(node, source, options, writer, key, contents)
     except StackdError as error:  # an unusable source must not block other sources or the daemon
-        origin = Nowhere(error)
-    proposals = Proposals(writer, key, contents.secure, tags) if contents is not None else Proposals(writer, key, tags=tags)
-    return SourceRunner(source.name, SeenFrom(place, origin), proposals, clock)
+        origin = UnreadableOrigin(error)
+    proposals = (
+        SourceDeployer(writer, key, contents.replicate, tags)
+        if contents is not None
+        else SourceDeployer(writer, key, tags=tags)
+    )
+    return SourceRunner(source.name, HostLabelledOrigin(host_name, origin), proposals, clock)
 
 
-def _managers(view: View) -> int:
+def _count_managers(view: View) -> int:
     return sum(node.role is Role.MANAGER for node in view.nodes.values())
 
 
 def _origin_on(
-    node: NodeId, source: Source, options: UpOptions, writer: Writer, key: RootKey, contents: Contents | None
+    node: NodeId, source: Source, options: UpOptions, writer: Writer, key: RootKey, contents: ContentReplicator | None
 ) -> SnapshotProvider:
     """Return the origin of a source. A directory is read only on the node that added it: other nodes may have stale copies."""
-    if source.kind is SourceKind.DIRECTORY and source.node != node and (source.node or _managers(writer.view) > 1):
-        return Nowhere(_elsewhere(source.location, node_name(writer.view, source.node) if source.node else ""))
-    return origin_of(source, options, key, contents)
+    if source.kind is SourceKind.DIRECTORY and source.node != node and (source.node or _count_managers(writer.view) > 1):
+        return UnreadableOrigin(
+            _remote_directory_error(source.location, node_name(writer.view, source.node) if source.node else "")
+        )
+    return create_origin(source, options, key, contents)
 
 
-def _elsewhere(path: str, owner: str) -> StackdError:
+def _remote_directory_error(path: str, owner: str) -> StackdError:
     """Return the error for a directory source that belongs to another node."""
     why = f"cannot read directory {path}: it is on {owner or 'an unknown manager'}, which is not the leader"
     hint = "run `stackd up` with this directory on the leader, or use a git repository, which every manager can read"
     return StackdError("source.elsewhere", why, hint=hint)
 
 
-class Nowhere:
+class UnreadableOrigin:
     """Origin of a source that this node cannot read. Every poll raises the same error."""
 
     def __init__(self, why: StackdError) -> None:
-        self._why = why
+        self._error = why
 
     async def snapshot(self) -> SourceSnapshot:
-        raise self._why
+        raise self._error
 
     async def changed(self) -> None:
         await asyncio.Event().wait()
@@ -318,7 +324,9 @@ class Nowhere:
         pass
 
 
-def origin_of(source: Source, options: UpOptions, key: RootKey, contents: Contents | None = None) -> SnapshotProvider:
+def create_origin(
+    source: Source, options: UpOptions, key: RootKey, contents: ContentReplicator | None = None
+) -> SnapshotProvider:
     if source.kind is SourceKind.GIT:
         location = GitLocation(
             url=source.location,
@@ -335,8 +343,8 @@ def origin_of(source: Source, options: UpOptions, key: RootKey, contents: Conten
             home=options.data_dir / MIRRORS / source.name,
             environment=variables_of(allowed, os.environ),
             allowed_variables=named,
-            credentials=opened_credentials(source, key),
-            mount_store=ContentShelf(contents.store) if contents is not None else None,
+            credentials=unseal_credentials(source, key),
+            mount_store=MountedFileStore(contents.store) if contents is not None else None,
         )
     from stackd.gitops.source_dir import DirectorySource  # lazy: git sources don't need watchdog
 

@@ -34,7 +34,7 @@ from stackd.daemon.roles.base import ALONE, IDLE, IS_LOCKED, LOCKED, NO_CLUSTER,
 from stackd.daemon.roles.certificate_renewal import CertificateRenewer
 from stackd.daemon.roles.control_factory import ControlFactory
 from stackd.daemon.roles.listen_addresses import Addresses, is_local_address, update_addresses
-from stackd.daemon.roles.manager import ManagerRole, Network, managing
+from stackd.daemon.roles.manager import ManagerNetwork, ManagerRole, run_manager
 from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.roles.worker import WorkerRole
 from stackd.daemon.state.credentials import Credentials
@@ -264,7 +264,7 @@ class Supervisor:
                         LOCKED, IS_LOCKED, calls, self._ensure_membership().manager_client if data_dir.credentials else None
                     )
                     return
-                async with managing(data_dir, keys, self._network(), self.clock, self._controls, self.contents) as role:
+                async with run_manager(data_dir, keys, self._network(), self.clock, self._controls, self.contents) as role:
                     yield role
 
     def _is_demoted(self) -> bool:
@@ -280,12 +280,12 @@ class Supervisor:
                 raise
             return None
 
-    def _network(self) -> Network | None:
+    def _network(self) -> ManagerNetwork | None:
         if self.data_dir.credentials is None:
             return None
         identity, membership = self.data_dir.identity, self._ensure_membership()
         address, advertised = ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise)
-        return Network(membership.credentials, membership.manager_client, address, advertised)
+        return ManagerNetwork(membership.credentials, membership.manager_client, address, advertised)
 
     def _configured_managers(self) -> tuple[str, ...]:
         """Return the manager addresses given on the command line."""

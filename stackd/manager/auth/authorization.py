@@ -28,44 +28,44 @@ from stackd.security.identity import NodeIdentity, UserIdentity
 
 log = logging.getLogger(__name__)
 
-STREAMS_PER_PERSON = 64
+MAX_STREAMS_PER_USER = 64
 """Maximum number of open streams per user. Each `--follow` and each waiting command holds one."""
 
 
-class Access:
+class Authorizer:
     """Authorizer of remote callers. Call `notice` with each applied entry."""
 
     def __init__(self, view: Callable[[], View]) -> None:
         self._view = view
         self._open: dict[asyncio.Timeout, tuple[Caller, AnyMethod]] = {}
 
-    def identify(self, peer: Peer, named: Caller | None = None) -> Caller:
-        """Identify the caller from its certificate. `named` is the original caller of a call that a manager forwards.
+    def identify(self, peer: Peer, claimed: Caller | None = None) -> Caller:
+        """Identify the caller from its certificate. `claimed` is the original caller of a call that a manager forwards.
 
         Raises Refused("api.access.denied"), or Unavailable("manager.no_leader") while this manager has no state yet.
         """
         identity = peer.presented.identity
         self._check_cluster(identity.cluster)
-        if named is not None:
+        if claimed is not None:
             self._check_manager(peer)
-            role, address = self._reach(named.principal, named.role), named.address or peer.address
-            return msgspec.structs.replace(named, role=role, address=address, carried=True)
+            role, address = self._effective_role(claimed.principal, claimed.role), claimed.address or peer.address
+            return msgspec.structs.replace(claimed, role=role, address=address, carried=True)
         match identity:
             case NodeIdentity():
                 node = Principal(kind=PrincipalKind.NODE, name=identity.node_id)
                 return Caller(principal=node, node_role=identity.role, address=peer.address)
             case UserIdentity():
-                person = Principal(kind=PrincipalKind.CERTIFICATE, name=identity.name)
-                return Caller(principal=person, role=self._reach(person, identity.role), address=peer.address)
+                user = Principal(kind=PrincipalKind.CERTIFICATE, name=identity.name)
+                return Caller(principal=user, role=self._effective_role(user, identity.role), address=peer.address)
             case other:
                 assert_never(other)
 
     def check(self, caller: Caller, method: AnyMethod) -> None:
         """Raise Refused("api.access.denied") if the caller may not call the method."""
-        with _logged(caller, method):
+        with _log_refusals(caller, method):
             self._check(caller, method)
 
-    def agent(self, peer: Peer) -> NodeId:
+    def authorize_agent(self, peer: Peer) -> NodeId:
         """Return the ID of the node whose agent is opening a stream. Raises Refused("api.access.denied")."""
         node = self._node_of(peer)
         if node is None:
@@ -80,7 +80,7 @@ class Access:
         Raises Refused("api.access.denied") when the caller's permission is revoked, and Refused("api.streams.too_many") on
         entry if a stream limit is reached.
         """
-        with _logged(caller, method):
+        with _log_refusals(caller, method):
             self._check_streams(caller.principal)
         try:
             async with asyncio.timeout(None) as limit:
@@ -106,7 +106,7 @@ class Access:
                 log.warning("permission revoked, closing stream: who=%s method=%s", caller.principal, method.name)
                 limit.reschedule(asyncio.get_running_loop().time())
 
-    def _reach(self, principal: Principal, role: UserRole) -> UserRole:
+    def _effective_role(self, principal: Principal, role: UserRole) -> UserRole:
         """Return the lesser of the certificate's `role` and the role in the user's record."""
         user = self._view().users.get(principal.name) if principal.kind is PrincipalKind.CERTIFICATE else None
         return role.within(user.role) if user is not None else role
@@ -122,9 +122,9 @@ class Access:
                     raise _denied(f"user {principal.name} does not exist", "run `stackd cluster ca user` to add the user")
                 if method.nodes is not None:
                     raise _denied(f"only nodes may call {method.name}, and {principal.name} is not a node")
-                if not (role := self._reach(principal, caller.role)).allows(method.needs):
-                    why = f"{principal.name} has the role {role}, and {method.name} needs {method.needs}"
-                    raise _denied(why, "ask a cluster admin for access")
+                if not (role := self._effective_role(principal, caller.role)).allows(method.needs):
+                    message = f"{principal.name} has the role {role}, and {method.name} needs {method.needs}"
+                    raise _denied(message, "ask a cluster admin for access")
             case PrincipalKind.NODE:
                 node = self._view().nodes.get(principal.name)
                 if node is None:
@@ -139,11 +139,11 @@ class Access:
 
     def _check_streams(self, principal: Principal) -> None:
         """Raise Refused if a user has too many streams, so that a script cannot use up the capacity that nodes need."""
-        people = [caller.principal for caller, _ in self._open.values() if caller.principal.kind is not PrincipalKind.NODE]
-        if principal.kind is PrincipalKind.CERTIFICATE and people.count(principal) >= STREAMS_PER_PERSON:
-            raise _crowded(f"{principal.name} has reached the limit of {STREAMS_PER_PERSON} open streams per user")
-        if principal.kind is not PrincipalKind.NODE and len(people) >= USER_STREAMS_LIMIT:
-            raise _crowded(f"this manager has reached its limit of {USER_STREAMS_LIMIT} open user streams")
+        users = [caller.principal for caller, _ in self._open.values() if caller.principal.kind is not PrincipalKind.NODE]
+        if principal.kind is PrincipalKind.CERTIFICATE and users.count(principal) >= MAX_STREAMS_PER_USER:
+            raise _too_many_streams(f"{principal.name} has reached the limit of {MAX_STREAMS_PER_USER} open streams per user")
+        if principal.kind is not PrincipalKind.NODE and len(users) >= USER_STREAMS_LIMIT:
+            raise _too_many_streams(f"this manager has reached its limit of {USER_STREAMS_LIMIT} open user streams")
 
     def _check_manager(self, peer: Peer) -> None:
         node = self._node_of(peer)
@@ -155,7 +155,7 @@ class Access:
         self._check_cluster(identity.cluster)
         return self._view().nodes.get(identity.node_id) if isinstance(identity, NodeIdentity) else None
 
-    def _check_cluster(self, named: str) -> None:
+    def _check_cluster(self, claimed: str) -> None:
         """Raise Refused if the certificate names another cluster, because a user-supplied root CA may sign for several.
 
         Raises Unavailable("manager.no_leader") while this manager has no state yet.
@@ -165,12 +165,12 @@ class Access:
             raise Unavailable(
                 "manager.no_leader", "this manager has not loaded the cluster state yet", hint="try again in a moment"
             )
-        if authority.cluster != named:
+        if authority.cluster != claimed:
             raise _denied("the certificate is for another cluster")
 
 
 @contextmanager
-def _logged(caller: Caller, method: AnyMethod) -> Iterator[None]:
+def _log_refusals(caller: Caller, method: AnyMethod) -> Iterator[None]:
     """Log any call that is refused inside the block."""
     try:
         yield
@@ -179,9 +179,9 @@ def _logged(caller: Caller, method: AnyMethod) -> Iterator[None]:
         raise
 
 
-def _crowded(why: str) -> Refused:
+def _too_many_streams(message: str) -> Refused:
     return Refused(
-        "api.streams.too_many", why, hint="stop some commands that follow logs or events, or that wait for a rollout"
+        "api.streams.too_many", message, hint="stop some commands that follow logs or events, or that wait for a rollout"
     )
 
 

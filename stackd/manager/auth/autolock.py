@@ -46,7 +46,7 @@ class Autolock:
         self._sealer = sealer
         self._keys = keys
         self._log_end = log_end
-        self._is_due = True
+        self._is_stale = True
         """True if the key file may be out of date. Initially true, because this manager may have been offline."""
 
     def opened(self) -> str:
@@ -66,12 +66,12 @@ class Autolock:
 
     def notice(self, changes: Changes) -> None:
         """Update the key file after an applied entry, unless later entries are still to be applied."""
-        self._is_due = self._is_due or any(isinstance(row, Cluster) for row in changes.puts)
-        if self._is_due and changes.index >= self._log_end() and self._view().cluster is not None:
-            self._is_due = False
-            self._follow()
+        self._is_stale = self._is_stale or any(isinstance(row, Cluster) for row in changes.puts)
+        if self._is_stale and changes.index >= self._log_end() and self._view().cluster is not None:
+            self._is_stale = False
+            self._rewrap_key_file()
 
-    def _follow(self) -> None:
+    def _rewrap_key_file(self) -> None:
         """Re-wrap the key file with the stored unlock key.
 
         A failed write is retried at the next change or restart. Until then the previous key unlocks the file.

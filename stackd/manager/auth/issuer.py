@@ -80,20 +80,20 @@ class Issuer:
         """
         row = self.row
         identity = NodeIdentity(node_id, role, row.cluster)
-        return self._open(row).issue(request, identity, self._clock.now(), row.certificate_life_ns)
+        return self._current_signer(row).issue(request, identity, self._clock.now(), row.certificate_life_ns)
 
-    def issue_listener(self, request: bytes, node_id: NodeId, places: Sequence[str], life_ns: Duration) -> bytes:
+    def issue_listener(self, request: bytes, node_id: NodeId, hosts: Sequence[str], life_ns: Duration) -> bytes:
         """Issue a server certificate for a listener of this manager, valid for these addresses and names. Raises as
         `issue_node`.
         """
         row = self.row
         identity = NodeIdentity(node_id, Role.MANAGER, row.cluster)
-        return self._open(row).issue(request, identity, self._clock.now(), life_ns, places)
+        return self._current_signer(row).issue(request, identity, self._clock.now(), life_ns, hosts)
 
     def issue_user(self, request: bytes, name: str, role: UserRole, life_ns: Duration) -> bytes:
         """Issue a client certificate for a user. Raises as `issue_node`."""
         row = self.row
-        return self._open(row).issue(request, UserIdentity(name, role, row.cluster), self._clock.now(), life_ns)
+        return self._current_signer(row).issue(request, UserIdentity(name, role, row.cluster), self._clock.now(), life_ns)
 
     # New values for the CA record.
 
@@ -125,7 +125,7 @@ class Issuer:
             started_at=now,
         )
 
-    def _open(self, row: CertificateAuthority) -> Signer:
+    def _current_signer(self, row: CertificateAuthority) -> Signer:
         """Return the current signer. During a rotation this is the new root, cross-signed by the old root."""
         new = row.rotation
         if new is not None:
@@ -180,7 +180,7 @@ def roots_of(row: CertificateAuthority) -> bytes:
     return row.root_pem + (row.rotation.root_pem if row.rotation is not None else b"")
 
 
-def role_now(view: View, node_id: NodeId) -> Role | None:
+def effective_role(view: View, node_id: NodeId) -> Role | None:
     """Return the role for a node's next certificate, or None if the node is not a cluster member.
 
     A demoted manager keeps the manager role until it has been removed from Raft.

@@ -13,7 +13,7 @@ from typing import Any
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
-from stackd.manager.auth.issuer import role_now
+from stackd.manager.auth.issuer import effective_role
 from stackd.security.authority import BACKDATED_NS
 from stackd.security.identity import NodeIdentity
 from stackd.security.tls import read_verified
@@ -41,7 +41,7 @@ class PeerCheck:
         if not isinstance(identity, NodeIdentity) or identity.role is not Role.MANAGER:
             raise ValueError(f"{presented.name} does not have a manager certificate")
         view = self._view()
-        is_known = role_now(view, identity.node_id) is Role.MANAGER
+        is_known = effective_role(view, identity.node_id) is Role.MANAGER
         if not is_known and presented.not_before + BACKDATED_NS <= view.now:
             raise ValueError(f"{presented.name} is no longer a manager of this cluster")
         return identity.node_id

@@ -19,7 +19,7 @@ from stackd.manager.core.interfaces import Submit
 log = logging.getLogger(__name__)
 
 
-class RootRotation:
+class RootRotationReconciler:
     """Reconciler that finishes a root CA rotation. Runs only on the leader."""
 
     def __init__(self, view: Callable[[], View], submit: Submit, issuer: Issuer) -> None:
@@ -27,7 +27,7 @@ class RootRotation:
         self._submit = submit
         self._issuer = issuer
 
-    async def look(self) -> None:
+    async def reconcile(self) -> None:
         """Finish the rotation if all nodes have renewed. Raises Refused on a concurrent change; the next pass retries."""
         authority = self._view().authority
         if authority is None or authority.rotation is None or nodes_with_old_root(self._view()):

@@ -17,7 +17,7 @@ from stackd.base.time import Clock
 from stackd.engine.admit.inputs import ReportBackup
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
-from stackd.manager.cluster.state_backup import Backups
+from stackd.manager.cluster.state_backup import StateBackupReader
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backup_policy import next_due
@@ -26,7 +26,7 @@ from stackd.spec.stack import BackupSettings
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS = 20.0
+POLL_INTERVAL_SECONDS = 20.0
 
 LABEL = "@cluster"
 """Snapshot label of cluster backups. It is not a valid volume name, so it cannot collide with one."""
@@ -34,15 +34,17 @@ LABEL = "@cluster"
 FOLDER, FILE = "cluster", "state.backup"
 
 
-class ClusterBackups:
+class ClusterBackupScheduler:
     """Controller for scheduled cluster backups. `states` reads the cluster state and `targets` opens the backup target."""
 
-    def __init__(self, writer: Writer, states: Backups, targets: VolumeBackups, clock: Clock) -> None:
+    def __init__(self, writer: Writer, states: StateBackupReader, targets: VolumeBackups, clock: Clock) -> None:
         self._writer = writer
         self._states = states
         self._targets = targets
         self._clock = clock
-        self.controller = Controller("cluster-backups", self._reconcile, (), LOOK_SECONDS, delay_seconds=LOOK_SECONDS)
+        self.controller = Controller(
+            "cluster-backups", self._reconcile, (), POLL_INTERVAL_SECONDS, delay_seconds=POLL_INTERVAL_SECONDS
+        )
 
     async def _reconcile(self) -> None:
         cluster = self._writer.view.cluster
@@ -51,32 +53,32 @@ class ClusterBackups:
         try:
             due = next_due(cluster.backup, cluster.created_at, cluster.last_backup)
             if due is not None and due <= self._clock.now():
-                await self._note(cluster.backup, await self._back_up(cluster.backup))
+                await self._record_result(cluster.backup, await self._back_up(cluster.backup))
         except (StackdError, OSError) as error:
             text = error.message if isinstance(error, StackdError) else str(error)
             log.warning("failed to back up the cluster state: error=%s", text)
-            await self._note(cluster.backup, None, text)
+            await self._record_result(cluster.backup, None, text)
 
     async def _back_up(self, settings: BackupSettings) -> SnapshotResult:
-        repository = self._targets.opened(self._targets.target(settings.to))
-        with tempfile.TemporaryDirectory(prefix="stackd-backup-") as place, Restic(repository, None) as restic:
-            folder = Path(place) / FOLDER
+        repository = self._targets.unseal(self._targets.target(settings.to))
+        with tempfile.TemporaryDirectory(prefix="stackd-backup-") as directory, Restic(repository, None) as restic:
+            folder = Path(directory) / FOLDER
             folder.mkdir()
             with (folder / FILE).open("wb") as file:
                 async for part in self._states.read():
                     file.write(part)
-            made = await restic.back_up(folder, LABEL, (CONSISTENT_TAG,))
+            result = await restic.back_up(folder, LABEL, (CONSISTENT_TAG,))
             if ids := select_expired_snapshots(await restic.snapshots(LABEL), settings.keep, self._clock.now()):
                 try:
                     await restic.forget(*ids)
                 except StackdError as error:  # retried after the next backup
                     log.info("failed to remove old cluster backups: error=%s", error.message)
-            return made
+            return result
 
-    async def _note(self, settings: BackupSettings, made: SnapshotResult | None, error: str = "") -> None:
+    async def _record_result(self, settings: BackupSettings, result: SnapshotResult | None, error: str = "") -> None:
         backup = VolumeBackup(target=settings.to, error=error)
-        if made is not None:
+        if result is not None:
             backup = VolumeBackup(
-                target=settings.to, snapshot=made.snapshot, size_bytes=made.size_bytes, added_bytes=made.added_bytes
+                target=settings.to, snapshot=result.snapshot, size_bytes=result.size_bytes, added_bytes=result.added_bytes
             )
         await self._writer.submit(ReportBackup(name="", node=NodeId(""), backup=backup, principal=SYSTEM))

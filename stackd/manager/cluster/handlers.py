@@ -34,12 +34,12 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import PrincipalKind, Role, SourceKind
 from stackd.engine.state.view import View
-from stackd.manager import views as present
-from stackd.manager.auth.issuer import Issuer, role_now
-from stackd.manager.cluster.role_manager import check_dismissal
-from stackd.manager.cluster.state_backup import Backups
-from stackd.manager.core.lookup import node_name, node_of
-from stackd.manager.core.peers import Managers
+from stackd.manager import views
+from stackd.manager.auth.issuer import Issuer, effective_role
+from stackd.manager.cluster.role_manager import check_demotion
+from stackd.manager.cluster.state_backup import StateBackupReader
+from stackd.manager.core.lookup import find_node, node_name
+from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.raft.consensus import Cluster
@@ -47,7 +47,7 @@ from stackd.security.authority import RootCertificate
 
 log = logging.getLogger(__name__)
 
-USER_LIFE = Duration(365 * DAY)
+USER_CERTIFICATE_LIFETIME = Duration(365 * DAY)
 """Default lifetime of a user certificate. Removing the user revokes it at any time."""
 
 
@@ -63,7 +63,7 @@ class UnlockKeys(Protocol):
         ...
 
 
-class ClusterControl:
+class ClusterHandlers:
     """RPC handlers for the methods in `api.cluster`. `cluster_key` returns the key that a new manager receives."""
 
     def __init__(
@@ -71,11 +71,11 @@ class ClusterControl:
         *,
         writer: Writer,
         consensus: Cluster,
-        managers: Managers,
+        managers: ManagerPeers,
         issuer: Issuer,
         unlock_keys: UnlockKeys,
         cluster_key: Callable[[], bytes],
-        backups: Backups,
+        backups: StateBackupReader,
     ) -> None:
         self._writer = writer
         self._consensus = consensus
@@ -92,7 +92,7 @@ class ClusterControl:
     @handles(cluster.CLUSTER_INFO)
     async def info(self, request: Empty, caller: Caller) -> ClusterInfoView:
         view, authority = self._view, self._view.authority
-        return present.cluster_info_view(
+        return views.cluster_info_view(
             view,
             leader=node_name(view, self._managers.leader),
             managers=self._addresses(),
@@ -105,9 +105,9 @@ class ClusterControl:
     @handles(cluster.UPDATE_NODE)
     async def update_node(self, request: cluster.UpdateNodeRequest, caller: Caller) -> NodeView:
         """Change a node's role, availability or labels. Raises Refused with node.demote.last or node.demote.quorum."""
-        node = node_of(self._view, request.name)
+        node = find_node(self._view, request.name)
         if request.role is Role.WORKER:
-            await self._check_dismissal(node.id)
+            await self._check_demotion(node.id)
         command = UpdateNode(
             id=node.id,
             principal=caller.principal,
@@ -116,13 +116,13 @@ class ClusterControl:
             labels=pairs(request.labels),
             labels_removed=request.labels_removed,
         )
-        await self._carry_out(command)
-        return present.node_view(self._view, node_of(self._view, node.id), leader=self._managers.leader)
+        await self._execute(command)
+        return views.node_view(self._view, find_node(self._view, node.id), leader=self._managers.leader)
 
     @handles(cluster.REMOVE_NODE)
     async def remove_node(self, request: cluster.RemoveNodeRequest, caller: Caller) -> Empty:
-        node = node_of(self._view, request.name)
-        await self._carry_out(RemoveNode(id=node.id, principal=caller.principal, force=request.force))
+        node = find_node(self._view, request.name)
+        await self._execute(RemoveNode(id=node.id, principal=caller.principal, force=request.force))
         return Empty()
 
     # Certificates and tokens.
@@ -136,21 +136,19 @@ class ClusterControl:
     async def rotate_token(self, request: cluster.JoinTokenRequest, caller: Caller) -> cluster.JoinTokenResponse:
         """Replace a join token. Like `rotate_root`, raises Refused("cluster.authority.stale") on a concurrent change."""
         secrets, version = self._issuer.with_new_token(request.role), self._issuer.row.version
-        await self._carry_out(
-            RotateToken(role=request.role, sealed_secrets=secrets, version=version, principal=caller.principal)
-        )
+        await self._execute(RotateToken(role=request.role, sealed_secrets=secrets, version=version, principal=caller.principal))
         return await self.join_token(request, caller)
 
     @handles(cluster.CHANGE_CERTIFICATES)
     async def change_certificates(self, request: cluster.ChangeCertificatesRequest, caller: Caller) -> ClusterInfoView:
         life = Duration(request.life_seconds * SECOND)
-        await self._carry_out(UpdateCluster(principal=caller.principal, certificate_life_ns=life))
+        await self._execute(UpdateCluster(principal=caller.principal, certificate_life_ns=life))
         return await self.info(Empty(), caller)
 
     @handles(cluster.ROTATE_ROOT)
     async def rotate_root(self, request: cluster.RotateRootRequest, caller: Caller) -> ClusterInfoView:
         rotation, version = self._issuer.rotation_to(request.root, request.key), self._issuer.row.version
-        await self._carry_out(RotateRoot(rotation=rotation, version=version, principal=caller.principal))
+        await self._execute(RotateRoot(rotation=rotation, version=version, principal=caller.principal))
         return await self.info(Empty(), caller)
 
     # The unlock key.
@@ -158,7 +156,7 @@ class ClusterControl:
     @handles(cluster.SET_AUTOLOCK)
     async def set_autolock(self, request: cluster.AutolockRequest, caller: Caller) -> cluster.UnlockKeyResponse:
         sealed = self._unlock_keys.sealed(on=request.on, rotate=request.rotate)
-        await self._carry_out(UpdateCluster(principal=caller.principal, sealed_unlock_key=sealed))
+        await self._execute(UpdateCluster(principal=caller.principal, sealed_unlock_key=sealed))
         return await self.unlock_key(Empty(), caller)
 
     @handles(cluster.UNLOCK_KEY)
@@ -169,19 +167,19 @@ class ClusterControl:
 
     @handles(cluster.ISSUE_USER)
     async def issue_user(self, request: cluster.IssueUserRequest, caller: Caller) -> cluster.IssuedUser:
-        life = Duration(request.life_seconds * SECOND) or USER_LIFE
+        life = Duration(request.life_seconds * SECOND) or USER_CERTIFICATE_LIFETIME
         certificate = self._issuer.issue_user(request.request, request.name, request.role, life)
-        await self._carry_out(PutUser(name=request.name, role=request.role, principal=caller.principal))
+        await self._execute(PutUser(name=request.name, role=request.role, principal=caller.principal))
         return cluster.IssuedUser(certificate=certificate, roots=self._issuer.roots, managers=self._addresses())
 
     @handles(cluster.USERS)
     async def users(self, request: Empty, caller: Caller) -> cluster.Users:
         users = sorted(self._view.users.values(), key=lambda user: user.name)
-        return cluster.Users(items=tuple(present.user_view(user) for user in users))
+        return cluster.Users(items=tuple(views.user_view(user) for user in users))
 
     @handles(cluster.REMOVE_USER)
     async def remove_user(self, request: cluster.UserRequest, caller: Caller) -> Empty:
-        await self._carry_out(RemoveUser(name=request.name, principal=caller.principal))
+        await self._execute(RemoveUser(name=request.name, principal=caller.principal))
         return Empty()
 
     @handles(cluster.BACKUP)
@@ -194,8 +192,8 @@ class ClusterControl:
 
     @handles(cluster.RENEW)
     async def renew(self, request: cluster.RenewRequest, caller: Caller) -> cluster.RenewResponse:
-        node_id = _node_that_calls(caller)
-        role = role_now(self._view, node_id)
+        node_id = _calling_node(caller)
+        role = effective_role(self._view, node_id)
         if role is None:
             raise Refused("api.access.denied", f"node {node_id} is not a node of this cluster")
         certificate = self._issuer.issue_node(request.request, node_id, role)
@@ -204,7 +202,7 @@ class ClusterControl:
     @handles(cluster.BECOME_MANAGER)
     async def become_manager(self, request: cluster.BecomeManagerRequest, caller: Caller) -> cluster.BecomeManagerResponse:
         """Add the calling node to Raft before it starts its member. Until then it is a learner and does not affect quorum."""
-        node_id, address = _node_that_calls(caller), ManagerAddress.parse(request.address)
+        node_id, address = _calling_node(caller), ManagerAddress.parse(request.address)
         membership = await self._consensus.add(node_id, address.consensus)
         return cluster.BecomeManagerResponse(
             cluster=self._issuer.row.cluster,
@@ -216,7 +214,7 @@ class ClusterControl:
     @handles(cluster.MOVE_MANAGER)
     async def move_manager(self, request: cluster.MoveManagerRequest, caller: Caller) -> Empty:
         """Update a manager's address in Raft. The role manager then publishes the address to the nodes."""
-        node_id, address = _node_that_calls(caller), ManagerAddress.parse(request.address)
+        node_id, address = _calling_node(caller), ManagerAddress.parse(request.address)
         if self._managers.address_of(node_id) is None:
             raise Refused("api.access.denied", f"node {node_id} is not currently a manager")
         await self._consensus.add(node_id, address.consensus)
@@ -234,31 +232,31 @@ class ClusterControl:
             ref=request.ref,
             path=request.path,
             interval_ns=Duration(request.interval_ns),
-            node=_node_that_calls(caller) if kind is SourceKind.DIRECTORY else NodeId(""),
+            node=_calling_node(caller) if kind is SourceKind.DIRECTORY else NodeId(""),
             allowed=request.allowed,
         )
-        await self._carry_out(PutSource(source=source, principal=caller.principal))
+        await self._execute(PutSource(source=source, principal=caller.principal))
         return Empty()
 
     @handles(cluster.LEAVE)
     async def leave(self, request: cluster.LeaveRequest, caller: Caller) -> Empty:
         """Let the calling node leave the cluster. Raises Refused with node.demote.last or node.demote.quorum."""
-        node_id = _node_that_calls(caller)
-        await self._check_dismissal(node_id)
-        await self._carry_out(LeaveCluster(id=node_id, principal=caller.principal))
+        node_id = _calling_node(caller)
+        await self._check_demotion(node_id)
+        await self._execute(LeaveCluster(id=node_id, principal=caller.principal))
         return Empty()
 
-    async def _check_dismissal(self, node_id: NodeId) -> None:
-        check_dismissal(await self._consensus.members(), node_id, node_name(self._view, node_id))
+    async def _check_demotion(self, node_id: NodeId) -> None:
+        check_demotion(await self._consensus.members(), node_id, node_name(self._view, node_id))
 
-    async def _carry_out(self, command: Input) -> None:
+    async def _execute(self, command: Input) -> None:
         accepted(await self._writer.submit(command))
 
     def _addresses(self) -> tuple[str, ...]:
         return tuple(str(address) for address in self._managers.addresses())
 
 
-def _node_that_calls(caller: Caller) -> NodeId:
+def _calling_node(caller: Caller) -> NodeId:
     if caller.principal.kind is not PrincipalKind.NODE:
         raise Refused("api.access.denied", f"{caller.principal} is not a node")
     return NodeId(caller.principal.name)

@@ -17,18 +17,18 @@ from stackd.engine.admit.inputs import AdmitNode, Rejected
 from stackd.engine.state.model import Node
 from stackd.engine.state.values import Availability, Role
 from stackd.engine.state.view import View
-from stackd.manager.auth.issuer import Issuer, role_now
+from stackd.manager.auth.issuer import Issuer, effective_role
 from stackd.manager.core.interfaces import Submit
-from stackd.manager.core.peers import Managers
+from stackd.manager.core.peers import ManagerPeers
 from stackd.security.identity import node_id_of, read_certificate, request_matches_certificate, verify_certificate
 
 log = logging.getLogger(__name__)
 
 
-class Joiners:
+class JoinHandlers:
     """Handlers for join and renewal requests. A manager that is not the leader redirects them."""
 
-    def __init__(self, view: Callable[[], View], submit: Submit, issuer: Issuer, managers: Managers) -> None:
+    def __init__(self, view: Callable[[], View], submit: Submit, issuer: Issuer, managers: ManagerPeers) -> None:
         self._view = view
         self._submit = submit
         self._issuer = issuer
@@ -43,7 +43,7 @@ class Joiners:
 
         Raises Refused with cluster.token.wrong or cluster.availability.bad, NotLeader, or the error of the engine or the CA.
         """
-        if (leader := self._managers.elsewhere()) is not None:
+        if (leader := self._managers.remote_leader()) is not None:
             return Redirect(address=leader.joiners)
         role = self._issuer.role_of(request.secret)
         if role is None:
@@ -53,18 +53,18 @@ class Joiners:
                 hint="run `stackd cluster join-token worker` on a manager to get the current token",
             )
         node_id = node_id_of(request.request)
-        return self._answer(node_id, await self._admit(node_id, role, request), request.peer)
+        return self._response(node_id, await self._admit(node_id, role, request), request.peer)
 
     async def renew(self, request: RenewalRequest) -> JoinResponse | Redirect:
         """Renew the expired certificate of a node that was offline, provided that it is still a cluster member.
 
         Also raises the verification error for a certificate from another cluster.
         """
-        if (leader := self._managers.elsewhere()) is not None:
+        if (leader := self._managers.remote_leader()) is not None:
             return Redirect(address=leader.joiners)
         presented = read_certificate(request.certificate)
         verify_certificate(request.certificate, self._issuer.roots, Instant(presented.not_after - SECOND))
-        node_id, role = presented.node.node_id, role_now(self._view(), presented.node.node_id)
+        node_id, role = presented.node.node_id, effective_role(self._view(), presented.node.node_id)
         is_ours = presented.node.cluster == self._issuer.row.cluster
         if role is None or not is_ours or not request_matches_certificate(request.request, request.certificate):
             raise Refused(
@@ -73,9 +73,9 @@ class Joiners:
                 hint="join the node to the cluster again",
             )
         log.info("expired certificate renewed: node=%s role=%s", node_id, role)
-        return self._answer(node_id, self._issuer.issue_node(request.request, node_id, role))
+        return self._response(node_id, self._issuer.issue_node(request.request, node_id, role))
 
-    def _answer(self, node_id: NodeId, certificate: bytes, peer: str = "") -> JoinResponse:
+    def _response(self, node_id: NodeId, certificate: bytes, peer: str = "") -> JoinResponse:
         return JoinResponse(
             node_id=node_id,
             cluster=self._issuer.row.cluster,
@@ -92,10 +92,10 @@ class Joiners:
         reply = await self._submit(AdmitNode(node=node, hostname=request.hostname))
         if isinstance(reply, Rejected):
             raise Refused(reply.code, reply.message, hint=reply.hint or None)
-        present = role_now(self._view(), node_id)
-        if present is None:
+        current_role = effective_role(self._view(), node_id)
+        if current_role is None:
             raise StackdError("node.unknown", f"node {node_id} was removed while it was joining")
-        return certificate if present is role else self._issuer.issue_node(request.request, node_id, present)
+        return certificate if current_role is role else self._issuer.issue_node(request.request, node_id, current_role)
 
 
 def _availability(word: str) -> Availability:

@@ -19,10 +19,10 @@ from stackd.engine.admit.inputs import RaiseLevel, ReportManagers
 from stackd.engine.state.values import ManagerStatus, Role
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import Submit
-from stackd.manager.core.peers import Managers, address_in_consensus
+from stackd.manager.core.peers import ManagerPeers, parse_raft_address
 from stackd.raft.consensus import Cluster, Member
 
-MEMBERS_SECONDS = 1.0
+MEMBER_POLL_SECONDS = 1.0
 """Poll interval for Raft members. No log entry announces that a manager has become unreachable."""
 
 
@@ -32,18 +32,18 @@ class RoleManager:
     Runs only on the leader.
     """
 
-    def __init__(self, view: Callable[[], View], submit: Submit, consensus: Cluster, managers: Managers) -> None:
+    def __init__(self, view: Callable[[], View], submit: Submit, consensus: Cluster, managers: ManagerPeers) -> None:
         self._view = view
         self._submit = submit
         self._consensus = consensus
         self._managers = managers
 
-    async def look(self) -> None:
+    async def reconcile(self) -> None:
         """Run one pass. Raises Raft's errors; the next pass retries."""
         members = await self._consensus.members()
         await self._report(members)
-        await self._follow_level()
-        unwanted = [NodeId(member.node) for member in members if self._is_unwanted(NodeId(member.node))]
+        await self._raise_feature_level()
+        unwanted = [NodeId(member.node) for member in members if self._must_leave(NodeId(member.node))]
         if not unwanted:
             return
         others = [node for node in unwanted if node != self._managers.me]
@@ -52,27 +52,27 @@ class RoleManager:
         else:
             await self._consensus.transfer_leadership()
 
-    def _is_unwanted(self, node_id: NodeId) -> bool:
+    def _must_leave(self, node_id: NodeId) -> bool:
         """Return True if a member must leave Raft. The first manager is leader before its node is registered, and stays."""
         node = self._view().nodes.get(node_id)
         return node.role is not Role.MANAGER if node is not None else node_id != self._managers.me
 
-    async def _follow_level(self) -> None:
+    async def _raise_feature_level(self) -> None:
         """Raise the cluster's feature level to the highest that all managers support."""
         cluster, level = self._view().cluster, self._consensus.feature_level()
         if cluster is not None and cluster.feature_level < level:
             await self._submit(RaiseLevel(level=level))
 
     async def _report(self, members: Sequence[Member]) -> None:
-        present = {NodeId(member.node): status_of(member) for member in members}
+        current = {NodeId(member.node): status_of(member) for member in members}
         statuses = self._view().node_statuses.values()
-        if any(status.manager != present.get(status.id) for status in statuses):
-            await self._submit(ReportManagers(managers=tuple(sorted(present.items()))))
+        if any(status.manager != current.get(status.id) for status in statuses):
+            await self._submit(ReportManagers(managers=tuple(sorted(current.items()))))
 
 
 def status_of(member: Member) -> ManagerStatus:
     """Convert a Raft member to its stored status."""
-    address = address_in_consensus(member.address)
+    address = parse_raft_address(member.address)
     return ManagerStatus(
         address=str(address) if address is not None else "",
         voter=member.is_voter,
@@ -81,7 +81,7 @@ def status_of(member: Member) -> ManagerStatus:
     )
 
 
-def check_dismissal(members: Sequence[Member], node: NodeId, name: str) -> None:
+def check_demotion(members: Sequence[Member], node: NodeId, name: str) -> None:
     """Check that the other managers keep a quorum without this one. `members` is the leader's view of the membership.
 
     Raises Refused with node.demote.last or node.demote.quorum.

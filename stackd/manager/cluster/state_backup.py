@@ -15,7 +15,7 @@ from stackd.raft.consensus import Cluster, SnapshotView
 from stackd.raft.sealing import Sealer
 
 
-class Backups:
+class StateBackupReader:
     """Reader of cluster state backups. `sealer` is the cluster key's for `Purpose.BACKUP`; `key_file` returns the key file."""
 
     def __init__(self, writer: Writer, consensus: Cluster, sealer: Sealer, key_file: Callable[[], bytes]) -> None:

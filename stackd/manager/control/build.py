@@ -10,32 +10,32 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection
 
 from stackd.api.rpc.router import handlers_of
-from stackd.manager.control.dashboard import PictureDesk
-from stackd.manager.control.docker_api import DockerDesk
-from stackd.manager.control.exec import ExecDesk
-from stackd.manager.control.handlers import DaemonHandlers, Identity, SourceControl
+from stackd.manager.control.dashboard import DashboardHandlers
+from stackd.manager.control.docker_api import DockerApiHandlers
+from stackd.manager.control.exec import ExecHandlers
+from stackd.manager.control.handlers import DaemonHandlers, ManagerIdentity, SourceControl
 from stackd.manager.control.log_handlers import LogHandlers
-from stackd.manager.control.networks import NetworkDesk
-from stackd.manager.control.objects import Objects
+from stackd.manager.control.networks import NetworkHandlers
+from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.control.services import ServiceHandlers
 from stackd.manager.control.stacks import StackHandlers
 from stackd.manager.control.status import StatusHandlers
-from stackd.manager.control.swarm_migration import SwarmDesk
-from stackd.manager.control.why import WhyDesk
-from stackd.manager.core.interfaces import FileKeeper
+from stackd.manager.control.swarm_migration import SwarmMigrationHandlers
+from stackd.manager.control.why import WhyHandlers
+from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.apply import DeployDesk, OffLoop
-from stackd.manager.deploy.image_tags import Tags
-from stackd.manager.deploy.revisions import HaveContents, RevisionDesk
-from stackd.manager.deploy.sops_keys import FileKeyDesk
+from stackd.manager.deploy.apply import DeployHandlers, OffLoop
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.revisions import HaveContents, RevisionHandlers
+from stackd.manager.deploy.sops_keys import SopsKeyHandlers
 from stackd.manager.dispatcher.session import SessionLookup
-from stackd.manager.images.registry_logins import RegistryDesk
-from stackd.manager.ingress.handlers import NamesDesk
-from stackd.manager.notify.handlers import NewsDesk
-from stackd.manager.sources.handlers import SourceDesk
-from stackd.manager.volumes.backup_handlers import BackupDesk
+from stackd.manager.images.registry_logins import RegistryHandlers
+from stackd.manager.ingress.handlers import IngressHandlers
+from stackd.manager.notify.handlers import NotificationHandlers
+from stackd.manager.sources.handlers import SourceHandlers
+from stackd.manager.volumes.backup_handlers import BackupHandlers
 from stackd.manager.volumes.backups import VolumeBackups
-from stackd.manager.volumes.handlers import VolumeDesk
+from stackd.manager.volumes.handlers import VolumeHandlers
 
 
 async def _no_contents(contents: Collection[str]) -> None:
@@ -48,16 +48,16 @@ class Control(DaemonHandlers):
     def __init__(
         self,
         *,
-        identity: Identity,
+        identity: ManagerIdentity,
         writer: Writer,
-        keeper: FileKeeper,
+        sealer: BlobSealer,
         sources: SourceControl,
         session_of: SessionLookup,
         node_idle: Callable[[], Awaitable[None]],
         stop: Callable[[], Awaitable[None]],
         off_loop: OffLoop = asyncio.to_thread,
         have_contents: HaveContents = _no_contents,
-        tags: Tags | None = None,
+        tags: TagResolver | None = None,
     ) -> None:
         """`node_idle` waits until the local agent has removed all tasks, and `stop` shuts the daemon down.
 
@@ -65,11 +65,11 @@ class Control(DaemonHandlers):
         image tags to digests.
         """
         super().__init__(identity, writer, sources, node_idle, stop)
-        tags = tags or Tags(lambda: writer.view)
+        tags = tags or TagResolver(lambda: writer.view)
         view, execute = (lambda: writer.view), writer.execute
-        objects = Objects(view, execute, keeper)
-        backups = VolumeBackups(view, execute, keeper, session_of)
-        status = StatusHandlers(identity, writer, keeper, sources, tags, backups)
+        objects = ObjectHandlers(view, execute, sealer)
+        backups = VolumeBackups(view, execute, sealer, session_of)
+        status = StatusHandlers(identity, writer, sealer, sources, tags, backups)
         self.handlers = handlers_of(
             self,
             status,
@@ -77,19 +77,19 @@ class Control(DaemonHandlers):
             ServiceHandlers(writer, tags),
             StackHandlers(writer),
             LogHandlers(writer, session_of),
-            DeployDesk(writer, keeper, off_loop, tags),
-            RevisionDesk(writer, have_contents),
-            VolumeDesk(view, execute),
-            FileKeyDesk(view, execute, keeper),
-            SourceDesk(view, lambda: status.current().sources, execute, keeper),
-            RegistryDesk(view, execute, keeper),
-            NewsDesk(view, execute, keeper, off_loop),
-            DockerDesk(writer, identity.node_id, execute, objects, tags),
-            NetworkDesk(view, session_of),
-            ExecDesk(view, execute, session_of),
-            WhyDesk(view),
-            PictureDesk(writer, identity.node_id, status.current),
-            BackupDesk(view, execute, keeper, backups),
-            NamesDesk(view),
-            SwarmDesk(view, session_of),
+            DeployHandlers(writer, sealer, off_loop, tags),
+            RevisionHandlers(writer, have_contents),
+            VolumeHandlers(view, execute),
+            SopsKeyHandlers(view, execute, sealer),
+            SourceHandlers(view, lambda: status.current().sources, execute, sealer),
+            RegistryHandlers(view, execute, sealer),
+            NotificationHandlers(view, execute, sealer, off_loop),
+            DockerApiHandlers(writer, identity.node_id, execute, objects, tags),
+            NetworkHandlers(view, session_of),
+            ExecHandlers(view, execute, session_of),
+            WhyHandlers(view),
+            DashboardHandlers(writer, identity.node_id, status.current),
+            BackupHandlers(view, execute, sealer, backups),
+            IngressHandlers(view),
+            SwarmMigrationHandlers(view, session_of),
         )

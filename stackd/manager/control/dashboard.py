@@ -32,116 +32,116 @@ from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
-from stackd.manager import views as present
+from stackd.manager import views
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 
-REST_SECONDS = 0.4
+MIN_REFRESH_SECONDS = 0.4
 """Minimum time between refreshes, each of which sends a message to every viewer. A change after idle time is sent at once."""
 
-REST = 24
+PAUSE_RATIO = 24
 """Ratio of pause to refresh time, which bounds the share of the event loop that the dashboard uses."""
 
-LOOK_SECONDS = 10.0
+MAX_AGE_SECONDS = 10.0
 """Maximum age of data that is not in the log, such as the time of a source's last poll."""
 
-ALIVE_SECONDS = 15.0
+KEEPALIVE_SECONDS = 15.0
 """Keepalive interval, which lets the dashboard detect a lost connection."""
 
 
-class _KnownService(NamedTuple):
+class _CachedService(NamedTuple):
     service: Service
     rollout: Rollout | None
     trouble: ServiceCondition | None
     shown: ServiceView
 
 
-class _KnownNode(NamedTuple):
+class _CachedNode(NamedTuple):
     node: Node
     status: NodeStatus | None
     shown: NodeView
 
 
-class PictureDesk:
+class DashboardHandlers:
     """RPC handler that streams dashboard snapshots. `status` builds the cluster status from the services' problems."""
 
-    def __init__(self, writer: Writer, node_id: NodeId, status: Callable[[present.Troubles], StatusView]) -> None:
+    def __init__(self, writer: Writer, node_id: NodeId, status: Callable[[views.Troubles], StatusView]) -> None:
         self._writer = writer
         self._node_id = node_id
         self._status = status
-        self._picture: DashboardSnapshot = {}
+        self._snapshot: DashboardSnapshot = {}
         self._index = -1
-        self._looked_at = self._rests_until = 0.0
-        self._turn = asyncio.Lock()
-        self._said: dict[int, bytes] = {}
+        self._refreshed_at = self._paused_until = 0.0
+        self._lock = asyncio.Lock()
+        self._deltas: dict[int, bytes] = {}
         """Encoded deltas to the current snapshot, by the `id()` of the previous snapshot."""
         self._tasks: dict[TaskId, Task] = {}
-        self._named: set[TaskId] | None = None
+        self._dirty_tasks: set[TaskId] | None = None
         """Tasks changed since the last refresh, or None if all tasks must be refreshed."""
-        self._services: dict[str, _KnownService] = {}
-        self._nodes: dict[str, _KnownNode] = {}
+        self._services: dict[str, _CachedService] = {}
+        self._nodes: dict[str, _CachedNode] = {}
         writer.listen(self._notice)
 
     def _notice(self, changes: Changes) -> None:
-        if self._named is None:
+        if self._dirty_tasks is None:
             return
-        self._named.update(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
-        self._named.update(TaskId(key) for name, key in changes.deletes if name == "tasks")
-        if len(self._named) > len(self._tasks):  # bounds memory while there is no viewer
-            self._named = None
+        self._dirty_tasks.update(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
+        self._dirty_tasks.update(TaskId(key) for name, key in changes.deletes if name == "tasks")
+        if len(self._dirty_tasks) > len(self._tasks):  # bounds memory while there is no viewer
+            self._dirty_tasks = None
 
     @handles(WATCH_DASHBOARD)
-    async def picture(self, request: Empty, caller: Caller) -> AsyncIterator[DashboardDelta]:
+    async def stream_snapshots(self, request: Empty, caller: Caller) -> AsyncIterator[DashboardDelta]:
         """Stream a full snapshot and then deltas. A slow viewer receives several changes in one delta."""
         seen: DashboardSnapshot = {}
         while True:
-            shown = await self._other_than(seen)
-            yield DashboardDelta(news=b"{}" if shown is seen else self._told(seen, shown))
+            shown = await self._next_snapshot(seen)
+            yield DashboardDelta(news=b"{}" if shown is seen else self._encode_delta(seen, shown))
             seen = shown
 
-    async def _other_than(self, seen: DashboardSnapshot) -> DashboardSnapshot:
+    async def _next_snapshot(self, seen: DashboardSnapshot) -> DashboardSnapshot:
         """Wait for a snapshot other than `seen`. Return the current snapshot if nothing changes within the keepalive
         interval.
         """
         time = asyncio.get_running_loop().time
-        until = time() + ALIVE_SECONDS
+        until = time() + KEEPALIVE_SECONDS
         while time() < until:
-            await self._renew(seen)
-            if self._picture is not seen:
+            await self._refresh_if_stale(seen)
+            if self._snapshot is not seen:
                 break
             try:
-                async with asyncio.timeout_at(min(until, self._looked_at + LOOK_SECONDS)):
+                async with asyncio.timeout_at(min(until, self._refreshed_at + MAX_AGE_SECONDS)):
                     await self._writer.applied.wait_past(self._index)
             except TimeoutError:
                 pass
-        return self._picture
+        return self._snapshot
 
-    async def _renew(self, seen: DashboardSnapshot) -> None:
+    async def _refresh_if_stale(self, seen: DashboardSnapshot) -> None:
         """Refresh the snapshot, unless another viewer has done so since `seen` or nothing can have changed."""
         time = asyncio.get_running_loop().time
-        async with self._turn:
-            is_present = self._index == self._writer.applied.index and time() < self._looked_at + LOOK_SECONDS
-            if is_present or (seen and self._picture is not seen):
+        async with self._lock:
+            is_present = self._index == self._writer.applied.index and time() < self._refreshed_at + MAX_AGE_SECONDS
+            if is_present or (seen and self._snapshot is not seen):
                 return
-            await asyncio.sleep(self._rests_until - time())
-            self._looked_at = time()
-            self._look()
-            took = time() - self._looked_at
-            self._rests_until = time() + max(REST_SECONDS, REST * took)
+            await asyncio.sleep(self._paused_until - time())
+            self._refreshed_at = time()
+            self._refresh()
+            took = time() - self._refreshed_at
+            self._paused_until = time() + max(MIN_REFRESH_SECONDS, PAUSE_RATIO * took)
 
-    def _told(self, seen: DashboardSnapshot, shown: DashboardSnapshot) -> bytes:
-        if (told := self._said.get(id(seen) if seen else 0)) is None:
+    def _encode_delta(self, seen: DashboardSnapshot, shown: DashboardSnapshot) -> bytes:
+        if (delta := self._deltas.get(id(seen) if seen else 0)) is None:
             whole = {} if seen else {"whole": True, "lost": ""}
-            told = msgspec.json.encode(snapshot_delta(seen, shown) | whole)
-            self._said[id(seen) if seen else 0] = told
-        return told
+            delta = msgspec.json.encode(snapshot_delta(seen, shown) | whole)
+            self._deltas[id(seen) if seen else 0] = delta
+        return delta
 
-    def _look(self) -> None:
-        view, before = self._writer.view, self._picture
+    def _refresh(self) -> None:
+        view, before = self._writer.view, self._snapshot
         self._index = self._writer.applied.index
-        tasks, touched = self._look_at_tasks(view)
-        self._look_at_services(view, {task.service_id for task in touched})
-        self._look_at_nodes(view, {task.node_id for task in touched})
+        tasks, touched = self._refresh_tasks(view)
+        self._refresh_services(view, {task.service_id for task in touched})
+        self._refresh_nodes(view, {task.node_id for task in touched})
         status = self._status({known.service.id: known.trouble for known in self._services.values()})
         found = {
             "clusters": (status,),
@@ -150,72 +150,72 @@ class PictureDesk:
             "stacks": status.stacks,
             "services": sorted((known.shown for known in self._services.values()), key=lambda shown: shown.name),
             "nodes": sorted((known.shown for known in self._nodes.values()), key=lambda shown: shown.hostname),
-            "revisions": present.history(view, limit=REVISIONS_SHOWN),
+            "revisions": views.history(view, limit=REVISIONS_SHOWN),
             "events": self._events(view),
         }
-        picture = {name: build_table(name, views, before) for name, views in found.items()} | {"tasks": tasks}
-        if any(rows is not before.get(name) for name, rows in picture.items()):
-            self._picture = picture
-            self._said = {}
+        snapshot = {name: build_table(name, views, before) for name, views in found.items()} | {"tasks": tasks}
+        if any(rows is not before.get(name) for name, rows in snapshot.items()):
+            self._snapshot = snapshot
+            self._deltas = {}
 
-    def _look_at_tasks(self, view: View) -> tuple[Table, list[Task]]:
+    def _refresh_tasks(self, view: View) -> tuple[Table, list[Task]]:
         """Return the task table, and the old and new rows of tasks that were added, changed or removed."""
         shown: dict[str, TaskView | None] = {}
         touched: list[Task] = []
         for id in self._stale_tasks(view):
             former, task = self._tasks.pop(id, None), view.tasks.get(id)
-            shown[id] = present.task_view(view, task) if task is not None else None
+            shown[id] = views.task_view(view, task) if task is not None else None
             touched += filter(None, (former, task))
             if task is not None:
                 self._tasks[id] = task
-        self._named = set()
-        return update_table(self._picture.get("tasks", {}), shown), touched
+        self._dirty_tasks = set()
+        return update_table(self._snapshot.get("tasks", {}), shown), touched
 
     def _stale_tasks(self, view: View) -> Iterable[TaskId]:
         """Return the tasks to refresh. A task's view also depends on its service's name and spec, and on its node's name."""
-        if self._named is None:
+        if self._dirty_tasks is None:
             return dict.fromkeys((*self._tasks, *(task.id for task in view.tasks.values())))
-        stale = set(self._named)
+        stale = set(self._dirty_tasks)
         for known in self._services.values():
             if view.services.get(known.service.id) is not known.service:
                 stale.update(task.id for task in view.tasks_of_service(known.service.id))
-        for one in self._nodes.values():
-            if node_name(view, one.node.id) != one.shown.hostname:
-                stale.update(task.id for task in view.tasks_of_node(one.node.id))
+        for cached in self._nodes.values():
+            if node_name(view, cached.node.id) != cached.shown.hostname:
+                stale.update(task.id for task in view.tasks_of_node(cached.node.id))
         return sorted(stale)
 
-    def _look_at_services(self, view: View, touched: set[str]) -> None:
+    def _refresh_services(self, view: View, touched: set[str]) -> None:
         """Refresh the service views. A healthy service changes only with its rows or a node; an unhealthy one also with
         time.
         """
-        has_nodes_of_before = len(self._nodes) == len(view.nodes) and all(
+        nodes_unchanged = len(self._nodes) == len(view.nodes) and all(
             view.nodes.get(known.node.id) is known.node and view.node_statuses.get(known.node.id) is known.status
             for known in self._nodes.values()
         )
         known, self._services = self._services, {}
         for service in view.services.values():
-            rollout, one = view.rollouts.get(service.id), known.get(service.id)
-            if one is None or not (
-                has_nodes_of_before
+            rollout, cached = view.rollouts.get(service.id), known.get(service.id)
+            if cached is None or not (
+                nodes_unchanged
                 and service.id not in touched
-                and one.service is service
-                and one.rollout is rollout
-                and one.trouble is None
+                and cached.service is service
+                and cached.rollout is rollout
+                and cached.trouble is None
             ):
                 trouble = service_condition(view, service)
-                one = _KnownService(service, rollout, trouble, present.service_view(view, service, {service.id: trouble}))
-            self._services[service.id] = one
+                cached = _CachedService(service, rollout, trouble, views.service_view(view, service, {service.id: trouble}))
+            self._services[service.id] = cached
 
-    def _look_at_nodes(self, view: View, touched: set[str]) -> None:
+    def _refresh_nodes(self, view: View, touched: set[str]) -> None:
         known, self._nodes = self._nodes, {}
         for node in view.nodes.values():
-            status, one = view.node_statuses.get(node.id), known.get(node.id)
-            if one is None or node.id in touched or one.node is not node or one.status is not status:
-                one = _KnownNode(node, status, present.node_view(view, node, leader=self._node_id))
-            self._nodes[node.id] = one
+            status, cached = view.node_statuses.get(node.id), known.get(node.id)
+            if cached is None or node.id in touched or cached.node is not node or cached.status is not status:
+                cached = _CachedNode(node, status, views.node_view(view, node, leader=self._node_id))
+            self._nodes[node.id] = cached
 
     def _events(self, view: View) -> Iterator[EventView]:
-        known = self._picture.get("events", {})
+        known = self._snapshot.get("events", {})
         for event in view.events_after(max(0, view.event_seq - EVENTS_SHOWN)):
             shown = known.get(str(event.seq))
-            yield shown if isinstance(shown, EventView) else present.event_view(view, event)
+            yield shown if isinstance(shown, EventView) else views.event_view(view, event)

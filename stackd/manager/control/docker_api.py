@@ -20,25 +20,25 @@ from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.manager.control.docker_api_writes import DockerWrites
-from stackd.manager.control.objects import Objects
-from stackd.manager.core.interfaces import Command
+from stackd.manager.control.objects import ObjectHandlers
+from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.image_tags import Tags
+from stackd.manager.deploy.image_tags import TagResolver
 from stackd.spec.docker.body import Body
 
 
-class DockerDesk:
+class DockerApiHandlers:
     """RPC handlers for forwarded Docker API requests. `node_id` is this manager's node."""
 
-    def __init__(self, writer: Writer, node_id: NodeId, command: Command, objects: Objects, tags: Tags) -> None:
+    def __init__(self, writer: Writer, node_id: NodeId, command: Execute, objects: ObjectHandlers, tags: TagResolver) -> None:
         """`command` submits inputs, `objects` creates configs and secrets, and `tags` resolves image tags."""
         self._writer = writer
         self._node_id = node_id
         self._tags = tags
         self._writes = DockerWrites(self._view, command, objects, tags)
-        self._happenings = DockerEventLog(self._view)
-        self._listed = ServiceListCache()
-        writer.listen(self._happenings.notice)
+        self._events = DockerEventLog(self._view)
+        self._service_cache = ServiceListCache()
+        writer.listen(self._events.notice)
 
     def _view(self) -> View:
         return self._writer.view
@@ -47,8 +47,8 @@ class DockerDesk:
     async def read(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         try:
             if request.path[:1] == ("distribution",):
-                return _answer(200, await self._image("/".join(request.path[1:-1]), caller))
-            return _answer(200, read(self._view(), self._asked(request, caller), self._listed))
+                return _json_response(200, await self._image("/".join(request.path[1:-1]), caller))
+            return _json_response(200, read(self._view(), self._parse_request(request, caller), self._service_cache))
         except HttpError as error:
             return DockerResponse(status=error.status, body=error_body(error))
 
@@ -66,24 +66,24 @@ class DockerDesk:
     @handles(WRITE_DOCKER)
     async def write(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         try:
-            return await self._writes.answer(request, caller)
+            return await self._writes.handle(request, caller)
         except HttpError as error:
             return DockerResponse(status=error.status, body=error_body(error))
 
     @handles(FOLLOW_DOCKER)
     async def follow(self, request: DockerRequest, caller: Caller) -> AsyncIterator[DockerResponse]:
         """Stream Docker events. Raises HttpError for invalid filters, which the caller has already validated."""
-        asked, applied, happenings = self._asked(request, caller), self._writer.applied, self._happenings
-        filters, since, until = Filters(asked, *FILTERS), asked.timestamp("since"), asked.timestamp("until")
-        number = 0 if since else happenings.number
+        parsed, applied, events = self._parse_request(request, caller), self._writer.applied, self._events
+        filters, since, until = Filters(parsed, *FILTERS), parsed.timestamp("since"), parsed.timestamp("until")
+        number = 0 if since else events.number
         try:
             async with asyncio.timeout(request.seconds) as limit:
                 while True:
-                    index, found = applied.index, happenings.after(number)
-                    number = happenings.number
+                    index, found = applied.index, events.after(number)
+                    number = events.number
                     for event in found:
                         if since <= event["timeNano"] <= (until or event["timeNano"]) and matches_filters(event, filters):
-                            yield _answer(200, event)
+                            yield _json_response(200, event)
                     if request.seconds == 0:
                         return
                     await applied.wait_past(index)
@@ -91,7 +91,7 @@ class DockerDesk:
             if not limit.expired():
                 raise
 
-    def _asked(self, request: DockerRequest, caller: Caller) -> DockerApiRequest:
+    def _parse_request(self, request: DockerRequest, caller: Caller) -> DockerApiRequest:
         return DockerApiRequest(
             path=request.path,
             query=request.query,
@@ -101,5 +101,5 @@ class DockerDesk:
         )
 
 
-def _answer(status: int, value: object) -> DockerResponse:
+def _json_response(status: int, value: object) -> DockerResponse:
     return DockerResponse(status=status, body=msgspec.json.encode(value) + b"\n")

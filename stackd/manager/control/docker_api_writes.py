@@ -47,9 +47,9 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
-from stackd.manager.control.objects import Objects
-from stackd.manager.core.interfaces import Command
-from stackd.manager.deploy.image_tags import Tags, with_digest
+from stackd.manager.control.objects import ObjectHandlers
+from stackd.manager.core.interfaces import Execute
+from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.digest import spec_digest
 from stackd.spec.docker.body import NAMESPACE_LABEL
 from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
@@ -61,21 +61,21 @@ NO_LOGIN = "this client's registry credentials are not stored: run `stackd regis
 class DockerWrites:
     """Router for Docker API writes. `command` submits inputs, `objects` creates configs and secrets, `tags` resolves tags."""
 
-    def __init__(self, view: Callable[[], View], command: Command, objects: Objects, tags: Tags) -> None:
-        self._present = view
+    def __init__(self, view: Callable[[], View], command: Execute, objects: ObjectHandlers, tags: TagResolver) -> None:
+        self._get_view = view
         self._command = command
         self._objects = objects
         self._tags = tags
 
-    async def answer(self, request: DockerRequest, caller: Caller) -> DockerResponse:
+    async def handle(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         """Handle one write request. Raises HttpError or StackdError."""
         match request.method, request.path:
             case "POST", ("services", "create"):
                 return await self._create_service(request, caller)
-            case "POST", ("services", word, "update"):
-                return await self._update_service(request, caller, word)
-            case "DELETE", ("services", word):
-                name = service_named(self._view, word).name
+            case "POST", ("services", identifier, "update"):
+                return await self._update_service(request, caller, identifier)
+            case "DELETE", ("services", identifier):
+                name = service_named(self._view, identifier).name
                 override = request.override
                 await self._command(RemoveService(name=name, principal=caller.principal, override=override, keeps_objects=True))
                 return DockerResponse(status=200)
@@ -83,29 +83,29 @@ class DockerWrites:
                 return await self._create_network(request, caller)
             case "POST", ("networks", "prune"):
                 return await self._prune_networks(request, caller)
-            case "DELETE", ("networks", word):
-                return await self._remove(ExternalKind.NETWORK, network_named(self._view, word).name, request, caller)
+            case "DELETE", ("networks", identifier):
+                return await self._remove(ExternalKind.NETWORK, network_named(self._view, identifier).name, request, caller)
             case "POST", ("configs" | "secrets" as table, "create"):
                 return await self._create_file(ExternalKind(table[:-1]), request, caller)
-            case "POST", ("configs" | "secrets" as table, word, "update"):
-                return await self._relabel_file(ExternalKind(table[:-1]), word, request, caller)
-            case "DELETE", ("configs" | "secrets" as table, word):
+            case "POST", ("configs" | "secrets" as table, identifier, "update"):
+                return await self._relabel_file(ExternalKind(table[:-1]), identifier, request, caller)
+            case "DELETE", ("configs" | "secrets" as table, identifier):
                 kind = ExternalKind(table[:-1])
-                return await self._remove(kind, file_named(self._view, kind, word).name, request, caller)
+                return await self._remove(kind, file_named(self._view, kind, identifier).name, request, caller)
             case _:
                 raise HttpError(404, "page not found")
 
     @property
     def _view(self) -> View:
-        return self._present()
+        return self._get_view()
 
     # Services
 
     async def _create_service(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         wanted = parse_service_spec(self._view, decode_json_object(request.body))
-        _check_sense(wanted)
+        _validate(wanted)
         name = wanted.name or f"service_{hashlib.sha256(b'%d' % self._view.version + request.body).hexdigest()[:8]}"
-        spec = await self._tags.exact(wanted.spec)
+        spec = await self._tags.pin_spec(wanted.spec)
         command = CreateService(
             name=name,
             stack=wanted.stack,
@@ -116,14 +116,14 @@ class DockerWrites:
             override=request.override,
         )
         await self._command(_staged(spec), command)
-        return _answer(201, {"ID": service_named(self._view, name).id, "Warnings": self._warnings(request)})
+        return _json_response(201, {"ID": service_named(self._view, name).id, "Warnings": self._warnings(request)})
 
-    async def _update_service(self, request: DockerRequest, caller: Caller, word: str) -> DockerResponse:
+    async def _update_service(self, request: DockerRequest, caller: Caller, identifier: str) -> DockerResponse:
         """Apply only the fields that differ from the spec that the client was shown, so that a no-op update replaces no
         task.
         """
         view, principal, override = self._view, caller.principal, request.override
-        service = service_named(view, word)
+        service = service_named(view, identifier)
         if DockerApiRequest(path=request.path, query=request.query).number("version") != service.version:
             raise HttpError(500, OUT_OF_SEQUENCE)
         if request.query.get("registryAuthFrom", "") not in ("", "spec", "previous-spec"):
@@ -137,7 +137,7 @@ class DockerWrites:
                 wanted = parse_service_spec(view, decode_json_object(request.body))
                 row = view.specs.get(service.submitted.spec)
                 if row is not None and row.spec.container.image != wanted.spec.container.image:
-                    wanted = wanted if request.as_written else replace(wanted, spec=await self._tags.exact(wanted.spec))
+                    wanted = wanted if request.as_written else replace(wanted, spec=await self._tags.pin_spec(wanted.spec))
                 elif row is not None:
                     wanted = replace(wanted, spec=with_digest(wanted.spec, row.spec.container.digest))
                 inputs = _changes(view, service, wanted, caller, override=override)
@@ -145,7 +145,7 @@ class DockerWrites:
                     await self._command(*inputs)
             case other:
                 raise HttpError(400, f'invalid rollback "{other}": use "previous" or "none"')
-        return _answer(200, {"Warnings": self._warnings(request)})
+        return _json_response(200, {"Warnings": self._warnings(request)})
 
     def _warnings(self, request: DockerRequest) -> list[str] | None:
         cluster = self._view.cluster
@@ -156,23 +156,23 @@ class DockerWrites:
     async def _create_network(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         spec, stack = parse_network_spec(decode_json_object(request.body))
         await self._command(CreateNetwork(spec=spec, principal=caller.principal, stack=stack))
-        return _answer(201, {"Id": network_named(self._view, spec.name).id, "Warning": ""})
+        return _json_response(201, {"Id": network_named(self._view, spec.name).id, "Warning": ""})
 
     async def _create_file(self, kind: ExternalKind, request: DockerRequest, caller: Caller) -> DockerResponse:
-        told = convert_json(decode_json_object(request.body), docker.ObjectSpec)
-        if told.driver.name:
+        body = convert_json(decode_json_object(request.body), docker.ObjectSpec)
+        if body.driver.name:
             raise HttpError(400, f"{kind} drivers are not supported: provide the content instead")
-        labels = dict(told.labels)
+        labels = dict(body.labels)
         stack = labels.pop(NAMESPACE_LABEL, "")
-        file = FileRequest(name=told.name, data=told.data, labels=labels, template=told.templating.name, stack=stack)
+        file = FileRequest(name=body.name, data=body.data, labels=labels, template=body.templating.name, stack=stack)
         create = self._objects.create_config if kind is ExternalKind.CONFIG else self._objects.create_secret
         await create(file, caller)
-        return _answer(201, {"ID": file_named(self._view, kind, told.name).id})
+        return _json_response(201, {"ID": file_named(self._view, kind, body.name).id})
 
     async def _prune_networks(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         """Remove unused networks. Networks of a stack are skipped, because they are removed with the stack."""
-        asked = DockerApiRequest(path=request.path, query=request.query)
-        filters, before, gone = Filters(asked, "label", "label!"), asked.timestamp("until"), []
+        parsed = DockerApiRequest(path=request.path, query=request.query)
+        filters, before, gone = Filters(parsed, "label", "label!"), parsed.timestamp("until"), []
         for network in list(self._view.networks.values()):
             labels = dict(network.spec.labels)
             is_chosen = filters.matches("label", partial(has_label, labels)) and not any(
@@ -183,16 +183,18 @@ class DockerWrites:
             with suppress(StackdError):  # the network is in use
                 await self._command(RemoveObject(kind=ExternalKind.NETWORK, name=network.name, principal=caller.principal))
                 gone.append(network.name)
-        return _answer(200, gone)
+        return _json_response(200, gone)
 
-    async def _relabel_file(self, kind: ExternalKind, word: str, request: DockerRequest, caller: Caller) -> DockerResponse:
+    async def _relabel_file(
+        self, kind: ExternalKind, identifier: str, request: DockerRequest, caller: Caller
+    ) -> DockerResponse:
         """Update the labels of a config or secret; nothing else may change. `docker stack deploy` resends all of them."""
-        row, told = file_named(self._view, kind, word), convert_json(decode_json_object(request.body), docker.ObjectSpec)
+        row, body = file_named(self._view, kind, identifier), convert_json(decode_json_object(request.body), docker.ObjectSpec)
         version = DockerApiRequest(path=request.path, query=request.query).number("version")
-        labels = dict(told.labels)
-        if told.name != row.name or labels.pop(NAMESPACE_LABEL, "") != row.stack:
+        labels = dict(body.labels)
+        if body.name != row.name or labels.pop(NAMESPACE_LABEL, "") != row.stack:
             raise HttpError(400, f"cannot change the name or stack of a {kind}: only its labels can be updated")
-        if told.data and self._objects.digest_of(kind, told.data) != row.digest:
+        if body.data and self._objects.digest_of(kind, body.data) != row.digest:
             hint = f"run `stackd {kind} update` to replace the content and update the services that use it"
             raise HttpError(400, f"only updates to Labels are allowed: {hint}")
         relabel = RelabelFile(
@@ -213,35 +215,35 @@ class DockerWrites:
 
 def _changes(view: View, service: Service, sent: ParsedService, caller: Caller, *, override: bool) -> list[Input]:
     """Return the inputs that apply the client's spec to the service. Raises HttpError."""
-    present, row = service.submitted, view.specs.get(service.submitted.spec)
+    current, row = service.submitted, view.specs.get(service.submitted.spec)
     if row is None:
         raise StackdError("service.spec.missing", f"the spec of {service.name} is missing from the store")
-    shown = parse_service_spec(view, service_spec(view, service.name, service.stack, row.spec, present.settings))
-    _check_sense(sent, shown)
+    shown = parse_service_spec(view, service_spec(view, service.name, service.stack, row.spec, current.settings))
+    _validate(sent, shown)
     if sent.name != service.name:
         raise HttpError(501, "renaming services is not supported")
     if sent.stack != shown.stack:
         raise HttpError(400, f"cannot move a service to another stack: leave the label {NAMESPACE_LABEL} unchanged")
     shown = replace(shown, spec=with_digest(shown.spec, row.spec.container.digest))
-    spec, settings = merge_spec(row.spec, shown.spec, sent.spec), merge_spec(present.settings, shown.settings, sent.settings)
-    who: dict[str, Any] = {"name": service.name, "principal": caller.principal, "version": service.version}
+    spec, settings = merge_spec(row.spec, shown.spec, sent.spec), merge_spec(current.settings, shown.settings, sent.settings)
+    common: dict[str, Any] = {"name": service.name, "principal": caller.principal, "version": service.version}
     if spec == row.spec:
-        if settings == present.settings:
+        if settings == current.settings:
             return []
-        if _unscaled(settings) == _unscaled(present.settings):
-            return [ScaleService(**who, replicas=settings.replicas, override=override)]
-    elif settings == present.settings and spec == msgspec.structs.replace(row.spec, force=row.spec.force + 1):
-        return [ForceUpdate(**who)]
+        if _unscaled(settings) == _unscaled(current.settings):
+            return [ScaleService(**common, replicas=settings.replicas, override=override)]
+    elif settings == current.settings and spec == msgspec.structs.replace(row.spec, force=row.spec.force + 1):
+        return [ForceUpdate(**common)]
     digest = spec_digest(spec)
-    return [_staged(spec), SetSpec(**who, spec=digest, settings=settings, role=caller.role, override=override)]
+    return [_staged(spec), SetSpec(**common, spec=digest, settings=settings, role=caller.role, override=override)]
 
 
-def _check_sense(sent: ParsedService, shown: ParsedService | None = None) -> None:
+def _validate(sent: ParsedService, shown: ParsedService | None = None) -> None:
     """Raise HttpError(400) for an invalid setting that the existing spec did not already have."""
     known = validation_errors(shown.spec) if shown is not None else ()
-    for sentence in validation_errors(sent.spec):
-        if sentence not in known:
-            raise HttpError(400, sentence)
+    for message in validation_errors(sent.spec):
+        if message not in known:
+            raise HttpError(400, message)
 
 
 def _unscaled(settings: ServiceSettings) -> ServiceSettings:
@@ -252,5 +254,5 @@ def _staged(spec: TaskSpec) -> StageContent:
     return StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),))
 
 
-def _answer(status: int, value: object) -> DockerResponse:
+def _json_response(status: int, value: object) -> DockerResponse:
     return DockerResponse(status=status, body=msgspec.json.encode(value) + b"\n")

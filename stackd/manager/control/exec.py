@@ -18,33 +18,33 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View
-from stackd.manager import views as present
-from stackd.manager.core.interfaces import Command
-from stackd.manager.core.lookup import PREFIX_LENGTH, no_service, node_name
-from stackd.manager.dispatcher.exec_streams import Commands, OpenCommand
+from stackd.manager import views
+from stackd.manager.core.interfaces import Execute
+from stackd.manager.core.lookup import PREFIX_LENGTH, node_name, service_not_found
+from stackd.manager.dispatcher.exec_streams import ExecStream, ExecStreams
 from stackd.manager.dispatcher.session import SessionLookup
 
 
-class ExecDesk:
+class ExecHandlers:
     """RPC handlers that run commands in tasks. `command` submits inputs to the writer."""
 
-    def __init__(self, view: Callable[[], View], command: Command, session_of: SessionLookup) -> None:
-        self._present = view
+    def __init__(self, view: Callable[[], View], command: Execute, session_of: SessionLookup) -> None:
+        self._get_view = view
         self._command = command
         self._session_of = session_of
-        self._open: dict[str, tuple[Commands, OpenCommand, Principal]] = {}
+        self._open: dict[str, tuple[ExecStreams, ExecStream, Principal]] = {}
 
     @property
     def _view(self) -> View:
-        return self._present()
+        return self._get_view()
 
     @handles(EXEC)
     async def run(self, request: ExecRequest, caller: Caller) -> AsyncIterator[ExecPiece]:
         if not request.request and not (request.command and request.command[0]):
             raise Refused("exec.command", "no command was given")
-        deed = read_request(request.request).deed if request.request else f"exec of {request.command[0]}"
+        action = read_request(request.request).deed if request.request else f"exec of {request.command[0]}"
         task = self._task(request.name)
-        name = present.task_view(self._view, task).name
+        name = views.task_view(self._view, task).name
         status = self._view.node_statuses.get(task.node_id)
         needed = TASK_REQUESTS_FEATURE if request.request or request.detached else EXEC_FEATURE
         if status is None or needed not in status.description.features:
@@ -53,9 +53,9 @@ class ExecDesk:
                 "exec.node", f"the agent on {where} does not support this operation", hint="upgrade stackd on that node"
             )
         commands = self._session_of(task.node_id).commands
-        if deed:
-            await self._command(RecordTaskAction(task=task.id, deed=deed, principal=caller.principal))
-        wanted = CommandRequest(
+        if action:
+            await self._command(RecordTaskAction(task=task.id, deed=action, principal=caller.principal))
+        command_request = CommandRequest(
             task_id=task.id,
             argv=request.command,
             env=request.env,
@@ -67,7 +67,7 @@ class ExecDesk:
             detached=request.detached,
             request=request.request,
         )
-        running = commands.begin(wanted)
+        running = commands.begin(command_request)
         session = secrets.token_hex(16)
         self._open[session] = commands, running, caller.principal
         try:
@@ -86,7 +86,7 @@ class ExecDesk:
             commands.end(running)
 
     @handles(EXEC_INPUT)
-    async def give(self, request: ExecInputRequest, caller: Caller) -> Empty:
+    async def send_input(self, request: ExecInputRequest, caller: Caller) -> Empty:
         commands, running, principal = self._open.get(request.session, (None, None, None))
         if commands is None or running is None or principal != caller.principal:
             raise NotFound("exec.over", "the command has already exited")
@@ -102,13 +102,13 @@ class ExecDesk:
         if service is not None:
             found = [task for task in view.tasks_of_service(service.id) if is_live(task)]
         else:
-            above = view.service_named(name.rpartition(".")[0])
-            found = [task for task in view.tasks_of_service(above.id) if is_live(task)] if above is not None else []
-            found = [task for task in found if present.task_view(view, task).name == name]
+            parent = view.service_named(name.rpartition(".")[0])
+            found = [task for task in view.tasks_of_service(parent.id) if is_live(task)] if parent is not None else []
+            found = [task for task in found if views.task_view(view, task).name == name]
             if not found and len(name) >= PREFIX_LENGTH:
                 found = [task for task in view.tasks.values() if task.id.startswith(name)]
         if not found:
-            raise no_service(view, name)
+            raise service_not_found(view, name)
         running = [task for task in found if view.status_of(task.id).state is TaskState.RUNNING]
         if not running:
             raise Refused("exec.not_running", f"{name} has no running task", hint="run `stackd ps` to list running tasks")

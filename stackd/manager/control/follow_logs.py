@@ -20,7 +20,7 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Task
 from stackd.engine.state.store import View
 from stackd.engine.state.taskstate import TaskState, is_terminal
-from stackd.manager.control.logs import Block, Origin, reason_of, tail_logs
+from stackd.manager.control.logs import Block, LogOrigin, describe_failure, tail_logs
 from stackd.manager.dispatcher.session import SessionLookup
 
 QUEUE_LIMIT = 16
@@ -29,21 +29,21 @@ QUEUE_LIMIT = 16
 RETRY_SECONDS = 2.0
 """Delay before the log of a running task is requested again."""
 
-Find = Callable[[], Sequence[Task]]
+FindTasks = Callable[[], Sequence[Task]]
 """Returns the current tasks to follow. Raises NotFound once the requested service or task no longer exists."""
 
 
 async def follow_logs(
-    view: View, session_of: SessionLookup, find: Find, moved: Callable[[], Awaitable[None]], request: LogsRequest
+    view: View, session_of: SessionLookup, find: FindTasks, moved: Callable[[], Awaitable[None]], request: LogsRequest
 ) -> AsyncGenerator[Block, None]:
     """Yield log lines as they arrive. `moved` waits until the set of tasks may have changed.
 
     Raises Unavailable("manager.no_leader") when this manager is no longer the leader.
     """
-    following = _Following(view, session_of, request)
-    running = asyncio.ensure_future(following.run(find, moved))
+    follower = _LogFollower(view, session_of, request)
+    running = asyncio.ensure_future(follower.run(find, moved))
     try:
-        while (block := await following.blocks.get()) is not None:
+        while (block := await follower.blocks.get()) is not None:
             yield block
         await running
     except ExceptionGroup as broken:
@@ -53,25 +53,25 @@ async def follow_logs(
         await asyncio.gather(running, return_exceptions=True)
 
 
-class _Following:
+class _LogFollower:
     def __init__(self, view: View, session_of: SessionLookup, request: LogsRequest) -> None:
         self._view = view
         self._session_of = session_of
         self._request = request
         self.blocks: asyncio.Queue[Block | None] = asyncio.Queue(QUEUE_LIMIT)
 
-    async def run(self, find: Find, moved: Callable[[], Awaitable[None]]) -> None:
+    async def run(self, find: FindTasks, moved: Callable[[], Awaitable[None]]) -> None:
         try:
             async with asyncio.TaskGroup() as group:
-                last_word = await self._attend(group, find, moved)
-            if last_word:
-                await self.blocks.put([Origin(self._request.name, "").warning(last_word)])
+                end_reason = await self._watch_tasks(group, find, moved)
+            if end_reason:
+                await self.blocks.put([LogOrigin(self._request.name, "").warning(end_reason)])
         except Exception:
             await self.blocks.put(None)  # skipped on cancellation, when there is no reader
             raise
         await self.blocks.put(None)
 
-    async def _attend(self, group: asyncio.TaskGroup, find: Find, moved: Callable[[], Awaitable[None]]) -> str:
+    async def _watch_tasks(self, group: asyncio.TaskGroup, find: FindTasks, moved: Callable[[], Awaitable[None]]) -> str:
         """Start a reader for each task until no more can follow. Return the reason for ending, or "" if all completed."""
         known: set[TaskId] = set()
         request = self._request
@@ -92,22 +92,22 @@ class _Following:
             await moved()
 
     async def _read(self, task: Task, request: LogsRequest) -> None:
-        origin = Origin.of(self._view, task, request)
-        tail, since, said = request.tail, Instant(request.since_ns), ""
+        origin = LogOrigin.of(self._view, task, request)
+        tail, since, last_warning = request.tail, Instant(request.since_ns), ""
         while True:
             try:
                 async with aclosing(tail_logs(self._session_of, task, follow=True, tail=tail, since=since)) as blocks:
                     async for block in blocks:
                         if block:
                             await self.blocks.put([origin.line(line) for line in block])
-                            tail, since, said = -1, Instant(block[-1].at + 1), ""
+                            tail, since, last_warning = -1, Instant(block[-1].at + 1), ""
             except Exception as error:
                 if isinstance(error, StackdError) and error.code == "manager.no_leader":
                     raise  # the client retries and reaches the new leader
-                why = reason_of(error, task)
-                if why != said:
-                    await self.blocks.put([origin.warning(why)])
-                    said = why
+                reason = describe_failure(error, task)
+                if reason != last_warning:
+                    await self.blocks.put([origin.warning(reason)])
+                    last_warning = reason
             if task.id not in self._view.tasks or is_terminal(self._state(task)):
                 return
             await asyncio.sleep(RETRY_SECONDS)

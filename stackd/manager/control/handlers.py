@@ -27,7 +27,7 @@ class SourceControl(Protocol):
         """
         ...
 
-    def last_looks(self) -> Mapping[str, Instant]:
+    def last_polls(self) -> Mapping[str, Instant]:
         """Return the time of this manager's last poll of each source."""
         ...
 
@@ -37,7 +37,7 @@ class SourceControl(Protocol):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Identity:
+class ManagerIdentity:
     """Node ID and process details of this manager."""
 
     node_id: NodeId
@@ -51,7 +51,7 @@ class DaemonHandlers:
 
     def __init__(
         self,
-        identity: Identity,
+        identity: ManagerIdentity,
         writer: Writer,
         sources: SourceControl,
         node_idle: Callable[[], Awaitable[None]],

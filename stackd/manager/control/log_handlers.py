@@ -14,11 +14,11 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.store import View
 from stackd.manager.control.follow_logs import follow_logs
 from stackd.manager.control.logs import merge_logs
-from stackd.manager.core.lookup import known_service, no_service
+from stackd.manager.core.lookup import known_service, service_not_found
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.session import SessionLookup
 
-LOOK_SECONDS = 0.2
+TASK_POLL_SECONDS = 0.2
 """Minimum interval between checks for new tasks while following a service's logs."""
 
 
@@ -37,7 +37,9 @@ class LogHandlers:
     async def logs(self, request: control.LogsRequest, caller: Caller) -> AsyncIterator[LogLineView | tuple[LogLineView, ...]]:
         tasks = self._tasks_for_logs(request.name)
         if request.follow:
-            blocks = follow_logs(self._view, self._session_of, lambda: self._tasks_for_logs(request.name), self._moved, request)
+            blocks = follow_logs(
+                self._view, self._session_of, lambda: self._tasks_for_logs(request.name), self._wait_for_change, request
+            )
         else:
             blocks = merge_logs(self._view, self._session_of, [task for task in tasks if task.node_id], request)
         async with aclosing(blocks):
@@ -48,10 +50,10 @@ class LogHandlers:
                 for line in block:
                     yield line
 
-    async def _moved(self) -> None:
+    async def _wait_for_change(self) -> None:
         """Wait for a state change, rate-limited for a busy cluster."""
         index = self._writer.applied.index
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(TASK_POLL_SECONDS)
         await self._writer.applied.wait_past(index)
 
     def _tasks_for_logs(self, name: str) -> tuple[Task, ...]:
@@ -64,5 +66,5 @@ class LogHandlers:
             return tuple(task for task in view.tasks_of_service(service.id) if not task.node_id or task.node_id in view.nodes)
         matches = [task for task in self._view.tasks.values() if task.id.startswith(name)] if len(name) >= 4 else []
         if len(matches) != 1:
-            raise no_service(view, name)
+            raise service_not_found(view, name)
         return (matches[0],)

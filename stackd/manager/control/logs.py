@@ -20,13 +20,13 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import Instant
 from stackd.engine.state.model import Task
 from stackd.engine.state.store import View
-from stackd.manager import views as present
+from stackd.manager import views
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
 
 log = logging.getLogger(__name__)
 
-ANSWER_SECONDS = 5.0
+RESPONSE_TIMEOUT_SECONDS = 5.0
 """Maximum time that an unresponsive node delays the logs of other nodes. Detecting that a node is down can take longer."""
 
 Block = Sequence[LogLineView]
@@ -40,7 +40,7 @@ def tail_logs(
 ) -> AsyncGenerator[Sequence[LogLine], None]:
     """Open a task's log on its node. Closing the generator cancels the stream. Raises Unavailable if the node is away."""
     try:
-        return session_of(task.node_id).tails.read(task.id, follow=follow, tail=tail, since=since)
+        return session_of(task.node_id).logs.read(task.id, follow=follow, tail=tail, since=since)
     except Unavailable as error:
         if error.code != "manager.node.silent":
             raise
@@ -49,27 +49,27 @@ def tail_logs(
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class LogOrigin:
     """Display names of the task and node that a log line comes from."""
 
     task: str
     node: str
 
     @classmethod
-    def of(cls, view: View, task: Task, request: LogsRequest) -> Origin:
+    def of(cls, view: View, task: Task, request: LogsRequest) -> LogOrigin:
         if request.by_id:
             return cls(task.id, task.node_id)
-        return cls(present.task_view(view, task).name, node_name(view, task.node_id))
+        return cls(views.task_view(view, task).name, node_name(view, task.node_id))
 
     def line(self, line: LogLine) -> LogLineView:
         text = line.line.decode("utf-8", "replace")
         return LogLineView(at=rfc3339(line.at), task=self.task, node=self.node, stream=line.stream, line=text)
 
-    def warning(self, why: str) -> LogLineView:
-        return LogLineView(at=None, task=self.task, node=self.node, stream="stderr", line="", warning=why)
+    def warning(self, reason: str) -> LogLineView:
+        return LogLineView(at=None, task=self.task, node=self.node, stream="stderr", line="", warning=reason)
 
 
-def reason_of(error: Exception, task: Task) -> str:
+def describe_failure(error: Exception, task: Task) -> str:
     """Return the warning text for a failed log stream. A bug that affects one task's log must not hide the other logs."""
     if isinstance(error, StackdError):
         return error.message
@@ -86,7 +86,7 @@ async def merge_logs(
     async with AsyncExitStack() as closing:
         for stream in streams:
             await closing.enter_async_context(aclosing(stream))
-        merged = await closing.enter_async_context(aclosing(_in_order(streams)))
+        merged = await closing.enter_async_context(aclosing(_merge_by_time(streams)))
         async for block in merged:
             yield block
 
@@ -95,7 +95,7 @@ async def _lines(
     view: View, session_of: SessionLookup, task: Task, request: LogsRequest, warned: set[tuple[str, str]]
 ) -> AsyncGenerator[Sequence[_Timed], None]:
     """Yield one task's log in non-empty blocks. Any error becomes a warning line."""
-    origin = Origin.of(view, task, request)
+    origin = LogOrigin.of(view, task, request)
     try:
         reading = tail_logs(session_of, task, follow=False, tail=request.tail, since=Instant(request.since_ns))
         async with aclosing(reading) as blocks:
@@ -103,22 +103,24 @@ async def _lines(
                 if block:
                     yield [(line.at, origin.line(line)) for line in block]
     except Exception as error:
-        why = reason_of(error, task)
-        if (task.node_id, why) not in warned:
-            warned.add((task.node_id, why))
-            yield [(0, origin.warning(why))]
+        reason = describe_failure(error, task)
+        if (task.node_id, reason) not in warned:
+            warned.add((task.node_id, reason))
+            yield [(0, origin.warning(reason))]
 
 
 async def _next(blocks: AsyncGenerator[Sequence[LogLine], None]) -> Sequence[LogLine] | None:
     """Return the next block, or None at the end. Raises Unavailable if the node does not send it in time."""
     try:
-        async with asyncio.timeout(ANSWER_SECONDS):
+        async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
             return await anext(blocks, None)
     except TimeoutError:
-        raise Unavailable("manager.logs.unavailable", f"the node has not responded for {ANSWER_SECONDS:.0f} s") from None
+        raise Unavailable(
+            "manager.logs.unavailable", f"the node has not responded for {RESPONSE_TIMEOUT_SECONDS:.0f} s"
+        ) from None
 
 
-async def _in_order(streams: Sequence[AsyncGenerator[Sequence[_Timed], None]]) -> AsyncGenerator[Block, None]:
+async def _merge_by_time(streams: Sequence[AsyncGenerator[Sequence[_Timed], None]]) -> AsyncGenerator[Block, None]:
     """Merge streams that are each sorted by time, using a heap of their first lines."""
     heads: list[tuple[int, int, LogLineView]] = []
     rests: list[Iterator[_Timed]] = [iter(()) for _ in streams]

@@ -22,35 +22,35 @@ from stackd.manager.networks.endpoints import host_of, is_running
 from stackd.net.desired_state import DesiredNetwork, NetworkObservation
 from stackd.net.overlay.load_balancer import LocalTaskStatus, vip_backends, with_local_status
 
-ADDRESSES_TOLD = 3
+MAX_ADDRESSES_SHOWN = 3
 
 RECHECK_SECONDS = 1.0
 """Delay before faults are checked again. Tasks that are starting or stopping cause transient faults."""
 
 
-class NetworkDesk:
+class NetworkHandlers:
     """RPC handler that queries nodes for the state of their networks."""
 
     def __init__(self, view: Callable[[], View], session_of: SessionLookup) -> None:
-        self._present = view
+        self._get_view = view
         self._session_of = session_of
 
     @handles(control.NETWORK_NODES)
     async def network_nodes(self, request: control.NameRequest, caller: Caller) -> control.NetworkNodes:
         """Return the status of a network on each node that has tasks on it, or of all networks if no name is given."""
-        view = self._present()
+        view = self._get_view()
         if request.name and request.name not in view.networks:
             raise NotFound(
                 "object.unknown", f'no network named "{request.name}"', hint="run `stackd network ls` to list networks"
             )
         nodes = [status.id for status in view.node_statuses.values() if status.state is NodeState.READY]
-        found = await asyncio.gather(*(self._look(node, request.name) for node in nodes))
+        found = await asyncio.gather(*(self._check_node(node, request.name) for node in nodes))
         items = sorted((one for several in found for one in several), key=lambda one: (one.network, one.node))
         return control.NetworkNodes(items=tuple(items))
 
-    async def _look(self, node: NodeId, name: str) -> list[NetworkNodeView]:
+    async def _check_node(self, node: NodeId, name: str) -> list[NetworkNodeView]:
         """Check a node's networks, reporting only the faults that persist in a second check."""
-        first = await self._look_once(node, name)
+        first = await self._check_node_once(node, name)
         if not any(one.faults for one in first):
             return first
         await asyncio.sleep(RECHECK_SECONDS)
@@ -62,10 +62,10 @@ class NetworkDesk:
                 tasks=one.tasks,
                 faults=tuple(fault for fault in one.faults if fault in before.get(one.network, ())),
             )
-            for one in await self._look_once(node, name)
+            for one in await self._check_node_once(node, name)
         ]
 
-    async def _look_once(self, node: NodeId, name: str) -> list[NetworkNodeView]:
+    async def _check_node_once(self, node: NodeId, name: str) -> list[NetworkNodeView]:
         try:
             session = self._session_of(node)
         except Unavailable as error:
@@ -76,43 +76,47 @@ class NetworkDesk:
         if not networks:
             return []
         try:
-            sights = {sight.network: sight for sight in await session.ask_networks()}
-            silence = ""
+            observations = {observation.network: observation for observation in await session.query_networks()}
+            failure = ""
         except Unavailable as error:
-            sights, silence = {}, error.message
-        if not silence and self._has_engines(node):
-            networks = [network for network in networks if network.id in sights]
-        return [self._compared(node, network, sights.get(network.id), silence) for network in networks]
+            observations, failure = {}, error.message
+        if not failure and self._uses_docker_networks(node):
+            networks = [network for network in networks if network.id in observations]
+        return [self._compare(node, network, observations.get(network.id), failure) for network in networks]
 
-    def _has_engines(self, node: NodeId) -> bool:
+    def _uses_docker_networks(self, node: NodeId) -> bool:
         """Return True if Docker Engine may manage the node's networks. Those are node-local and are not reported."""
-        status = self._present().node_statuses.get(node)
+        status = self._get_view().node_statuses.get(node)
         return status is not None and "docker" in status.description.executors and not host_of(status)
 
-    def _compared(
-        self, node: NodeId, network: DesiredNetwork, sight: NetworkObservation | None, silence: str
+    def _compare(
+        self, node: NodeId, network: DesiredNetwork, observation: NetworkObservation | None, failure: str
     ) -> NetworkNodeView:
-        view = self._present()
+        view = self._get_view()
         own = [member.task_id for service in network.services for member in service.members if not member.host]
         on_it = frozenset({network.id})
         found = with_local_status(network, {task: LocalTaskStatus(is_running(view, task), on_it) for task in own})
-        faults = (silence or "the network is missing",) if sight is None else (*sight.faults, *_astray(found, sight))
+        faults = (
+            (failure or "the network is missing",)
+            if observation is None
+            else (*observation.faults, *_routing_faults(found, observation))
+        )
         return NetworkNodeView(network=network.name, node=node_name(view, node), tasks=len(own), faults=faults)
 
 
-def _astray(network: DesiredNetwork, sight: NetworkObservation) -> Iterator[str]:
+def _routing_faults(network: DesiredNetwork, observation: NetworkObservation) -> Iterator[str]:
     """Yield a fault for each virtual IP that has missing or stale backends on the node."""
     names = {address: service.name for service in network.services for address in (service.v4, service.v6) if address}
-    leads = dict(sight.leads)
+    backends = dict(observation.leads)
     for address, tasks in vip_backends(network).items():
-        present = set(leads.get(address, ()))
+        present = set(backends.get(address, ()))
         if missing := set(tasks) - present:
-            yield f"{names[address]} does not route to {_first(missing)}"
+            yield f"{names[address]} does not route to {_format_addresses(missing)}"
         if wrong := present - set(tasks):
-            yield f"{names[address]} routes to {_first(wrong)}, where it has no running task"
+            yield f"{names[address]} routes to {_format_addresses(wrong)}, where it has no running task"
 
 
-def _first(addresses: set[str]) -> str:
+def _format_addresses(addresses: set[str]) -> str:
     known: Sequence[str] = sorted(addresses)
-    more = f" and {len(known) - ADDRESSES_TOLD} more" if len(known) > ADDRESSES_TOLD else ""
-    return f"{', '.join(known[:ADDRESSES_TOLD])}{more}"
+    more = f" and {len(known) - MAX_ADDRESSES_SHOWN} more" if len(known) > MAX_ADDRESSES_SHOWN else ""
+    return f"{', '.join(known[:MAX_ADDRESSES_SHOWN])}{more}"

@@ -25,7 +25,7 @@ from stackd.engine.state.nodekeys import key_round_of
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.store import View
 from stackd.engine.state.values import NodeState, Principal
-from stackd.manager.core.interfaces import Command, SecretKeeper
+from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.networks.attached_containers import attachments_to
 from stackd.manager.views import service_view
@@ -36,35 +36,35 @@ from stackd.spec.stack import ExternalKind
 T = TypeVar("T", Network, Config, Secret)
 
 
-class Objects:
+class ObjectHandlers:
     """RPC handlers for networks, configs and secrets."""
 
-    def __init__(self, view: Callable[[], View], command: Command, keeper: SecretKeeper) -> None:
-        self._present = view
+    def __init__(self, view: Callable[[], View], command: Execute, sealer: SecretSealer) -> None:
+        self._get_view = view
         self._command = command
-        self._keeper = keeper
+        self._sealer = sealer
 
     @property
     def _view(self) -> View:
-        return self._present()
+        return self._get_view()
 
     @handles(control.NETWORKS)
     async def networks(self, request: Empty, caller: Caller) -> control.Networks:
-        users = Users(self._view, ExternalKind.NETWORK)
+        users = ObjectUsage(self._view, ExternalKind.NETWORK)
         return control.Networks(
             items=tuple(network_view(self._view, row, users) for row in _by_name(self._view.networks.values()))
         )
 
     @handles(control.CONFIGS)
     async def configs(self, request: Empty, caller: Caller) -> control.Configs:
-        users = Users(self._view, ExternalKind.CONFIG)
+        users = ObjectUsage(self._view, ExternalKind.CONFIG)
         return control.Configs(
             items=tuple(config_view(self._view, row, users) for row in _by_name(self._view.configs.values()))
         )
 
     @handles(control.SECRETS)
     async def secrets(self, request: Empty, caller: Caller) -> control.Secrets:
-        users = Users(self._view, ExternalKind.SECRET)
+        users = ObjectUsage(self._view, ExternalKind.SECRET)
         return control.Secrets(items=tuple(secret_view(row, users) for row in _by_name(self._view.secrets.values())))
 
     @handles(control.INSPECT_CONFIG)
@@ -73,14 +73,16 @@ class Objects:
         blob = self._view.blobs.get(row.digest) if row is not None else None
         if row is None or blob is None:
             raise NotFound("object.unknown", f'no config named "{request.name}"', hint="run `stackd config ls` to list configs")
-        return control.ConfigDetail(config=config_view(self._view, row, Users(self._view, ExternalKind.CONFIG)), data=blob.data)
+        return control.ConfigDetail(
+            config=config_view(self._view, row, ObjectUsage(self._view, ExternalKind.CONFIG)), data=blob.data
+        )
 
     @handles(control.CREATE_NETWORK)
     async def create_network(self, request: control.NetworkRequest, caller: Caller) -> NetworkView:
         await self._command(CreateNetwork(spec=request.spec, principal=caller.principal))
         row = self._view.networks.get(request.spec.name)
         assert row is not None
-        return network_view(self._view, row, Users(self._view, ExternalKind.NETWORK))
+        return network_view(self._view, row, ObjectUsage(self._view, ExternalKind.NETWORK))
 
     @handles(control.NETWORK_KEYS)
     async def network_keys(self, request: Empty, caller: Caller) -> NetworkKeysView:
@@ -97,7 +99,7 @@ class Objects:
         await self._create(ExternalKind.CONFIG, request, caller.principal)
         row = self._view.configs.get(request.name)
         assert row is not None
-        return config_view(self._view, row, Users(self._view, ExternalKind.CONFIG))
+        return config_view(self._view, row, ObjectUsage(self._view, ExternalKind.CONFIG))
 
     @handles(control.CREATE_SECRET)
     async def create_secret(self, request: control.FileRequest, caller: Caller) -> SecretView:
@@ -105,7 +107,7 @@ class Objects:
         await self._create(ExternalKind.SECRET, request, caller.principal)
         row = self._view.secrets.get(request.name)
         assert row is not None
-        return secret_view(row, Users(self._view, ExternalKind.SECRET))
+        return secret_view(row, ObjectUsage(self._view, ExternalKind.SECRET))
 
     async def _create(self, kind: ExternalKind, request: control.FileRequest, principal: Principal) -> None:
         blob = self._blob(kind, request.data)
@@ -124,19 +126,19 @@ class Objects:
         blob = self._blob(kind, data)
         file = FileManifest(name=request.name, digest=blob.digest)
         await self._command(StageContent(blobs=(blob,)), UpdateFile(kind=kind, file=file, principal=caller.principal))
-        view, names = self._view, Users(self._view, kind).of(request.name)
+        view, names = self._view, ObjectUsage(self._view, kind).of(request.name)
         users = (service for name in names if (service := view.service_named(name)) is not None)
         return control.Services(items=tuple(service_view(view, service) for service in users))
 
     def digest_of(self, kind: ExternalKind, data: bytes) -> BlobDigest:
         """Return the digest under which the content of a config or secret is stored."""
-        return blob_digest(data) if kind is ExternalKind.CONFIG else self._keeper.secret_digest(data)
+        return blob_digest(data) if kind is ExternalKind.CONFIG else self._sealer.secret_digest(data)
 
     def _blob(self, kind: ExternalKind, data: bytes) -> Blob:
         digest = self.digest_of(kind, data)
         if kind is ExternalKind.CONFIG:
             return Blob(digest=digest, data=data)
-        return Blob(digest=digest, data=self._keeper.seal_blob(data, digest), sealed=True)
+        return Blob(digest=digest, data=self._sealer.seal_blob(data, digest), sealed=True)
 
     @handles(control.REMOVE_OBJECT)
     async def remove_object(self, request: control.RemoveRequest, caller: Caller) -> Empty:
@@ -145,13 +147,13 @@ class Objects:
         return Empty()
 
 
-def _check_size(kind: ExternalKind, data: bytes, most: int) -> None:
+def _check_size(kind: ExternalKind, data: bytes, limit: int) -> None:
     """Refuse content that is empty or too large (semantics 26)."""
-    if not 0 < len(data) <= most:
-        raise Refused("object.size", f"a {kind} must be 1 to {most} bytes long, not {len(data)}")
+    if not 0 < len(data) <= limit:
+        raise Refused("object.size", f"a {kind} must be 1 to {limit} bytes long, not {len(data)}")
 
 
-class Users:
+class ObjectUsage:
     """Index of the services that use each network, config or secret, built in one pass over all services."""
 
     def __init__(self, view: View, kind: ExternalKind) -> None:
@@ -166,7 +168,7 @@ class Users:
         return tuple(sorted(self._services.get(name, ())))
 
 
-def network_view(view: View, network: Network, users: Users) -> NetworkView:
+def network_view(view: View, network: Network, users: ObjectUsage) -> NetworkView:
     status = view.network_statuses.get(network.id) or NetworkStatus(id=network.id, name=network.name)
     spec = network.spec
     return NetworkView(
@@ -199,7 +201,7 @@ def network_keys_view(view: View) -> NetworkKeysView:
     return NetworkKeysView(nodes=len(nodes), waiting=tuple(sorted(waiting)))
 
 
-def config_view(view: View, config: Config, users: Users) -> ConfigView:
+def config_view(view: View, config: Config, users: ObjectUsage) -> ConfigView:
     blob = view.blobs.get(config.digest)
     return ConfigView(
         id=config.id,
@@ -216,7 +218,7 @@ def config_view(view: View, config: Config, users: Users) -> ConfigView:
     )
 
 
-def secret_view(secret: Secret, users: Users) -> SecretView:
+def secret_view(secret: Secret, users: ObjectUsage) -> SecretView:
     return SecretView(
         id=secret.id,
         name=secret.name,

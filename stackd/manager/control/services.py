@@ -25,15 +25,15 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.slots.slots import has_completed, is_live
 from stackd.engine.state.model import Service, SpecRow, Task
 from stackd.engine.state.store import View
-from stackd.manager import views as present
+from stackd.manager import views
 from stackd.manager.control.service_update import changed_settings, changed_spec
-from stackd.manager.core.lookup import find_service, known_service, node_of
+from stackd.manager.core.lookup import find_node, find_service, known_service
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.image_tags import Tags, with_digest
+from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.digest import spec_digest
 
-WATCH_REST = 9
+WATCH_PAUSE_RATIO = 9
 """Ratio of pause to work for a service watcher. Watching a large, busy cluster uses at most a tenth of the event loop, and a
 small cluster has no noticeable delay.
 """
@@ -42,7 +42,7 @@ small cluster has no noticeable delay.
 class ServiceHandlers:
     """RPC handlers for services and tasks."""
 
-    def __init__(self, writer: Writer, tags: Tags) -> None:
+    def __init__(self, writer: Writer, tags: TagResolver) -> None:
         self._writer = writer
         self._tags = tags
 
@@ -66,12 +66,12 @@ class ServiceHandlers:
             if last is None or services.items != last.items:
                 yield services
                 last = services
-            await asyncio.sleep(WATCH_REST * took)
+            await asyncio.sleep(WATCH_PAUSE_RATIO * took)
             await self._writer.applied.wait_past(services.index)
 
     def _services(self, request: control.ListRequest) -> control.Services:
         view = self._view
-        items = tuple(present.service_view(view, service) for service in self._select(request))
+        items = tuple(views.service_view(view, service) for service in self._select(request))
         return control.Services(items=items, index=self._writer.applied.index)
 
     def _select(self, request: control.ListRequest) -> list[Service]:
@@ -92,13 +92,13 @@ class ServiceHandlers:
         view = self._view
         found: list[Task] = [task for service in self._select(request) for task in view.tasks_of_service(service.id)]
         if request.node:
-            node = node_of(view, request.node)
+            node = find_node(view, request.node)
             found = [task for task in found if task.node_id == node.id]
         if not request.history:
             found = [task for task in found if is_live(task) and not has_completed(self._view, task)]
         found.sort(key=lambda task: (task.created_at, task.version), reverse=True)
         found.sort(key=lambda task: (self._name(task), task.slot, task.node_id if not task.slot else ""))
-        return control.Tasks(items=tuple(present.task_view(view, task) for task in found))
+        return control.Tasks(items=tuple(views.task_view(view, task) for task in found))
 
     def _name(self, task: Task) -> str:
         service = self._view.services.get(task.service_id)
@@ -109,9 +109,9 @@ class ServiceHandlers:
         service, sees_values = find_service(self._view, request.name), caller.sees_values
         previous = service.previous
         return control.ServiceDetail(
-            service=present.service_view(self._view, service),
-            spec=present.spec_json(self._view, service.spec, values=sees_values),
-            previous_spec=present.spec_json(self._view, previous.spec, values=sees_values) if previous else None,
+            service=views.service_view(self._view, service),
+            spec=views.spec_json(self._view, service.spec, values=sees_values),
+            previous_spec=views.spec_json(self._view, previous.spec, values=sees_values) if previous else None,
         )
 
     @handles(control.SCALE)
@@ -128,11 +128,11 @@ class ServiceHandlers:
         if row is None:
             raise StackdError("service.spec.missing", f"the spec of {service.name} is missing from the store")
         spec = changed_spec(row.spec, request)
-        if request.image is not None and not request.as_written and (digest := await self._tags.of(spec)):
+        if request.image is not None and not request.as_written and (digest := await self._tags.digest_for_spec(spec)):
             spec = with_digest(spec, digest)
         settings = changed_settings(service.settings, request)
         if spec == row.spec and settings == service.settings:
-            return present.service_view(self._view, service)
+            return views.service_view(self._view, service)
         unforced = msgspec.structs.replace(spec, force=row.spec.force)
         if unforced == row.spec and settings == service.settings:  # only --force: no conflict with a source
             return await self._change(service.name, ForceUpdate(name=service.name, principal=caller.principal))
@@ -162,7 +162,7 @@ class ServiceHandlers:
     async def _change(self, name: str, *inputs: Input) -> ServiceView:
         """Submit a command, preceded by any staged content, and return the updated service."""
         await self._writer.execute(*inputs)
-        return present.service_view(self._view, find_service(self._view, name))
+        return views.service_view(self._view, find_service(self._view, name))
 
     @handles(control.REMOVE_SERVICE)
     async def remove_service(self, request: control.NameRequest, caller: Caller) -> Empty:

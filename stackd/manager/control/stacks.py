@@ -9,7 +9,7 @@ from stackd.engine.admit.inputs import (
     RemoveStack,
 )
 from stackd.engine.state.store import View
-from stackd.manager import views as present
+from stackd.manager import views
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 
@@ -26,11 +26,11 @@ class StackHandlers:
 
     @handles(control.HISTORY)
     async def history(self, request: control.HistoryRequest, caller: Caller) -> control.Revisions:
-        return control.Revisions(items=present.history(self._view, request.source, request.limit, passed=request.passed))
+        return control.Revisions(items=views.history(self._view, request.source, request.limit, passed=request.passed))
 
     @handles(control.STACKS)
     async def stacks(self, request: Empty, caller: Caller) -> control.Stacks:
-        return control.Stacks(items=tuple(present.stack_view(self._view, stack) for stack in present.shown_stacks(self._view)))
+        return control.Stacks(items=tuple(views.stack_view(self._view, stack) for stack in views.shown_stacks(self._view)))
 
     @handles(control.REMOVE_STACK)
     async def remove_stack(self, request: control.NameRequest, caller: Caller) -> Empty:

@@ -16,13 +16,13 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import Event
 from stackd.engine.state.store import View
 from stackd.engine.state.values import PrincipalKind
-from stackd.manager import views as present
-from stackd.manager.control.handlers import Identity, SourceControl
-from stackd.manager.core.interfaces import FileKeeper
+from stackd.manager import views
+from stackd.manager.control.handlers import ManagerIdentity, SourceControl
+from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.image_tags import Tags
-from stackd.manager.ingress.handlers import acme_of
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.ingress.handlers import updated_acme_settings
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.cron import parse_schedule
 from stackd.spec.stack import BackupSettings, Keep
@@ -35,11 +35,17 @@ class StatusHandlers:
     """RPC handlers for the cluster as a whole."""
 
     def __init__(
-        self, identity: Identity, writer: Writer, keeper: FileKeeper, sources: SourceControl, tags: Tags, backups: VolumeBackups
+        self,
+        identity: ManagerIdentity,
+        writer: Writer,
+        sealer: BlobSealer,
+        sources: SourceControl,
+        tags: TagResolver,
+        backups: VolumeBackups,
     ) -> None:
         self._identity = identity
         self._writer = writer
-        self._keeper = keeper
+        self._sealer = sealer
         self._sources = sources
         self._tags = tags
         self._backups = backups
@@ -52,11 +58,11 @@ class StatusHandlers:
     async def status(self, request: Empty, caller: Caller) -> StatusView:
         return self.current()
 
-    def current(self, troubles: present.Troubles | None = None) -> StatusView:
+    def current(self, troubles: views.Troubles | None = None) -> StatusView:
         leader = node_name(self._view, self._identity.node_id)
-        looks = self._sources.last_looks()
+        polls = self._sources.last_polls()
         version = self._identity.version
-        status = present.status_view(self._view, leader=leader, version=version, looks=looks, troubles=troubles)
+        status = views.status_view(self._view, leader=leader, version=version, looks=polls, troubles=troubles)
         newer = tuple(NewerImageView(image=image, services=names) for image, names in self._tags.newer().items())
         return msgspec.structs.replace(status, newer_images=newer)
 
@@ -71,20 +77,20 @@ class StatusHandlers:
     async def events(self, request: control.EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
         """Stream the retained events after `after`, or else the last `limit`. With `follow`, also stream new events."""
         index, after = self._writer.applied.index, self._view.event_seq
-        wanted = [event for event in self._view.events_after(request.after) if _is_asked_for(event, request)]
+        wanted = [event for event in self._view.events_after(request.after) if _matches(event, request)]
         for event in wanted if request.after else wanted[-max(request.limit, 1) :]:
-            yield present.event_view(self._view, event)
+            yield views.event_view(self._view, event)
         while request.follow:
             index = await self._writer.applied.wait_past(index)
             found, after = self._view.events_after(after), self._view.event_seq
             for event in found:
-                if _is_asked_for(event, request):
-                    yield present.event_view(self._view, event)
+                if _matches(event, request):
+                    yield views.event_view(self._view, event)
 
     @handles(control.NODES)
     async def nodes(self, request: Empty, caller: Caller) -> control.Nodes:
         nodes = sorted(self._view.nodes.values(), key=lambda node: node_name(self._view, node.id))
-        return control.Nodes(items=tuple(present.node_view(self._view, node, leader=self._identity.node_id) for node in nodes))
+        return control.Nodes(items=tuple(views.node_view(self._view, node, leader=self._identity.node_id) for node in nodes))
 
     @handles(control.UPDATE_CLUSTER)
     async def update_cluster(self, request: control.ClusterRequest, caller: Caller) -> ClusterView:
@@ -97,13 +103,15 @@ class StatusHandlers:
             subnet_bits=request.subnet_bits,
             allow=request.allow,
             disallow=request.disallow,
-            acme=acme_of(request, cluster.acme if (cluster := self._view.cluster) is not None else None, self._keeper),
+            acme=updated_acme_settings(
+                request, cluster.acme if (cluster := self._view.cluster) is not None else None, self._sealer
+            ),
             backup=backup,
             no_backup=request.backup_to == "",
             docker_settings=request.docker_settings,
         )
         await self._writer.execute(command)
-        return present.cluster_view(self._view)
+        return views.cluster_view(self._view)
 
     def _cluster_backup(self, request: control.ClusterRequest) -> BackupSettings | None:
         """Return the new settings for cluster state backups, or None if the request sets none."""
@@ -116,6 +124,6 @@ class StatusHandlers:
         return BackupSettings(schedule=schedule, to=target.name, keep=CLUSTER_KEEP)
 
 
-def _is_asked_for(event: Event, request: control.EventsRequest) -> bool:
-    by_somebody = event.principal.kind is not PrincipalKind.SYSTEM
-    return request.stack in ("", event.stack) and (by_somebody or not request.audit)
+def _matches(event: Event, request: control.EventsRequest) -> bool:
+    is_user_action = event.principal.kind is not PrincipalKind.SYSTEM
+    return request.stack in ("", event.stack) and (is_user_action or not request.audit)

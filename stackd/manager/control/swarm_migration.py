@@ -17,11 +17,11 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
 
 
-class SwarmDesk:
+class SwarmMigrationHandlers:
     """RPC handler that forwards Swarm migration steps to nodes."""
 
     def __init__(self, view: Callable[[], View], session_of: SessionLookup) -> None:
-        self._present = view
+        self._get_view = view
         self._session_of = session_of
 
     @handles(SWARM)
@@ -29,17 +29,17 @@ class SwarmDesk:
         """Run a step on each ready node that supports migration. Raises the first error after all nodes have responded."""
         nodes = [
             status.id
-            for status in self._present().node_statuses.values()
+            for status in self._get_view().node_statuses.values()
             if status.state is NodeState.READY
             and SWARM_MIGRATION_FEATURE in status.description.features
             and request.node_id in ("", status.id)
         ]
-        found = await asyncio.gather(*(self._ask(node, request) for node in nodes), return_exceptions=True)
+        found = await asyncio.gather(*(self._run_step(node, request) for node in nodes), return_exceptions=True)
         for one in found:
             if isinstance(one, BaseException):
                 raise one
         return SwarmViews(items=tuple(one for one in found if isinstance(one, SwarmView)))
 
-    async def _ask(self, node: NodeId, request: SwarmRequest) -> SwarmView:
-        view = await self._session_of(node).ask_swarm(request)
-        return msgspec.structs.replace(view, node=node_name(self._present(), node), node_id=node)
+    async def _run_step(self, node: NodeId, request: SwarmRequest) -> SwarmView:
+        view = await self._session_of(node).run_swarm_step(request)
+        return msgspec.structs.replace(view, node=node_name(self._get_view(), node), node_id=node)

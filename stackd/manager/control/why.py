@@ -10,12 +10,12 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
-from stackd.manager.core.lookup import PREFIX_LENGTH, no_service
-from stackd.manager.views.tasks import named
+from stackd.manager.core.lookup import PREFIX_LENGTH, service_not_found
+from stackd.manager.views.tasks import task_name
 from stackd.manager.views.why import why_view
 
 
-class WhyDesk:
+class WhyHandlers:
     """RPC handler that explains the state of a service or task. `view` returns the current state."""
 
     def __init__(self, view: Callable[[], View]) -> None:
@@ -34,7 +34,7 @@ def _subject(view: View, name: str) -> tuple[Service, Task | None]:
     if (service := view.service_named(name) or view.services.get(name)) is not None:
         return service, None
     if (service := view.service_named(name.partition(".")[0])) is not None:
-        found = [task for task in view.tasks_of_service(service.id) if named(view, service.name, task) == name]
+        found = [task for task in view.tasks_of_service(service.id) if task_name(view, service.name, task) == name]
         if found:
             return service, max(found, key=lambda task: task.version)
         hint = f"run `stackd service ps {service.name}` to list its tasks"
@@ -42,5 +42,5 @@ def _subject(view: View, name: str) -> tuple[Service, Task | None]:
     matches = [task for task in view.tasks.values() if task.id.startswith(name)] if len(name) >= PREFIX_LENGTH else []
     owner = view.services.get(matches[0].service_id) if len(matches) == 1 else None
     if owner is None:
-        raise no_service(view, name)
+        raise service_not_found(view, name)
     return owner, matches[0]

@@ -23,7 +23,7 @@ from stackd.engine.state.view import View
 SLOWEST, FASTEST = 0.5, 1.5
 """Minimum and maximum rate of cluster time, relative to real time, while it slews towards the wall clock."""
 
-NEAR = Duration(50 * MILLISECOND)
+TOLERANCE = Duration(50 * MILLISECOND)
 """Offset below which cluster time does not catch up with the wall clock. Synchronized clocks are rarely much closer."""
 
 IsFencing = Callable[[Instant], bool]
@@ -35,43 +35,43 @@ class ClusterTime:
 
     def __init__(self, clock: SteadyClock) -> None:
         self._clock = clock
-        self._told = Instant(0)
-        self._told_at = Duration(0)
+        self._last = Instant(0)
+        self._last_at = Duration(0)
         self._has_base = False
-        self._hurries = False
+        self._is_catching_up = False
 
-    def heard(self, latest: Instant) -> None:
+    def observe(self, latest: Instant) -> None:
         """Set cluster time to the timestamp of an entry just received from another leader, ignoring network delay."""
-        self._told, self._told_at, self._has_base = latest, self._clock.elapsed(), True
+        self._last, self._last_at, self._has_base = latest, self._clock.elapsed(), True
 
     def now(self, latest: Instant, is_fencing: IsFencing) -> Instant:
         """Return the timestamp for the next entry. `latest` is the timestamp of the latest entry."""
         at = self._clock.elapsed()
-        if latest > self._told:
-            self._told, self._told_at = latest, at
-        passed = Duration(at - self._told_at)
-        self._told, self._told_at = Instant(self._told + self._advance(passed, is_fencing)), at
-        return self._told
+        if latest > self._last:
+            self._last, self._last_at = latest, at
+        passed = Duration(at - self._last_at)
+        self._last, self._last_at = Instant(self._last + self._advance(passed, is_fencing)), at
+        return self._last
 
     def seconds_until(self, instant: Instant) -> float:
         """Return the minimum number of seconds from the last reading until cluster time can reach `instant`."""
-        left = max(0, instant - self._told) / SECOND
-        return left / FASTEST if self._hurries else left
+        left = max(0, instant - self._last) / SECOND
+        return left / FASTEST if self._is_catching_up else left
 
     def _advance(self, passed: Duration, is_fencing: IsFencing) -> int:
         """Return how far cluster time advances while `passed` real time elapses."""
-        wanted = self._clock.now() - self._told
-        self._hurries = False
-        if wanted <= passed:
+        offset = self._clock.now() - self._last
+        self._is_catching_up = False
+        if offset <= passed:
             self._has_base = True
-            return max(wanted, ceil(passed * SLOWEST))  # round up, or a deadline 1 ns away would never be reached
-        if (self._has_base and wanted <= passed + NEAR) or is_fencing(self._told):
+            return max(offset, ceil(passed * SLOWEST))  # round up, or a deadline 1 ns away would never be reached
+        if (self._has_base and offset <= passed + TOLERANCE) or is_fencing(self._last):
             return passed
         if not self._has_base:
             self._has_base = True
-            return wanted
-        self._hurries = True
-        return min(wanted, int(passed * FASTEST))
+            return offset
+        self._is_catching_up = True
+        return min(offset, int(passed * FASTEST))
 
 
 def is_fencing(view: View, now: Instant) -> bool:

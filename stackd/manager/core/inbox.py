@@ -29,11 +29,11 @@ alone.
 
 
 @dataclass(slots=True)
-class Pending:
+class Submission:
     """A submission: inputs that are decided in order in one step, and the future for their replies."""
 
     inputs: tuple[Input, ...]
-    answer: asyncio.Future[tuple[Reply, ...]] | None = None
+    future: asyncio.Future[tuple[Reply, ...]] | None = None
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
@@ -45,19 +45,19 @@ class Pending:
         return all(isinstance(one, OBSERVATIONS) for one in self.inputs)
 
     def reply(self, replies: Sequence[Reply]) -> None:
-        if self.answer is not None and not self.answer.done():
-            self.answer.set_result(tuple(replies))
+        if self.future is not None and not self.future.done():
+            self.future.set_result(tuple(replies))
 
     def fail(self, error: StackdError) -> None:
-        if self.answer is not None and not self.answer.done():
-            self.answer.set_exception(error)
+        if self.future is not None and not self.future.done():
+            self.future.set_exception(error)
 
 
 class Inbox:
     """FIFO queue of submissions for the writer loop."""
 
     def __init__(self) -> None:
-        self._waiting: deque[Pending] = deque()
+        self._waiting: deque[Submission] = deque()
         self._arrived = asyncio.Event()
 
     def __len__(self) -> int:
@@ -67,13 +67,13 @@ class Inbox:
     def is_full(self) -> bool:
         return len(self._waiting) >= INBOX_LIMIT
 
-    def put(self, pending: Pending) -> None:
-        self._waiting.append(pending)
+    def put(self, submission: Submission) -> None:
+        self._waiting.append(submission)
         self._arrived.set()
 
-    def put_back(self, pendings: Sequence[Pending]) -> None:
+    def put_back(self, submissions: Sequence[Submission]) -> None:
         """Put submissions back at the front of the queue, keeping their order."""
-        self._waiting.extendleft(reversed(pendings))
+        self._waiting.extendleft(reversed(submissions))
         self._arrived.set()
 
     async def wait(self, seconds: float | None) -> None:
@@ -83,9 +83,9 @@ class Inbox:
         self._arrived.clear()
         await wait_event(self._arrived, seconds)  # the caller checks what is due
 
-    def take_batch(self) -> list[Pending]:
+    def take_batch(self) -> list[Submission]:
         """Remove and return the next batch: as many submissions as the limits allow, and at least one if any is queued."""
-        batch: list[Pending] = []
+        batch: list[Submission] = []
         size = 0
         while self._waiting and len(batch) < BATCH_LIMIT:
             size += self._waiting[0].size
@@ -96,8 +96,8 @@ class Inbox:
 
     def fail_commands(self, error: StackdError) -> None:
         """Remove the queued commands and fail them with `error`. Observations stay queued in order."""
-        commands = [pending for pending in self._waiting if not pending.is_observation]
-        self._waiting = deque(pending for pending in self._waiting if pending.is_observation)
+        commands = [submission for submission in self._waiting if not submission.is_observation]
+        self._waiting = deque(submission for submission in self._waiting if submission.is_observation)
         fail(commands, error)
 
     def fail_all(self, error: StackdError) -> None:
@@ -106,7 +106,7 @@ class Inbox:
         fail(waiting, error)
 
 
-def fail(pendings: Iterable[Pending], error: StackdError) -> None:
+def fail(submissions: Iterable[Submission], error: StackdError) -> None:
     """Fail each unanswered submission with `error`."""
-    for pending in pendings:
-        pending.fail(error)
+    for submission in submissions:
+        submission.fail(error)

@@ -13,7 +13,7 @@ from stackd.security.keys import Purpose
 Submit = Callable[[Input], Awaitable[Reply]]
 
 
-Command = Callable[..., Awaitable[None]]
+Execute = Callable[..., Awaitable[None]]
 """Submits inputs to the writer in order. Raises Refused or NotFound if one of them is rejected."""
 
 
@@ -21,7 +21,7 @@ OpenBlob = Callable[[bytes, BlobDigest], bytes]
 """Decrypts a sealed blob; raises StackdError if it was not sealed by this cluster under that name."""
 
 
-class SecretKeeper(Protocol):
+class SecretSealer(Protocol):
     """The cluster key operations needed to store a secret."""
 
     def secret_digest(self, data: bytes) -> BlobDigest: ...
@@ -29,7 +29,7 @@ class SecretKeeper(Protocol):
     def seal_blob(self, data: bytes, digest: BlobDigest) -> bytes: ...
 
 
-class FileKeeper(SecretKeeper, Protocol):
+class BlobSealer(SecretSealer, Protocol):
     """The cluster key operations needed to seal and unseal stored data."""
 
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...

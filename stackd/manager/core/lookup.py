@@ -13,7 +13,7 @@ PREFIX_LENGTH = 4
 """Minimum length of an ID prefix that can identify a node or task."""
 
 
-def node_of(view: View, name: str) -> Node:
+def find_node(view: View, name: str) -> Node:
     """Return the node with this ID, host name or ID prefix. Raises NotFound("node.unknown") or Refused("node.ambiguous")."""
     if (node := view.nodes.get(name)) is not None:
         return node
@@ -27,7 +27,7 @@ def node_of(view: View, name: str) -> Node:
     return named[0]
 
 
-def no_service(view: View, name: str, what: str = "service or task") -> NotFound:
+def service_not_found(view: View, name: str, what: str = "service or task") -> NotFound:
     """Return the NotFound error for an unknown service name."""
     return NotFound("service.unknown", f'no {what} named "{name}"', hint=hint_for_service(view, name))
 
@@ -56,5 +56,5 @@ def known_service(view: View, name: str) -> Service | None:
 def find_service(view: View, name: str) -> Service:
     """Return the service with this name or ID. Raises NotFound."""
     if (service := known_service(view, name)) is None:
-        raise no_service(view, name, "service")
+        raise service_not_found(view, name, "service")
     return service

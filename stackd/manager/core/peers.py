@@ -15,7 +15,7 @@ _NO_LEADER_HINT = (
 )
 
 
-class Managers:
+class ManagerPeers:
     """The cluster's managers, as seen by the manager `me`."""
 
     def __init__(self, me: NodeId, consensus: Cluster) -> None:
@@ -28,11 +28,11 @@ class Managers:
         return NodeId(self._consensus.known_leader)
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         return self.leader == self.me
 
     @property
-    def follows(self) -> bool:
+    def is_follower(self) -> bool:
         """Return True if this manager is in contact with another manager that is the leader."""
         return self.leader not in ("", self.me)
 
@@ -42,9 +42,9 @@ class Managers:
         address = self.address_of(self.leader)
         return str(address) if address is not None else ""
 
-    def elsewhere(self) -> ManagerAddress | None:
+    def remote_leader(self) -> ManagerAddress | None:
         """Return the leader's address, or None if this manager is the leader. Raises Unavailable("manager.no_leader")."""
-        if self.leads:
+        if self.is_leader:
             return None
         address = self.address_of(self.leader)
         if address is None:
@@ -52,17 +52,17 @@ class Managers:
         return address
 
     def address_of(self, node: NodeId) -> ManagerAddress | None:
-        return address_in_consensus(self._consensus.known_addresses.get(node, ""))
+        return parse_raft_address(self._consensus.known_addresses.get(node, ""))
 
     def addresses(self) -> tuple[ManagerAddress, ...]:
         """Return the addresses of all managers that have a listener, with the leader first."""
         known = self._consensus.known_addresses
         ordered = sorted(known, key=lambda node: (node != self.leader, node))
-        found = (address_in_consensus(known[node]) for node in ordered)
+        found = (parse_raft_address(known[node]) for node in ordered)
         return tuple(address for address in found if address is not None)
 
 
-def address_in_consensus(text: str) -> ManagerAddress | None:
+def parse_raft_address(text: str) -> ManagerAddress | None:
     """Return the manager address for a Raft address, or None for a standalone manager, which has none."""
     try:
         return ManagerAddress.of_consensus(text) if text else None

@@ -23,7 +23,7 @@ from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.state.store import Changes, Store, Tables, View, encode_transaction
 from stackd.engine.step import Decision, step
 from stackd.manager.core.cluster_time import ClusterTime, is_fencing
-from stackd.manager.core.inbox import Inbox, Pending, fail
+from stackd.manager.core.inbox import Inbox, Submission, fail
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.timers import Timers
 from stackd.manager.core.watermark import Watermark
@@ -119,7 +119,7 @@ class Writer:
         await self._ready.wait()
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """Return True if this member is the leader and has applied all entries acknowledged before its election."""
         return self._leading
 
@@ -143,9 +143,9 @@ class Writer:
             raise NotLeader
         if self._inbox.is_full:
             raise Unavailable("manager.overloaded", "the manager is overloaded", hint="try again in a moment")
-        answer: asyncio.Future[tuple[Reply, ...]] = asyncio.get_running_loop().create_future()
-        self._inbox.put(Pending(tuple(inputs), answer))
-        return await answer
+        future: asyncio.Future[tuple[Reply, ...]] = asyncio.get_running_loop().create_future()
+        self._inbox.put(Submission(tuple(inputs), future))
+        return await future
 
     async def run(self) -> None:
         """Apply entries and decide on inputs until cancelled. A log error propagates, because the daemon cannot continue."""
@@ -163,7 +163,7 @@ class Writer:
             else:
                 changes = self.store.apply(entry.index, entry.data)
             if self.view.now > before and self._follows():
-                self._time.heard(self.view.now)
+                self._time.observe(self.view.now)
             for listener in self._listeners:
                 listener(changes)
             self.applied.advance(entry.index)
@@ -184,19 +184,19 @@ class Writer:
 
     async def _follow_leadership(self, group: asyncio.TaskGroup) -> None:
         """Run the decision loop while this member is the leader, and cancel it as soon as leadership ends."""
-        present: asyncio.Task[None] | None = None
+        current: asyncio.Task[None] | None = None
         async for change in self._consensus.leadership():
-            if present is not None:
-                present.cancel()
-                await asyncio.wait([present])
-            present = group.create_task(self._lead(change.term), name="lead") if change.is_leader else None
+            if current is not None:
+                current.cancel()
+                await asyncio.wait([current])
+            current = group.create_task(self._lead(change.term), name="lead") if change.is_leader else None
 
     async def _lead(self, term: int) -> None:
         """Decide on batches during `term`, starting with a full pass once all earlier entries are applied."""
         try:
             await self.applied.wait_for(await self._consensus.read_barrier())
             self._timers.clear()
-            self._inbox.put(Pending((FullPass(cluster_id=self._cluster_id),)))
+            self._inbox.put(Submission((FullPass(cluster_id=self._cluster_id),)))
             self._leading = True
             while True:
                 batch, now = await self._next_batch()
@@ -209,12 +209,12 @@ class Writer:
             self._ready.clear()
             self._inbox.fail_all(NotLeader())
 
-    async def _next_batch(self) -> tuple[list[Pending], Instant]:
+    async def _next_batch(self) -> tuple[list[Submission], Instant]:
         """Wait for an input or timer. Return the next batch, including all due timers, and the current cluster time."""
         while True:
             now = self._now()
             if due := self._timers.take_due(now):
-                self._inbox.put(Pending((Wake(services=due, whole=False),)))
+                self._inbox.put(Submission((Wake(services=due, whole=False),)))
             if batch := self._inbox.take_batch():
                 return batch, now
             next_at = self._timers.next_at()
@@ -223,14 +223,14 @@ class Writer:
     def _now(self) -> Instant:
         return self._time.now(self.view.now, lambda now: is_fencing(self.view, now))
 
-    async def _decide(self, batch: list[Pending], now: Instant, term: int) -> None:
+    async def _decide(self, batch: list[Submission], now: Instant, term: int) -> None:
         """Decide on a batch, store the decision and reply. No submitter is left waiting, whatever the outcome."""
         inputs = [one for pending in batch for one in pending.inputs]
         try:
             decision = self._decision_on(inputs, now)
             await self._commit(decision, term)
         except StackdError as error:
-            await self._not_stored(batch, now, term, error)
+            await self._handle_failed_commit(batch, now, term, error)
             return
         except BaseException:
             fail(batch, OutcomeUnknown("the manager lost leadership while processing the request"))
@@ -238,8 +238,8 @@ class Writer:
         for at, service in decision.wakeups:
             self._timers.add(at, service)
         if decision.rest is not None:
-            self._inbox.put(Pending((decision.rest,)))
-        _answer(batch, decision.replies)
+            self._inbox.put(Submission((decision.rest,)))
+        _send_replies(batch, decision.replies)
 
     def _decision_on(self, inputs: Sequence[Input], now: Instant) -> Decision:
         """Run the engine on the inputs. An exception that escapes the engine fails the offending input, but not the loop."""
@@ -267,7 +267,7 @@ class Writer:
         """Propose an entry and wait until it is durable and applied."""
         await self.applied.wait_for(await self._consensus.propose(data, term))
 
-    async def _not_stored(self, batch: list[Pending], now: Instant, term: int, error: StackdError) -> None:
+    async def _handle_failed_commit(self, batch: list[Submission], now: Instant, term: int, error: StackdError) -> None:
         """Handle a failed commit. After a permanent error, isolate the offending input. Otherwise fail the commands, and retry
         the observations after a delay.
         """
@@ -275,7 +275,7 @@ class Writer:
         if self._meter is not None:
             self._meter.not_stored(error.code)
         if error.retry is Retry.NEVER:
-            await self._set_aside(batch, now, term, error)
+            await self._decide_separately(batch, now, term, error)
             return
         fail([pending for pending in batch if not pending.is_observation], error)
         self._inbox.put_back([pending for pending in batch if pending.is_observation])
@@ -285,9 +285,9 @@ class Writer:
             self._inbox.fail_commands(error)  # they would queue behind observations that wait for disk space
         await asyncio.sleep(STORAGE_RETRY_SECONDS)
         if isinstance(error, OutcomeUnknown):
-            await self._fence(term)
+            await self._commit_barrier(term)
 
-    async def _set_aside(self, batch: list[Pending], now: Instant, term: int, error: StackdError) -> None:
+    async def _decide_separately(self, batch: list[Submission], now: Instant, term: int, error: StackdError) -> None:
         """Decide on each submission separately, so that a bad one (such as an oversized entry) does not fail the others."""
         if len(batch) == 1:
             fail(batch, error)
@@ -299,7 +299,7 @@ class Writer:
                 self._inbox.put_back(batch[at + 1 :])
                 raise
 
-    async def _fence(self, term: int) -> None:
+    async def _commit_barrier(self, term: int) -> None:
         """Commit an empty entry as a barrier, so that no earlier proposal can be applied during a later decision.
 
         Raises NotLeader.
@@ -319,7 +319,7 @@ def _loop_time() -> float:
     return asyncio.get_running_loop().time()
 
 
-def _answer(batch: list[Pending], replies: Sequence[Reply]) -> None:
+def _send_replies(batch: list[Submission], replies: Sequence[Reply]) -> None:
     start = 0
     for pending in batch:
         end = start + len(pending.inputs)

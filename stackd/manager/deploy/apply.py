@@ -18,26 +18,26 @@ from stackd.base.records import encode
 from stackd.engine.admit.inputs import Applied, DeployRevision
 from stackd.engine.state.values import Owner
 from stackd.engine.state.view import View
-from stackd.manager.core.interfaces import FileKeeper
+from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy import plan
-from stackd.manager.deploy.image_tags import Tags
-from stackd.manager.deploy.sops import SecretFiles
-from stackd.manager.deploy.staging import Prepared, deploy, prepare
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.sops import SopsDecryptor
+from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
 from stackd.spec.mounts import contents_of
 from stackd.spec.stack import StackSpec
 
 OffLoop = Callable[..., Awaitable[PlanView]]
 
 
-class DeployDesk:
+class DeployHandlers:
     """RPC handlers that apply and plan stack files. `off_loop` runs a blocking function in a thread."""
 
-    def __init__(self, writer: Writer, keeper: FileKeeper, off_loop: OffLoop, tags: Tags) -> None:
+    def __init__(self, writer: Writer, sealer: BlobSealer, off_loop: OffLoop, tags: TagResolver) -> None:
         self._writer = writer
-        self._keeper = keeper
-        self._files = SecretFiles(lambda: writer.view, keeper)
+        self._sealer = sealer
+        self._files = SopsDecryptor(lambda: writer.view, sealer)
         self._off_loop = off_loop
         self._tags = tags
         self._planning = asyncio.Lock()
@@ -53,8 +53,8 @@ class DeployDesk:
             message = "cannot mount repository files in a manual deployment: only a source can distribute them to nodes"
             raise Refused("deploy.mount.content", message, hint="run `stackd source add` to deploy from the repository")
         owners = [Owner(file=file) for file in request.files]
-        prepared = self._prepared(request.stacks, owners)
-        prepared = self._tags.known(prepared) if request.as_written else await self._tags.settled(prepared)
+        prepared = self._prepare(request.stacks, owners)
+        prepared = self._tags.pin_known(prepared) if request.as_written else await self._tags.pin_all(prepared)
         command = self._deployment(prepared, caller, adopt=request.adopt)
         command = msgspec.structs.replace(
             command,
@@ -79,10 +79,10 @@ class DeployDesk:
         is_another = reply.changed and revision and service.id in revision.services and service.revision != revision.id
         return 0 if is_another else service.submitted.spec_version
 
-    def _prepared(self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner]) -> Prepared:
-        return prepare(zip(self._files.opened(stacks), owners, strict=True), self._keeper)
+    def _prepare(self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner]) -> PreparedStacks:
+        return prepare(zip(self._files.decrypt(stacks), owners, strict=True), self._sealer)
 
-    def _deployment(self, prepared: Prepared, caller: Caller, *, adopt: bool) -> DeployRevision:
+    def _deployment(self, prepared: PreparedStacks, caller: Caller, *, adopt: bool) -> DeployRevision:
         label = hashlib.sha256(encode(prepared.manifests)).hexdigest()[:12]
         return DeployRevision(
             label=label,
@@ -100,13 +100,13 @@ class DeployDesk:
         committed.
         """
         owners = [self._planned_owner(stack, file) for stack, file in zip(request.stacks, request.files, strict=True)]
-        prepared = self._tags.known(self._prepared(request.stacks, owners))
+        prepared = self._tags.pin_known(self._prepare(request.stacks, owners))
         command = self._deployment(prepared, caller, adopt=request.adopt)
         async with self._planning:
             before, copy = self._writer.store.freeze().view, self._writer.store.fork()
-            abandoned, asked = threading.Event(), plan.Asked(values=caller.sees_values, brief=request.brief)
+            abandoned, options = threading.Event(), plan.PlanOptions(values=caller.sees_values, brief=request.brief)
             try:
-                return await self._off_loop(plan.make_plan, before, copy, prepared, command, abandoned.is_set, asked)
+                return await self._off_loop(plan.make_plan, before, copy, prepared, command, abandoned.is_set, options)
             finally:
                 abandoned.set()
 

@@ -19,7 +19,7 @@ from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name
 from stackd.manager.core.controller import Controller
-from stackd.manager.deploy.staging import Prepared
+from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import CONTAINER, ContainerSpec, FileRef, TaskSpec
 
@@ -29,71 +29,75 @@ DOCKER = "docker"
 LEVEL = 4
 """Feature level at which managers start to store image digests."""
 
-ANSWER_SECONDS = 4.0
+REGISTRY_TIMEOUT_SECONDS = 4.0
 """Maximum time that a deployment waits for registries. A nearby registry responds in about 0.1 s."""
 
-FIRST_LOOK_SECONDS = 60.0
-LOOK_SECONDS = 6 * 3600.0
+FIRST_CHECK_SECONDS = 60.0
+CHECK_INTERVAL_SECONDS = 6 * 3600.0
 """Interval between checks for newer images."""
 
-Ask = Callable[[str], Awaitable[str]]
+ResolveDigest = Callable[[str], Awaitable[str]]
 """Returns an image's current digest (`sha256:...`), or "" if the lookup fails or the image exists only locally."""
 
 
-async def nobody_knows(image: str) -> str:
+async def resolve_nothing(image: str) -> str:
     return ""
 
 
-class Tags:
+class TagResolver:
     """Pins image tags to digests. `view` returns the current state. `ask` applies its own timeouts and never raises."""
 
-    def __init__(self, view: Callable[[], View], ask: Ask = nobody_knows) -> None:
-        self._present = view
-        self._ask = ask
+    def __init__(self, view: Callable[[], View], ask: ResolveDigest = resolve_nothing) -> None:
+        self._get_view = view
+        self._resolve = ask
         self._latest: dict[str, str] = {}
         """Digests found by the last check for newer images, by image name."""
-        self.controller = Controller("image-tags", self.look, (), LOOK_SECONDS, delay_seconds=FIRST_LOOK_SECONDS)
+        self.controller = Controller(
+            "image-tags", self.check_for_updates, (), CHECK_INTERVAL_SECONDS, delay_seconds=FIRST_CHECK_SECONDS
+        )
 
     # Pinning digests at deployment
 
-    def known(self, prepared: Prepared) -> Prepared:
+    def pin_known(self, prepared: PreparedStacks) -> PreparedStacks:
         """Pin the existing digests of unchanged services, without contacting a registry."""
-        return _with_digests(prepared, self._kept(prepared))
+        return _with_digests(prepared, self._unchanged_digests(prepared))
 
-    async def settled(self, prepared: Prepared) -> Prepared:
+    async def pin_all(self, prepared: PreparedStacks) -> PreparedStacks:
         """Pin the existing digests of unchanged services, and resolve the tags of new and changed services."""
-        view, kept = self._present(), self._kept(prepared)
+        view, kept = self._get_view(), self._unchanged_digests(prepared)
         specs = {row.digest: row.spec for row in prepared.specs}
-        asked = {
+        unresolved = {
             (stack.name, one.name): specs[one.spec].container.image
             for stack in prepared.manifests
             for one in stack.services
             if (stack.name, one.name) not in kept and _has_tag(view, specs[one.spec])
         }
-        found = await self._answers(asked.values())
-        return _with_digests(prepared, kept | {key: digest for key, image in asked.items() if (digest := found.get(image))})
+        found = await self._resolve_all(unresolved.values())
+        return _with_digests(
+            prepared, kept | {key: digest for key, image in unresolved.items() if (digest := found.get(image))}
+        )
 
-    async def of(self, spec: TaskSpec) -> str:
+    async def digest_for_spec(self, spec: TaskSpec) -> str:
         """Return the digest to pin for a manually updated service, or "" for none."""
-        return await self.digest(spec.container.image) if _has_tag(self._present(), spec) else ""
+        return await self.digest(spec.container.image) if _has_tag(self._get_view(), spec) else ""
 
     async def digest(self, image: str) -> str:
         """Return an image's current digest, or "" if it cannot be resolved."""
-        return (await self._answers([image])).get(image, "")
+        return (await self._resolve_all([image])).get(image, "")
 
-    async def exact(self, spec: TaskSpec) -> TaskSpec:
+    async def pin_spec(self, spec: TaskSpec) -> TaskSpec:
         """Return the spec with its image's digest pinned.
 
         Docker clients send `tag@digest`. That is split again if the digest is current, so that newer images are still detected.
         """
         name, at, digest = spec.container.image.partition("@")
-        if at and _has_tag(self._present(), _of_image(spec, name)) and await self.digest(name) == digest:
-            return with_digest(_of_image(spec, name), digest)
-        return with_digest(spec, await self.of(spec))
+        if at and _has_tag(self._get_view(), _with_image(spec, name)) and await self.digest(name) == digest:
+            return with_digest(_with_image(spec, name), digest)
+        return with_digest(spec, await self.digest_for_spec(spec))
 
-    def _kept(self, prepared: Prepared) -> dict[tuple[str, str], str]:
+    def _unchanged_digests(self, prepared: PreparedStacks) -> dict[tuple[str, str], str]:
         """Return the stored digest, possibly "", of each unchanged service, by stack and service name."""
-        view = self._present()
+        view = self._get_view()
         specs = {row.digest: row.spec for row in prepared.specs}
         kept = {}
         for stack in prepared.manifests:
@@ -104,21 +108,21 @@ class Tags:
                     kept[stack.name, one.name] = row.spec.container.digest
         return kept
 
-    async def _answers(self, images: Iterable[str]) -> dict[str, str]:
+    async def _resolve_all(self, images: Iterable[str]) -> dict[str, str]:
         """Resolve images concurrently, and return the results that arrive before the timeout."""
-        asking = {image: asyncio.ensure_future(self._ask(image)) for image in dict.fromkeys(images)}
-        if not asking:
+        lookups = {image: asyncio.ensure_future(self._resolve(image)) for image in dict.fromkeys(images)}
+        if not lookups:
             return {}
-        done, late = await asyncio.wait(asking.values(), timeout=ANSWER_SECONDS)
+        done, late = await asyncio.wait(lookups.values(), timeout=REGISTRY_TIMEOUT_SECONDS)
         for one in late:
             one.cancel()
-        return {image: answer.result() for image, answer in asking.items() if answer in done}
+        return {image: lookup.result() for image, lookup in lookups.items() if lookup in done}
 
     # Checking for newer images
 
-    async def look(self) -> None:
+    async def check_for_updates(self) -> None:
         images = sorted({spec.container.image for _, spec in self._pinned()})
-        self._latest = {image: digest for image in images if (digest := await self._ask(image))}
+        self._latest = {image: digest for image in images if (digest := await self._resolve(image))}
 
     def newer(self) -> Mapping[str, tuple[str, ...]]:
         """Return the images that have a newer digest, each with the services that still run the old one."""
@@ -130,7 +134,7 @@ class Tags:
         return found
 
     def _pinned(self) -> list[tuple[Service, TaskSpec]]:
-        view = self._present()
+        view = self._get_view()
         rows = ((service, view.specs.get(service.spec)) for service in view.services.values() if not service.removing)
         found = [(service, row.spec) for service, row in rows if row is not None and row.spec.container.digest]
         return sorted(found, key=lambda one: one[0].name)
@@ -149,17 +153,17 @@ def _has_tag(view: View, spec: TaskSpec) -> bool:
     return runs_images and all(pushed.name != normalize_image_name(image) for pushed in cluster.images)
 
 
-def _is_same(present: TaskSpec, wanted: TaskSpec) -> bool:
+def _is_same(stored: TaskSpec, wanted: TaskSpec) -> bool:
     """Return True if the stored spec matches the submitted one.
 
     The comparison ignores forced updates, the pinned image digest, and digests of external configs and secrets, which are
     filled in later.
     """
-    here, there = present.container, wanted.container
+    here, there = stored.container, wanted.container
     container = msgspec.structs.replace(
         here, digest=there.digest, configs=_unfilled(here.configs, there), secrets=_unfilled(here.secrets, there)
     )
-    return msgspec.structs.replace(present, force=wanted.force, container=container) == wanted
+    return msgspec.structs.replace(stored, force=wanted.force, container=container) == wanted
 
 
 def _unfilled(refs: tuple[FileRef, ...], wanted: ContainerSpec) -> tuple[FileRef, ...]:
@@ -172,7 +176,7 @@ def _unfilled(refs: tuple[FileRef, ...], wanted: ContainerSpec) -> tuple[FileRef
     )
 
 
-def _of_image(spec: TaskSpec, image: str) -> TaskSpec:
+def _with_image(spec: TaskSpec, image: str) -> TaskSpec:
     return msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, image=image))
 
 
@@ -182,7 +186,7 @@ def with_digest(spec: TaskSpec, digest: str) -> TaskSpec:
     return msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, digest=digest))
 
 
-def _with_digests(prepared: Prepared, digests: Mapping[tuple[str, str], str]) -> Prepared:
+def _with_digests(prepared: PreparedStacks, digests: Mapping[tuple[str, str], str]) -> PreparedStacks:
     """Return the stacks with these digests pinned, or `prepared` itself if there are none. Keys are (stack, service)."""
     if not any(digests.values()):
         return prepared

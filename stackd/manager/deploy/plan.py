@@ -19,20 +19,20 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.store import Store, View
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.written import base_version
-from stackd.manager import views as present
+from stackd.manager import views
 from stackd.manager.core.lookup import node_name
-from stackd.manager.deploy.staging import Prepared
+from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.changes import changed_fields
 from stackd.spec.hiding import redact_values
 from stackd.spec.stack import CONTAINER
 
-STEPS_SHOWN = 500
+MAX_STEPS_SHOWN = 500
 """Maximum number of steps shown per service. A longer list adds no useful information."""
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class PlanOptions:
     """Level of detail of a plan.
 
     Without `values`, the plan hides passwords that exist only in the cluster. A `brief` plan lists the changes without
@@ -43,16 +43,16 @@ class Asked:
     brief: bool = False
 
 
-ALL = Asked()
+ALL = PlanOptions()
 
 
 def make_plan(
     before: View,
     copy: Store,
-    prepared: Prepared,
+    prepared: PreparedStacks,
     command: DeployRevision,
     abandoned: Callable[[], bool] = lambda: False,
-    asked: Asked = ALL,
+    asked: PlanOptions = ALL,
 ) -> PlanView:
     """Simulate `command` on `copy`, a fork of the state `before`, stopping early if `abandoned` returns True.
 
@@ -83,13 +83,14 @@ def make_plan(
             )
 
 
-def _service_plans(before: View, result: Forecast, stacks: set[str], asked: Asked) -> list[ServicePlanView]:
+def _service_plans(before: View, result: Forecast, stacks: set[str], options: PlanOptions) -> list[ServicePlanView]:
     old, new = _services(before, stacks), _services(result.view, stacks)
     moments: dict[ServiceId, list[ForecastEvent]] = {}
     for moment in result.moments:
         moments.setdefault(moment.service_id, []).append(moment)
     return [
-        _service_plan(before, result, old.get(name), new.get(name), moments, asked) for name in sorted(old.keys() | new.keys())
+        _service_plan(before, result, old.get(name), new.get(name), moments, options)
+        for name in sorted(old.keys() | new.keys())
     ]
 
 
@@ -104,7 +105,7 @@ def _service_plan(
     old: Service | None,
     new: Service | None,
     moments: dict[ServiceId, list[ForecastEvent]],
-    asked: Asked,
+    options: PlanOptions,
 ) -> ServicePlanView:
     """Return the plan for one service name. A change of mode replaces the service, so two services can share the name."""
     services = list({service.id: service for service in (old, new) if service is not None})
@@ -112,21 +113,21 @@ def _service_plan(
     counts = Counter(moment.action for moment in seen)
     named = new or old
     assert named is not None
-    changes = _changes(before, result.view, old, new, asked.values)
+    changes = _changes(before, result.view, old, new, options.values)
     return ServicePlanView(
         name=named.name,
         stack=named.stack,
         action=_action(old, new, changes),
         changes=tuple(changes),
-        steps=tuple(_step(result.view, named.name, moment) for moment in seen[:STEPS_SHOWN]),
+        steps=tuple(_step(result.view, named.name, moment) for moment in seen[:MAX_STEPS_SHOWN]),
         replaced=min(counts[RUNNING], counts[STOPPED]),
         created=counts[RUNNING],
         removed=counts[STOPPED],
         lowest_running=_lowest(before, result, named),
-        wanted=present.wanted_tasks(result.view, new) if new else 0,
+        wanted=views.desired_task_count(result.view, new) if new else 0,
         duration_seconds=round(max((result.settled_after.get(service, 0) for service in services), default=0) / SECOND, 1),
         placement=_placement(result.view, new.id) if new else {},
-        blocked=_blocked(result, new) if new and not asked.brief else "",
+        blocked=_blocked(result, new) if new and not options.brief else "",
         waits=next((why.partition(" (")[0] for one in services if (why := result.waits.get(one))), ""),
         on_node_files=_on_node_files(result.view, new) if new else (),
     )

@@ -29,7 +29,7 @@ from stackd.manager.views.revisions import revision_view
 from stackd.spec.changes import changed_fields, summarize_change
 from stackd.spec.mounts import contents_of
 
-SHORTEST_NAME = 4
+MIN_PREFIX_LENGTH = 4
 """Minimum length of a commit prefix that can identify a revision."""
 
 _LIST_HINT = "run `stackd history` to list recent revisions"
@@ -38,7 +38,7 @@ _LIST_HINT = "run `stackd history` to list recent revisions"
 HaveContents = Callable[[Collection[str]], Awaitable[None]]
 
 
-class RevisionDesk:
+class RevisionHandlers:
     """RPC handlers that compare revisions and roll back to an earlier one."""
 
     def __init__(self, writer: Writer, have_contents: HaveContents) -> None:
@@ -52,8 +52,8 @@ class RevisionDesk:
 
     @handles(DIFF)
     async def diff(self, request: DiffRequest, caller: Caller) -> DiffView:
-        before = revision_named(self._view, request.before) if request.before else _last_good(self._view, "")
-        after = revision_named(self._view, request.after) if request.after else latest_revision(self._view, before.source)
+        before = find_revision(self._view, request.before) if request.before else _last_good(self._view, "")
+        after = find_revision(self._view, request.after) if request.after else latest_revision(self._view, before.source)
         assert after is not None  # at least `before` exists
         old, new = (_manifests(self._view, row) for row in (before, after))
         if not (before.source and before.source == after.source):  # a manual deployment covers only some stacks
@@ -62,7 +62,7 @@ class RevisionDesk:
         return DiffView(before=revision_view(self._view, before), after=revision_view(self._view, after), changes=changes)
 
     @handles(ROLLBACK_REVISION)
-    async def go_back(self, request: RollbackRevisionRequest, caller: Caller) -> RollbackRevisionResponse:
+    async def roll_back(self, request: RollbackRevisionRequest, caller: Caller) -> RollbackRevisionResponse:
         """Roll back to a revision.
 
         Raises NotFound("revision.unknown"), Refused if its manifests are gone or most stacks would be removed, or Unavailable
@@ -70,17 +70,17 @@ class RevisionDesk:
         """
         view = self._view
         name, source = request.revision, request.source
-        target = revision_named(view, name, source) if name else _last_good(view, source)
+        target = find_revision(view, name, source) if name else _last_good(view, source)
         manifests = _manifests(view, target)
         owned = {stack.name for stack in view.stacks.values() if target.source and stack.owner.source == target.source}
         gone = tuple(sorted(owned - manifests.keys()))
         reason = reason_to_hold(len(gone), len(owned), len(manifests), has_moved=False)
         if reason and not request.approve_prune:
-            what = (
+            message = (
                 f"rolling back to {target.label[:12]} would remove {len(gone)} of {len(owned)} running stacks: "
                 f"{', '.join(gone)}"
             )
-            raise Refused("revision.prune", what, hint="pass --approve-prune to remove them (volumes are kept)")
+            raise Refused("revision.prune", message, hint="pass --approve-prune to remove them (volumes are kept)")
         services = tuple(
             view.full_service_name(stack.name, service.name)
             for stack in manifests.values()
@@ -89,7 +89,7 @@ class RevisionDesk:
         )
         kept = {view.full_service_name(stack.name, service.name) for stack in manifests.values() for service in stack.services}
         leaving = {service.name for stack in (*gone, *manifests) for service in view.services_of_stack(stack)} - kept
-        left = _present_commit(view, target.source)
+        left = _current_commit(view, target.source)
         command = DeployRevision(
             label=target.label,
             source=target.source,
@@ -119,13 +119,13 @@ class RevisionDesk:
         return service.submitted.spec_version if service is not None else 0
 
 
-def revision_named(view: View, name: str, source: str = "") -> Revision:
+def find_revision(view: View, name: str, source: str = "") -> Revision:
     """Return the latest revision whose ID or commit starts with `name`. Raises NotFound, or Refused if ambiguous."""
     if (row := view.revisions.get(name)) is not None:
         return row
     rows = [row for row in view.revisions.values() if source in ("", row.source)]
     found = [row for row in rows if row.label.startswith(name)] or [row for row in rows if row.id.startswith(name)]
-    if not found or (len(name) < SHORTEST_NAME and all(row.label != name for row in found)):
+    if not found or (len(name) < MIN_PREFIX_LENGTH and all(row.label != name for row in found)):
         hint = f"{_LIST_HINT}, or use `stackd service rollback` for a single service"
         raise NotFound("revision.unknown", f'revision "{name}" not found', hint=hint)
     if len({row.label for row in found}) > 1:
@@ -133,7 +133,7 @@ def revision_named(view: View, name: str, source: str = "") -> Revision:
     return max(found, key=lambda row: (bool(row.manifests), row.created_at, row.id))
 
 
-def _present_commit(view: View, source: str) -> str:
+def _current_commit(view: View, source: str) -> str:
     """Return the source's current commit, as of its last poll."""
     row, status, latest = view.sources.get(source), view.source_statuses.get(source), latest_revision(view, source)
     if row is not None and row.hold is not None and (status is None or status.seen in ("", row.hold.commit)):
@@ -146,13 +146,13 @@ def _last_good(view: View, source: str) -> Revision:
     sources = {row.source for row in view.revisions.values() if row.source} if not source else {source}
     if len(sources) != 1:
         names = ", ".join(sorted(sources))
-        why = f"there are revisions of several sources: {names}" if sources else "no source has deployed anything"
-        raise Refused("revision.whose", why, hint=f"choose a source with --source, or specify a revision: {_LIST_HINT}")
+        message = f"there are revisions of several sources: {names}" if sources else "no source has deployed anything"
+        raise Refused("revision.whose", message, hint=f"choose a source with --source, or specify a revision: {_LIST_HINT}")
     (source,) = sources
     good = last_good_revision(view, source)
     if good is None:
-        why = f"source {source} has no earlier converged revision to roll back to"
-        raise NotFound("revision.unknown", why, hint=f"specify a revision: {_LIST_HINT}")
+        message = f"source {source} has no earlier converged revision to roll back to"
+        raise NotFound("revision.unknown", message, hint=f"specify a revision: {_LIST_HINT}")
     return good
 
 
@@ -161,8 +161,8 @@ def _manifests(view: View, revision: Revision) -> dict[str, StackManifest]:
     rows = [view.manifests.get(digest) for digest in revision.manifests]
     found = {row.stack.name: row.stack for row in rows if row is not None}
     if len(found) != len(revision.stacks):
-        why = f"the stacks of revision {revision.label[:12]} are no longer stored"
-        raise Refused("revision.gone", why, hint="the cluster keeps the last 50 revisions; revert to older commits in git")
+        message = f"the stacks of revision {revision.label[:12]} are no longer stored"
+        raise Refused("revision.gone", message, hint="the cluster keeps the last 50 revisions; revert to older commits in git")
     return found
 
 

@@ -15,7 +15,7 @@ from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.ids import BlobDigest
 from stackd.engine.state.values import FileKey
 from stackd.engine.state.view import View
-from stackd.manager.core.interfaces import FileKeeper
+from stackd.manager.core.interfaces import BlobSealer
 from stackd.security.keys import Purpose
 from stackd.security.sops.file import EncryptedFile
 from stackd.spec.encrypted import split_key
@@ -23,19 +23,19 @@ from stackd.spec.files import MAX_SECRET_BYTES
 from stackd.spec.nodes import nearest
 from stackd.spec.stack import SecretSpec, StackSpec
 
-REMEMBERED = 4096
+CACHE_SIZE = 4096
 """Size of the cache of decrypted and resealed files. Decrypting a file takes about 1 ms and would repeat at every poll."""
 
 
-class SecretFiles:
+class SopsDecryptor:
     """Decrypts the SOPS secrets of stacks with the cluster's current age keys."""
 
-    def __init__(self, view: Callable[[], View], keeper: FileKeeper) -> None:
+    def __init__(self, view: Callable[[], View], keeper: BlobSealer) -> None:
         self._view = view
-        self._keeper = keeper
-        self._known: OrderedDict[bytes, tuple[BlobDigest, bytes]] = OrderedDict()
+        self._sealer = keeper
+        self._cache: OrderedDict[bytes, tuple[BlobDigest, bytes]] = OrderedDict()
 
-    def opened(self, stacks: Iterable[StackSpec]) -> tuple[StackSpec, ...]:
+    def decrypt(self, stacks: Iterable[StackSpec]) -> tuple[StackSpec, ...]:
         """Return the stacks with all secrets decrypted. Raises SpecErrors that lists every failure."""
         problems: list[Problem] = []
         found = tuple(self._stack(stack, problems) for stack in stacks)
@@ -49,27 +49,27 @@ class SecretFiles:
         secrets = []
         for secret in stack.secrets:
             try:
-                data = self._remembered(secret) if secret.encrypted else secret.data
+                data = self._decrypt_cached(secret) if secret.encrypted else secret.data
                 secrets.append(msgspec.structs.replace(secret, data=data, encrypted=""))
             except StackdError as error:
-                place = error.position or Position(split_key(secret.encrypted)[0])
-                problems.append(Problem(error.code, error.message, place, error.hint))
+                position = error.position or Position(split_key(secret.encrypted)[0])
+                problems.append(Problem(error.code, error.message, position, error.hint))
         return msgspec.structs.replace(stack, secrets=tuple(secrets))
 
-    def _remembered(self, secret: SecretSpec) -> bytes:
+    def _decrypt_cached(self, secret: SecretSpec) -> bytes:
         """Return a secret's plaintext. The cache key covers every input that affects the result."""
         keys = file_keys(self._view())
-        said = (secret.encrypted, *(key.recipient for key in keys))
-        name = hashlib.sha256("\0".join(said).encode(errors="surrogateescape") + b"\0" + secret.data).digest()
-        if name in self._known:
-            self._known.move_to_end(name)
-            digest, sealed = self._known[name]
-            return self._keeper.open_blob(sealed, digest)
-        data = _content(secret, identities(keys, self._keeper))
-        digest = self._keeper.secret_digest(data)
-        self._known[name] = digest, self._keeper.seal_blob(data, digest)
-        if len(self._known) > REMEMBERED:
-            self._known.popitem(last=False)
+        key_parts = (secret.encrypted, *(key.recipient for key in keys))
+        name = hashlib.sha256("\0".join(key_parts).encode(errors="surrogateescape") + b"\0" + secret.data).digest()
+        if name in self._cache:
+            self._cache.move_to_end(name)
+            digest, sealed = self._cache[name]
+            return self._sealer.open_blob(sealed, digest)
+        data = _content(secret, identities(keys, self._sealer))
+        digest = self._sealer.secret_digest(data)
+        self._cache[name] = digest, self._sealer.seal_blob(data, digest)
+        if len(self._cache) > CACHE_SIZE:
+            self._cache.popitem(last=False)
         return data
 
 
@@ -77,7 +77,7 @@ def file_keys(view: View) -> tuple[FileKey, ...]:
     return view.cluster.file_keys if view.cluster is not None else ()
 
 
-def identities(keys: Iterable[FileKey], keeper: FileKeeper) -> tuple[str, ...]:
+def identities(keys: Iterable[FileKey], keeper: BlobSealer) -> tuple[str, ...]:
     """Return the age private keys, current key first. Raises StackdError("security.seal.broken")."""
     sealer = keeper.sealer(Purpose.FILE_KEY)
     return tuple(reversed([sealer.open(key.sealed, key.recipient.encode()).decode() for key in keys]))
@@ -104,10 +104,10 @@ def _content(secret: SecretSpec, identities: Sequence[str]) -> bytes:
 
 def _no_key(file: EncryptedFile, *, has_keys: bool) -> StackdError:
     names = ", ".join(file.metadata.recipients[:3])
-    why = "the cluster has a different key" if has_keys else "the cluster has no decryption key yet"
+    reason = "the cluster has a different key" if has_keys else "the cluster has no decryption key yet"
     hint = (
         ("run `stackd secret keygen --show` to print the cluster's key, or `stackd secret keygen --import FILE` to add yours")
         if has_keys
         else "run `stackd secret keygen` to create a key, or add `--import FILE` to import yours"
     )
-    return StackdError("secret.file.no_key", f"cannot decrypt a file that is encrypted for {names}: {why}", hint=hint)
+    return StackdError("secret.file.no_key", f"cannot decrypt a file that is encrypted for {names}: {reason}", hint=hint)

@@ -16,7 +16,7 @@ from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import AddFileKey
 from stackd.engine.state.values import FileKey
 from stackd.engine.state.view import View
-from stackd.manager.core.interfaces import FileKeeper
+from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.sops import file_keys, identities
 from stackd.security import age
 from stackd.security.keys import Purpose
@@ -24,13 +24,13 @@ from stackd.security.keys import Purpose
 log = logging.getLogger(__name__)
 
 
-class FileKeyDesk:
+class SopsKeyHandlers:
     """RPC handlers for SOPS keys. `command` submits an input and raises Refused if it is rejected."""
 
-    def __init__(self, view: Callable[[], View], command: Callable[[AddFileKey], Awaitable[None]], keeper: FileKeeper) -> None:
+    def __init__(self, view: Callable[[], View], command: Callable[[AddFileKey], Awaitable[None]], sealer: BlobSealer) -> None:
         self._view = view
         self._command = command
-        self._keeper = keeper
+        self._sealer = sealer
 
     @handles(control.FILE_KEYS)
     async def file_keys(self, request: Empty, caller: Caller) -> control.FileKeys:
@@ -44,14 +44,14 @@ class FileKeyDesk:
         """Generate or import an age key. Raises StackdError("security.age.key") for an invalid identity."""
         identity = request.identity or age.new_identity()
         recipient = age.recipient_of(identity)
-        sealed = self._keeper.sealer(Purpose.FILE_KEY).seal(identity.encode(), recipient.encode())
+        sealed = self._sealer.sealer(Purpose.FILE_KEY).seal(identity.encode(), recipient.encode())
         key = FileKey(recipient=recipient, sealed=sealed, created_at=self._view().now)
         await self._command(AddFileKey(key=key, principal=caller.principal, only_first=request.only_first))
         return await self.file_keys(Empty(), caller)
 
     @handles(control.OPEN_FILE_KEY)
     async def open_file_key(self, request: control.OpenFileKeyRequest, caller: Caller) -> control.OpenedFileKey:
-        key = age.decrypt(request.messages, identities(file_keys(self._view()), self._keeper))
+        key = age.decrypt(request.messages, identities(file_keys(self._view()), self._sealer))
         if key is None:
             hint = "run `stackd secret keygen --show` to print the cluster's keys"
             raise Refused("secret.file.no_key", "cannot decrypt the file: the cluster has none of its keys", hint=hint)

@@ -20,7 +20,7 @@ from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackMan
 from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.store import View
 from stackd.engine.state.values import Owner
-from stackd.manager.core.interfaces import SecretKeeper
+from stackd.manager.core.interfaces import SecretSealer
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ConfigSpec, ExternalKind, FileRef, SecretSpec, ServiceSpec, StackSpec
 
@@ -42,7 +42,7 @@ class Submitter(Protocol):
     async def submit_all(self, inputs: Sequence[Input]) -> tuple[Reply, ...]: ...
 
 
-class Prepared(msgspec.Struct, frozen=True, kw_only=True):
+class PreparedStacks(msgspec.Struct, frozen=True, kw_only=True):
     """Stacks that are ready to deploy: their manifests and all content that the manifests reference."""
 
     manifests: tuple[StackManifest, ...]
@@ -50,50 +50,50 @@ class Prepared(msgspec.Struct, frozen=True, kw_only=True):
     blobs: tuple[Blob, ...]
 
 
-def prepare(stacks: Iterable[tuple[StackSpec, Owner]], keeper: SecretKeeper) -> Prepared:
+def prepare(stacks: Iterable[tuple[StackSpec, Owner]], sealer: SecretSealer) -> PreparedStacks:
     """Compute digests for all content in `stacks`, and seal the secrets.
 
     External objects get no digest; the engine fills in the cluster's. Digests supplied in `stacks` are ignored, because knowing
     another stack's secret digest would otherwise give access to the secret. Raises Refused if a service uses a config or secret
     that its stack neither defines nor declares external.
     """
-    return _joined([_prepared(stack, owner, keeper) for stack, owner in stacks])
+    return _merge([_prepared(stack, owner, sealer) for stack, owner in stacks])
 
 
-class Preparing:
+class CachingPreparer:
     """Caching version of `prepare` for one source, where a commit usually changes one stack out of hundreds."""
 
-    def __init__(self, keeper: SecretKeeper) -> None:
-        self._keeper = keeper
-        self._known: dict[str, tuple[StackSpec, Owner, Prepared]] = {}
+    def __init__(self, sealer: SecretSealer) -> None:
+        self._sealer = sealer
+        self._known: dict[str, tuple[StackSpec, Owner, PreparedStacks]] = {}
 
-    def prepare(self, stacks: Iterable[tuple[StackSpec, Owner]]) -> Prepared:
+    def prepare(self, stacks: Iterable[tuple[StackSpec, Owner]]) -> PreparedStacks:
         """Prepare the stacks, reusing the result for each stack that is the same object as in the previous call."""
         self._known = {stack.name: self._prepared(stack, owner) for stack, owner in stacks}
-        return _joined([prepared for _, _, prepared in self._known.values()])
+        return _merge([prepared for _, _, prepared in self._known.values()])
 
-    def _prepared(self, stack: StackSpec, owner: Owner) -> tuple[StackSpec, Owner, Prepared]:
+    def _prepared(self, stack: StackSpec, owner: Owner) -> tuple[StackSpec, Owner, PreparedStacks]:
         known = self._known.get(stack.name)
         if known is not None and known[0] is stack and known[1] == owner:
             return known
-        return stack, owner, _prepared(stack, owner, self._keeper)
+        return stack, owner, _prepared(stack, owner, self._sealer)
 
 
-def _joined(parts: Sequence[Prepared]) -> Prepared:
+def _merge(parts: Sequence[PreparedStacks]) -> PreparedStacks:
     specs = {row.digest: row for part in parts for row in part.specs}
     blobs = {row.digest: row for part in parts for row in part.blobs}
     manifests = tuple(manifest for part in parts for manifest in part.manifests)
-    return Prepared(manifests=manifests, specs=tuple(specs.values()), blobs=tuple(blobs.values()))
+    return PreparedStacks(manifests=manifests, specs=tuple(specs.values()), blobs=tuple(blobs.values()))
 
 
-def _prepared(stack: StackSpec, owner: Owner, keeper: SecretKeeper) -> Prepared:
+def _prepared(stack: StackSpec, owner: Owner, sealer: SecretSealer) -> PreparedStacks:
     specs: dict[SpecDigest, SpecRow] = {}
     blobs: dict[BlobDigest, Blob] = {}
-    secrets = _seal(stack, keeper, blobs)
+    secrets = _seal(stack, sealer, blobs)
     configs = {config.name: blob_digest(config.data) for config in stack.configs}
     for config in stack.configs:
         blobs[configs[config.name]] = Blob(digest=configs[config.name], data=config.data)
-    known = _Known(
+    known = _Digests(
         {one.name: BlobDigest("") for one in stack.externals if one.kind is ExternalKind.CONFIG} | configs,
         {one.name: BlobDigest("") for one in stack.externals if one.kind is ExternalKind.SECRET} | secrets,
     )
@@ -106,10 +106,10 @@ def _prepared(stack: StackSpec, owner: Owner, keeper: SecretKeeper) -> Prepared:
         secrets=tuple(_secret(secret, secrets[secret.name]) for secret in stack.secrets),
         externals=stack.externals,
     )
-    return Prepared(manifests=(manifest,), specs=tuple(specs.values()), blobs=tuple(blobs.values()))
+    return PreparedStacks(manifests=(manifest,), specs=tuple(specs.values()), blobs=tuple(blobs.values()))
 
 
-class _Known(NamedTuple):
+class _Digests(NamedTuple):
     """Digests of the configs and secrets that a stack's services may use, by name."""
 
     configs: Mapping[str, BlobDigest]
@@ -131,23 +131,23 @@ def _secret(secret: SecretSpec, digest: BlobDigest) -> FileManifest:
     )
 
 
-def _seal(stack: StackSpec, keeper: SecretKeeper, blobs: dict[BlobDigest, Blob]) -> dict[str, BlobDigest]:
+def _seal(stack: StackSpec, sealer: SecretSealer, blobs: dict[BlobDigest, Blob]) -> dict[str, BlobDigest]:
     """Seal the stack's secrets into `blobs` and return their digests by name. A driver-provided secret has no digest."""
     names: dict[str, BlobDigest] = {}
     for secret in stack.secrets:
         if secret.driver:
             names[secret.name] = BlobDigest("")
             continue
-        digest = names[secret.name] = keeper.secret_digest(secret.data)
+        digest = names[secret.name] = sealer.secret_digest(secret.data)
         if digest not in blobs:
-            blobs[digest] = Blob(digest=digest, data=keeper.seal_blob(secret.data, digest), sealed=True)
+            blobs[digest] = Blob(digest=digest, data=sealer.seal_blob(secret.data, digest), sealed=True)
     return names
 
 
-def _manifest(service: ServiceSpec, known: _Known, specs: dict[SpecDigest, SpecRow]) -> ServiceManifest:
+def _manifest(service: ServiceSpec, known: _Digests, specs: dict[SpecDigest, SpecRow]) -> ServiceManifest:
     container = service.task.container
-    configs = tuple(_named("config", ref, known.configs) for ref in container.configs)
-    secrets = tuple(_named("secret", ref, known.secrets) for ref in container.secrets)
+    configs = tuple(_with_digest("config", ref, known.configs) for ref in container.configs)
+    secrets = tuple(_with_digest("secret", ref, known.secrets) for ref in container.secrets)
     container = msgspec.structs.replace(container, configs=configs, secrets=secrets)
     task = msgspec.structs.replace(service.task, container=container)
     digest = spec_digest(task)
@@ -155,13 +155,13 @@ def _manifest(service: ServiceSpec, known: _Known, specs: dict[SpecDigest, SpecR
     return ServiceManifest(name=service.name, spec=digest, settings=service.settings)
 
 
-def _named(kind: str, ref: FileRef, known: Mapping[str, BlobDigest]) -> FileRef:
+def _with_digest(kind: str, ref: FileRef, known: Mapping[str, BlobDigest]) -> FileRef:
     if ref.source not in known:
         raise Refused("deploy.content.missing", f'the stack uses the {kind} "{ref.source}" but has no content for it')
     return msgspec.structs.replace(ref, digest=known[ref.source])
 
 
-def staging(prepared: Prepared, view: View) -> Iterator[StageContent]:
+def staging_inputs(prepared: PreparedStacks, view: View) -> Iterator[StageContent]:
     """Yield the content that is not stored yet, in pieces that fit a log entry."""
     specs: list[SpecRow] = []
     blobs: list[Blob] = []
@@ -183,7 +183,7 @@ def staging(prepared: Prepared, view: View) -> Iterator[StageContent]:
         yield StageContent(specs=tuple(specs), blobs=tuple(blobs))
 
 
-async def deploy(writer: Submitter, prepared: Prepared, command: DeployRevision) -> Reply:
+async def deploy(writer: Submitter, prepared: PreparedStacks, command: DeployRevision) -> Reply:
     """Stage missing content and deploy. A small stack needs only one log entry. Raises the writer's errors."""
     for _attempt in range(STAGE_ATTEMPTS - 1):
         reply = await _deploy_once(writer, prepared, command)
@@ -192,8 +192,8 @@ async def deploy(writer: Submitter, prepared: Prepared, command: DeployRevision)
     return await _deploy_once(writer, prepared, command)
 
 
-async def _deploy_once(writer: Submitter, prepared: Prepared, command: DeployRevision) -> Reply:
-    pieces = list(staging(prepared, writer.view))
+async def _deploy_once(writer: Submitter, prepared: PreparedStacks, command: DeployRevision) -> Reply:
+    pieces = list(staging_inputs(prepared, writer.view))
     along = pieces[-1:] if pieces and len(encode(pieces[-1])) + len(encode(command)) <= STAGE_BYTES else []
     for piece in pieces[: len(pieces) - len(along)]:
         (staged,) = await writer.submit_all((piece,))

@@ -27,7 +27,7 @@ from stackd.engine.state.values import PushedImage, SealedLogin
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin, registry_of
 from stackd.manager.core.interfaces import OpenBlob
-from stackd.manager.images.registry_logins import opened_login
+from stackd.manager.images.registry_logins import unseal_login
 from stackd.spec.stack import CONTAINER, Port, UpdateOrder
 
 log = logging.getLogger(__name__)
@@ -42,7 +42,7 @@ _DOCKER = "docker"
 
 
 @dataclass(frozen=True, slots=True)
-class _Told:
+class _SentTask:
     """A task as it was sent to the agent. The observed status is excluded, because the agent is its source."""
 
     assignment: Assignment
@@ -51,7 +51,7 @@ class _Told:
     registry: str = ""
 
 
-class _Uses:
+class _RefCounts:
     """Reference counts of the objects that a node's tasks use, and the set of objects that the agent already has."""
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class _Uses:
             self._counts[name] -= 1
             self._changed.add(name)
 
-    def settle(self) -> tuple[list[str], list[str]]:
+    def take_changes(self) -> tuple[list[str], list[str]]:
         """Return the objects to send to the agent and the objects that it can drop, since the last call."""
         lacking: list[str] = []
         unused: list[str] = []
@@ -96,17 +96,17 @@ class NodeAssignments:
         self._node_id = node_id
         self._open_blob = open_blob
         self._sequence = 0
-        self._told: dict[TaskId, _Told] = {}
-        self._specs = _Uses()
-        self._files = _Uses()
-        self._networks = _Uses()
+        self._sent: dict[TaskId, _SentTask] = {}
+        self._specs = _RefCounts()
+        self._files = _RefCounts()
+        self._networks = _RefCounts()
         self._registries: Counter[str] = Counter()
         self._logins: tuple[SealedLogin, ...] = ()
         self._images: tuple[PushedImage, ...] = ()
 
     def knows(self, task_id: TaskId) -> bool:
         """Return True if the task was sent to the agent and has not been removed since."""
-        return task_id in self._told
+        return task_id in self._sent
 
     def complete(self) -> list[Assignments]:
         """Return the messages that open a session. The first message is marked as the complete set."""
@@ -120,22 +120,22 @@ class NodeAssignments:
         tasks: list[Assignment] = []
         removed: list[TaskId] = []
         for task_id in sorted(touched):
-            told, wanted = self._told.get(task_id), self._wanted(task_id)
-            if told == wanted:
+            sent, desired = self._sent.get(task_id), self._desired(task_id)
+            if sent == desired:
                 continue
-            self._turn(task_id, told, wanted)
-            if wanted is None:
+            self._record_change(task_id, sent, desired)
+            if desired is None:
                 removed.append(task_id)
-            elif told is None or told.assignment != wanted.assignment:
-                tasks.append(_with_status(wanted.assignment, self._view.status_of(task_id)))
-        specs, unused_specs = self._specs.settle()
-        files, unused_files = self._files.settle()
-        networks, unused_networks = self._networks.settle()
+            elif sent is None or sent.assignment != desired.assignment:
+                tasks.append(_with_status(desired.assignment, self._view.status_of(task_id)))
+        specs, unused_specs = self._specs.take_changes()
+        files, unused_files = self._files.take_changes()
+        networks, unused_networks = self._networks.take_changes()
         dropped = (*unused_specs, *unused_files)
         logins, images = self._changed_logins(), self._changed_images()
         pieces = self._file_pieces(files)
-        has_news = tasks or removed or specs or networks or dropped or unused_networks or any(pieces)
-        if not (complete or has_news) and logins is None and images is None:
+        has_changes = tasks or removed or specs or networks or dropped or unused_networks or any(pieces)
+        if not (complete or has_changes) and logins is None and images is None:
             return []
         first = Assignments(
             sequence=self._next(),
@@ -156,23 +156,23 @@ class NodeAssignments:
         self._sequence += 1
         return self._sequence
 
-    def _turn(self, task_id: TaskId, told: _Told | None, wanted: _Told | None) -> None:
+    def _record_change(self, task_id: TaskId, sent: _SentTask | None, desired: _SentTask | None) -> None:
         """Update the sent state and the reference counts for one changed task."""
-        if wanted is not None:
-            self._told[task_id] = wanted
-            self._specs.add((wanted.assignment.spec_digest,))
-            self._files.add(wanted.files)
-            self._networks.add(wanted.networks)
-            self._registries[wanted.registry] += 1
-        if told is not None:
-            self._specs.release((told.assignment.spec_digest,))
-            self._files.release(told.files)
-            self._networks.release(told.networks)
-            self._registries[told.registry] -= 1
-            if wanted is None:
-                del self._told[task_id]
+        if desired is not None:
+            self._sent[task_id] = desired
+            self._specs.add((desired.assignment.spec_digest,))
+            self._files.add(desired.files)
+            self._networks.add(desired.networks)
+            self._registries[desired.registry] += 1
+        if sent is not None:
+            self._specs.release((sent.assignment.spec_digest,))
+            self._files.release(sent.files)
+            self._networks.release(sent.networks)
+            self._registries[sent.registry] -= 1
+            if desired is None:
+                del self._sent[task_id]
 
-    def _wanted(self, task_id: TaskId) -> _Told | None:
+    def _desired(self, task_id: TaskId) -> _SentTask | None:
         """Return the assignment that the agent should have for a task, or None if the task is not assigned to its node."""
         task = self._view.tasks.get(task_id)
         if task is None or task.node_id != self._node_id:
@@ -183,9 +183,9 @@ class NodeAssignments:
         row = self._view.specs.get(task.spec)
         if status.state < TaskState.ASSIGNED or row is None:
             return None
-        if _is_over(task, status):
-            return _Told(assignment=self._assignment(task), files=frozenset(), networks=frozenset())
-        return _Told(
+        if _is_finished(task, status):
+            return _SentTask(assignment=self._assignment(task), files=frozenset(), networks=frozenset())
+        return _SentTask(
             assignment=self._assignment(task), files=_files(row), networks=_networks(row), registry=self._registry(row)
         )
 
@@ -202,7 +202,7 @@ class NodeAssignments:
         if needed == self._logins:
             return None
         self._logins = needed
-        return tuple(filter(None, (self._opened(one) for one in needed)))
+        return tuple(filter(None, (self._unseal_login(one) for one in needed)))
 
     def _changed_images(self) -> tuple[PushedImage, ...] | None:
         """Return the images pushed to the cluster, or None if they are unchanged."""
@@ -212,9 +212,9 @@ class NodeAssignments:
         self._images = known
         return known
 
-    def _opened(self, login: SealedLogin) -> RegistryLogin | None:
+    def _unseal_login(self, login: SealedLogin) -> RegistryLogin | None:
         try:
-            return opened_login(login, self._open_blob)
+            return unseal_login(login, self._open_blob)
         except StackdError as error:
             log.error("failed to unseal registry login: registry=%s error=%s", login.registry, error)
             return None
@@ -234,12 +234,12 @@ class NodeAssignments:
             revision=task.revision,
             service_labels=service.settings.labels if service else (),
             generic=task.generic,
-            ports=self._lasting_ports(service, task) if service else (),
+            ports=self._allocated_ports(service, task) if service else (),
             allowed=_allowed(service, task) if service else (),
             attachments=task.attachments,
         )
 
-    def _lasting_ports(self, service: Service, task: Task) -> tuple[Port, ...]:
+    def _allocated_ports(self, service: Service, task: Task) -> tuple[Port, ...]:
         """Return the ports that the engine allocated to the service. A start-first replacement task cannot bind them."""
         endpoint, row = self._view.endpoints.get(service.id), self._view.specs.get(task.spec)
         if endpoint is None or row is None or all(port.published for port in row.spec.ports):
@@ -295,7 +295,7 @@ def _spec_content(row: SpecRow) -> SpecContent:
     return SpecContent(digest=SpecDigest(row.digest), spec=row.spec)
 
 
-def _is_over(task: Task, status: TaskStatus) -> bool:
+def _is_finished(task: Task, status: TaskStatus) -> bool:
     """Return True if the task has ended or is being stopped, and so needs no files or networks."""
     return is_terminal(status.state) or task.desired > TaskState.COMPLETE
 

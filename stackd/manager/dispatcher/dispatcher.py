@@ -26,13 +26,13 @@ from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import OpenBlob, Submit
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.dispatcher.liveness import Liveness
-from stackd.manager.dispatcher.node_config import managers_of, standing_of
-from stackd.manager.dispatcher.session import SPANNING, AgentSession, HeartbeatFailure, Now, remark_on
-from stackd.manager.ingress.routes import Sites
-from stackd.manager.networks.acks import Present
-from stackd.manager.networks.draining import Withdrawals
-from stackd.manager.networks.node_updates import Directory, NodeNews
-from stackd.manager.networks.routing_mesh import Entrances
+from stackd.manager.dispatcher.node_config import manager_addresses, node_config
+from stackd.manager.dispatcher.session import ROUTING_FEATURES, AgentSession, HeartbeatFailure, Now, node_warning
+from stackd.manager.ingress.routes import RouteTable
+from stackd.manager.networks.acks import ConnectedAcks
+from stackd.manager.networks.draining import ConnectionDrainer
+from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
+from stackd.manager.networks.routing_mesh import MeshPorts
 
 log = logging.getLogger(__name__)
 
@@ -42,7 +42,7 @@ HEARTBEAT = Duration(5 * SECOND)
 GRACE_HEARTBEATS = 3
 """Number of consecutive missed heartbeats after which a node is down."""
 
-HELLO_SECONDS = 10.0
+HELLO_TIMEOUT_SECONDS = 10.0
 """Time after which a stream that has not sent `Hello` is closed."""
 
 _REMOVED = "the node was removed from the cluster"
@@ -70,16 +70,16 @@ class Dispatcher:
         self._grace_seconds = GRACE_HEARTBEATS * heartbeat / SECOND
         self._liveness = Liveness(submit, self._grace_seconds)
         self._sessions: dict[NodeId, AgentSession] = {}
-        self._directory = Directory(view)
-        self._entrances = Entrances(view)
-        self._sites = Sites(view, open_blob)
-        self.drainer = Withdrawals(view, self._acks, self._has_ingress_node, self._let_stop)
+        self._directory = NetworkDirectory(view)
+        self._mesh_ports = MeshPorts(view)
+        self._routes = RouteTable(view, open_blob)
+        self.drainer = ConnectionDrainer(view, self._acks, self._has_ingress_node, self._release_task)
         self._node_of = {task.id: task.node_id for task in view.tasks.values() if task.node_id}
         self._node_of |= {guest.id: guest.node_id for guest in view.guests.values()}
         self._serving: set[asyncio.Event] = set()
         self._numbers = count(1)
         self._stopping: Goodbye | None = None
-        self._managers = managers_of(view)
+        self._managers = manager_addresses(view)
 
     def settle_seconds(self, share: float) -> float:
         """Return the quantile `share` of the time that recent network and port changes took to reach every node's kernel."""
@@ -95,12 +95,12 @@ class Dispatcher:
         self.drainer.resume(
             status.id
             for status in self._view.node_statuses.values()
-            if status.id not in self._sessions and SPANNING & set(status.description.features)
+            if status.id not in self._sessions and ROUTING_FEATURES & set(status.description.features)
         )
         known = (status.id for status in self._view.node_statuses.values() if status.state != NodeState.DOWN)
         self._liveness.expect(node_id for node_id in known if node_id not in self._sessions)
         for status in self._view.node_statuses.values():
-            self._look_at_manager(status)
+            self._check_manager_reachable(status)
         await self._liveness.run()
 
     async def serve(
@@ -115,21 +115,21 @@ class Dispatcher:
 
         `node` is the record to create if an unknown node may join. `peer` is the node ID from the client certificate, if any.
         """
-        over = asyncio.Event()
-        self._serving.add(over)
+        finished = asyncio.Event()
+        self._serving.add(finished)
         try:
             hello = await self._hello(stream)
             if peer is not None and hello.node_id != peer:
                 raise StackdError("manager.session.forged", f"node {peer} claims to be node {hello.node_id}")
-            await self._attend(hello, stream, address, node)
+            await self._run_session(hello, stream, address, node)
         except StackdError as error:
             log.info("agent session ended: reason=%s", error.message)
-            await _say_goodbye(stream, self._stopping or Goodbye(reason=error.message))
+            await _send_goodbye(stream, self._stopping or Goodbye(reason=error.message))
         except Exception:
             log.exception("agent session failed unexpectedly")
         finally:
-            self._serving.discard(over)
-            over.set()
+            self._serving.discard(finished)
+            finished.set()
             await stream.close()
 
     def notice(self, changes: Changes) -> None:
@@ -163,40 +163,40 @@ class Dispatcher:
         if changed := self._directory.notice(changes):
             for session in self._sessions.values():
                 session.mark(session.networks, changed, changes.index)
-        if doors := self._entrances.notice(changes):
+        if ports := self._mesh_ports.notice(changes):
             for session in self._sessions.values():
-                session.mark(session.routing_mesh, doors, changes.index)
-        if names := self._sites.notice(changes):
+                session.mark(session.routing_mesh, ports, changes.index)
+        if names := self._routes.notice(changes):
             for session in self._sessions.values():
                 session.mark(session.ingress, names, changes.index)
-        if changed or doors or names:
+        if changed or ports or names:
             self.drainer.note(changes.index)
         self.drainer.hold((row for row in changes.puts if isinstance(row, Task)), changes.index)
-        self._review(changes)
+        self._update_node_configs(changes)
 
-    def _acks(self) -> Present:
-        acks = ((node_id, session.confirmations) for node_id, session in self._sessions.items())
+    def _acks(self) -> ConnectedAcks:
+        acks = ((node_id, session.acks) for node_id, session in self._sessions.items())
         return {node_id: ack for node_id, ack in acks if ack is not None}
 
     def _has_ingress_node(self) -> bool:
         return any(session.ingress.is_ingress_node for session in self._sessions.values())
 
-    def _let_stop(self, task_id: TaskId) -> None:
+    def _release_task(self, task_id: TaskId) -> None:
         if node_id := self._node_of.get(task_id):
             self._touch(node_id, task_id)
 
-    def _look_at_manager(self, status: NodeStatus) -> None:
+    def _check_manager_reachable(self, status: NodeStatus) -> None:
         if status.manager is not None and not status.manager.reachable:
             self._liveness.unreachable(status.id)
 
-    def _review(self, changes: Changes) -> None:
+    def _update_node_configs(self, changes: Changes) -> None:
         """Send updated node configuration (managers, roots, certificate renewal) to the nodes that it affects."""
         rows = [row for row in changes.puts if isinstance(row, CertificateAuthority | Node | NodeStatus)]
         for row in rows:
             if isinstance(row, NodeStatus):
-                self._look_at_manager(row)
+                self._check_manager_reachable(row)
         if any(isinstance(row, NodeStatus) for row in rows) or any(table == "node_statuses" for table, _ in changes.deletes):
-            former, self._managers = self._managers, managers_of(self._view)
+            former, self._managers = self._managers, manager_addresses(self._view)
             everyone = former != self._managers
         else:
             everyone = False
@@ -205,7 +205,7 @@ class Dispatcher:
         else:
             concerned = {row.id for row in rows if not isinstance(row, CertificateAuthority)}
         for node_id in concerned & self._sessions.keys():
-            self._sessions[node_id].stand(standing_of(self._view, node_id, self._managers))
+            self._sessions[node_id].set_config(node_config(self._view, node_id, self._managers))
 
     def session(self, node_id: NodeId) -> AgentSession:
         """Return the session of a node. Raises Unavailable("manager.node.silent") if the node is not connected."""
@@ -230,7 +230,7 @@ class Dispatcher:
         if self._stopping:
             raise StreamClosed(self._stopping.reason)
         try:
-            async with asyncio.timeout(HELLO_SECONDS):
+            async with asyncio.timeout(HELLO_TIMEOUT_SECONDS):
                 first = await stream.receive()
         except TimeoutError:
             raise StackdError("manager.session.no_hello", "timed out waiting for the agent's Hello") from None
@@ -240,32 +240,32 @@ class Dispatcher:
             raise StreamClosed(self._stopping.reason)
         return first
 
-    async def _attend(self, hello: Hello, stream: Stream[FromAgent, FromManager], address: str, node: Node | None) -> None:
+    async def _run_session(self, hello: Hello, stream: Stream[FromAgent, FromManager], address: str, node: Node | None) -> None:
         """Run the session of an identified node.
 
         The session replaces any older one first, so that the end of the older session does not mark the node as disconnected.
         """
         assignments = NodeAssignments(self._view, hello.node_id, self._open_blob, self.drainer)
-        networks = NodeNews(self._view, hello.node_id, self._directory)
+        networks = NodeNetworkUpdates(self._view, hello.node_id, self._directory)
         session = AgentSession(
             hello,
             stream,
             assignments,
             networks,
-            self._entrances,
-            self._sites,
+            self._mesh_ports,
+            self._routes,
             self._submit,
             self._grace_seconds,
             address,
             self._now,
-            self.drainer.look,
+            self.drainer.release_drained,
         )
         if former := self._sessions.get(hello.node_id):
             former.end("the session was replaced by a newer session of the same node")
         self._sessions[hello.node_id] = session
         self.drainer.connected(hello.node_id)
         self._liveness.opened(hello.node_id)
-        why: StackdError | None = None
+        failure: StackdError | None = None
         try:
             await self._register(hello, address, node)
             for copy in self._view.volumes_on(hello.node_id):
@@ -273,16 +273,16 @@ class Dispatcher:
                     session.remove_volume(copy.name)
             await session.run(self._welcome(hello.node_id))
         except StackdError as error:
-            why = error
+            failure = error
             raise
         finally:
-            self._forget(session, silent=isinstance(why, HeartbeatFailure))
+            self._forget(session, silent=isinstance(failure, HeartbeatFailure))
 
     def _welcome(self, node_id: NodeId) -> Welcome:
         cluster = self._view.cluster
         lease = cluster.lease_ns if cluster is not None else Duration(0)
-        standing = standing_of(self._view, node_id, self._managers)
-        return Welcome(session=str(next(self._numbers)), heartbeat_ns=self._heartbeat, lease_ns=lease, standing=standing)
+        config = node_config(self._view, node_id, self._managers)
+        return Welcome(session=str(next(self._numbers)), heartbeat_ns=self._heartbeat, lease_ns=lease, standing=config)
 
     async def _register(self, hello: Hello, address: str, node: Node | None) -> None:
         """Register the node and mark it READY."""
@@ -294,7 +294,7 @@ class Dispatcher:
             certificate=hello.certificate,
             version=hello.version,
             trouble=hello.trouble,
-            remark=remark_on(hello, self._now),
+            remark=node_warning(hello, self._now),
         )
         reply = await self._submit(registration)
         if isinstance(reply, Rejected):
@@ -306,7 +306,7 @@ class Dispatcher:
         if self._sessions.get(session.node_id) is not session:
             return
         del self._sessions[session.node_id]
-        if session.confirmations is not None:
+        if session.acks is not None:
             self.drainer.disconnected(session.node_id)
         if self._stopping:
             return
@@ -320,7 +320,7 @@ class Dispatcher:
             session.touch(task_id)
 
 
-async def turn_away(stream: Stream[FromAgent, FromManager], goodbye: Goodbye) -> None:
+async def reject_agent(stream: Stream[FromAgent, FromManager], goodbye: Goodbye) -> None:
     """Reject an agent that has just opened a stream.
 
     Wait for its `Hello` first: closing the stream while `Hello` is in flight would lose the `Goodbye` and the leader's address.
@@ -330,11 +330,11 @@ async def turn_away(stream: Stream[FromAgent, FromManager], goodbye: Goodbye) ->
             await stream.receive()
     except (StackdError, TimeoutError):
         pass  # the message is discarded anyway
-    await _say_goodbye(stream, goodbye)
+    await _send_goodbye(stream, goodbye)
     await stream.close()
 
 
-async def _say_goodbye(stream: Stream[FromAgent, FromManager], goodbye: Goodbye) -> None:
+async def _send_goodbye(stream: Stream[FromAgent, FromManager], goodbye: Goodbye) -> None:
     try:
         async with asyncio.timeout(STOP_SECONDS):
             await stream.send(goodbye)

@@ -13,23 +13,23 @@ from stackd.api.agent.messages import COMMAND_WINDOW, CommandInput, CommandOutpu
 from stackd.base.errors import StackdError
 from stackd.manager.dispatcher.requests import PendingRequest, RequestTable
 
-OpenCommand = PendingRequest[CommandOutput]
+ExecStream = PendingRequest[CommandOutput]
 
 
-class Commands(RequestTable[CommandOutput]):
+class ExecStreams(RequestTable[CommandOutput]):
     """The exec sessions on one node. `request` queues a message for the agent."""
 
     def __init__(self, request: Callable[[CommandRequest | CommandInput], None]) -> None:
         super().__init__("manager.command.lost", COMMAND_WINDOW)
         self._request = request
 
-    def begin(self, request: CommandRequest) -> OpenCommand:
+    def begin(self, request: CommandRequest) -> ExecStream:
         """Start a command on the node."""
         command = self.open()
         self._request(msgspec.structs.replace(request, number=command.number))
         return command
 
-    async def output(self, command: OpenCommand) -> AsyncGenerator[CommandOutput, None]:
+    async def output(self, command: ExecStream) -> AsyncGenerator[CommandOutput, None]:
         """Yield a command's output. The last message has the exit status. Raises Unavailable if the node disconnects."""
         while True:
             message = await command.receive()
@@ -39,18 +39,18 @@ class Commands(RequestTable[CommandOutput]):
             command.inbound.grant(len(message.data))
             self._request(CommandInput(number=command.number, more=len(message.data)))
 
-    async def send(self, command: OpenCommand, message: CommandInput) -> None:
+    async def send(self, command: ExecStream, message: CommandInput) -> None:
         """Send input or a terminal size to a command. Return when there is credit for more input, or the command has ended."""
         command.outbound.spend(len(message.data))
         self._request(msgspec.structs.replace(message, number=command.number))
         await command.outbound.wait()
 
-    def end(self, command: OpenCommand) -> None:
+    def end(self, command: ExecStream) -> None:
         """Close an exec session, and cancel its command if it is still running."""
         if self.close(command.number):
             self._request(CommandInput(number=command.number, cancel=True))
 
-    def take_in(self, message: CommandOutput) -> None:
+    def on_message(self, message: CommandOutput) -> None:
         """Route output from the agent to its exec session. Raises StackdError if the agent exceeds its window."""
         if command := self._pending.get(message.number):
             command.outbound.grant(message.taken)

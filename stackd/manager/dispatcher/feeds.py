@@ -10,9 +10,9 @@ from typing import Protocol, TypeVar
 
 from stackd.api.agent.messages import FromManager
 from stackd.base.ids import NodeId, TaskId
-from stackd.manager.ingress.routes import ALL, Sites
-from stackd.manager.networks.node_updates import Changed, NodeNews
-from stackd.manager.networks.routing_mesh import Door, Entrances
+from stackd.manager.ingress.routes import ALL, RouteTable
+from stackd.manager.networks.node_updates import Changed, NodeNetworkUpdates
+from stackd.manager.networks.routing_mesh import MeshPorts, PortKey
 
 C_contra = TypeVar("C_contra", contravariant=True)
 
@@ -36,7 +36,7 @@ class Feed(Protocol[C_contra]):
 class NetworkFeed:
     """Feed of the overlay networks that a node is attached to."""
 
-    def __init__(self, updates: NodeNews) -> None:
+    def __init__(self, updates: NodeNetworkUpdates) -> None:
         self.is_enabled = False
         self.updates = updates
 
@@ -54,30 +54,30 @@ class NetworkFeed:
 class RoutingMeshFeed:
     """Feed of the routing mesh's published ports and their backends."""
 
-    def __init__(self, node_id: NodeId, ports: Entrances) -> None:
+    def __init__(self, node_id: NodeId, ports: MeshPorts) -> None:
         self.is_enabled = False
         self._node_id = node_id
         self._ports = ports
-        self._changed: set[Door] = set()
+        self._changed: set[PortKey] = set()
 
-    def mark(self, changed: Set[Door], /) -> bool:
+    def mark(self, changed: Set[PortKey], /) -> bool:
         if self.is_enabled:
             self._changed |= changed
         return self.is_enabled
 
     def snapshot(self) -> Sequence[FromManager]:
         self._changed.clear()
-        return [self._ports.told(self._node_id)] if self.is_enabled else []
+        return [self._ports.message(self._node_id)] if self.is_enabled else []
 
     def changes(self, _tasks: Set[TaskId], /) -> Sequence[FromManager]:
         changed, self._changed = self._changed, set()
-        return [self._ports.told(self._node_id, changed)] if changed and self.is_enabled else []
+        return [self._ports.message(self._node_id, changed)] if changed and self.is_enabled else []
 
 
 class IngressFeed:
     """Feed of the routes and certificates for a node's ingress proxy."""
 
-    def __init__(self, node_id: NodeId, routes: Sites) -> None:
+    def __init__(self, node_id: NodeId, routes: RouteTable) -> None:
         self.is_enabled = False
         self.is_ingress_node = False
         """True if the last message made the node an ingress node."""
@@ -86,7 +86,7 @@ class IngressFeed:
         self._changed: set[str] = set()
 
     def mark(self, changed: Set[str], /) -> bool:
-        is_affected = (self.is_enabled and self._routes.takes_requests(self._node_id)) or self.is_ingress_node
+        is_affected = (self.is_enabled and self._routes.is_ingress_node(self._node_id)) or self.is_ingress_node
         if is_affected:
             self._changed |= changed
         return is_affected
@@ -101,5 +101,5 @@ class IngressFeed:
 
     def _messages(self, hosts: Iterable[str]) -> Sequence[FromManager]:
         """Return the messages for these host names, or for all of them if the node has just become an ingress node."""
-        was_ingress_node, self.is_ingress_node = self.is_ingress_node, self._routes.takes_requests(self._node_id)
-        return list(self._routes.told(self._node_id, hosts if was_ingress_node else (ALL,)))
+        was_ingress_node, self.is_ingress_node = self.is_ingress_node, self._routes.is_ingress_node(self._node_id)
+        return list(self._routes.messages(self._node_id, hosts if was_ingress_node else (ALL,)))

@@ -35,7 +35,7 @@ class _Absence:
     """
 
     since: float
-    news: str
+    reason: str
     deadline: float
 
 
@@ -45,45 +45,45 @@ class Liveness:
     def __init__(self, submit: Submit, grace_seconds: float) -> None:
         self._submit = submit
         self._grace_seconds = grace_seconds
-        self._away: dict[NodeId, _Absence] = {}
+        self._absent: dict[NodeId, _Absence] = {}
         self._changed = asyncio.Event()
 
     def expect(self, nodes: Iterable[NodeId]) -> None:
         """Start waiting for nodes that were connected before this manager became the leader."""
         for node_id in nodes:
-            self._miss(node_id, "", 2 * self._grace_seconds)
+            self._mark_absent(node_id, "", 2 * self._grace_seconds)
 
     def unreachable(self, node_id: NodeId) -> None:
         """Shorten the grace period of a manager node that Raft cannot reach either: its agent is not just seeking the
         leader.
         """
-        absence = self._away.get(node_id)
+        absence = self._absent.get(node_id)
         if absence is not None and absence.deadline > absence.since + self._grace_seconds:
             absence.deadline = absence.since + self._grace_seconds
             self._changed.set()
 
     def opened(self, node_id: NodeId) -> None:
         """Record that a node has opened a session."""
-        self._away.pop(node_id, None)
+        self._absent.pop(node_id, None)
 
-    def lost(self, node_id: NodeId, why: str, heard_at: float) -> None:
+    def lost(self, node_id: NodeId, reason: str, heard_at: float) -> None:
         """Record that a node's session has ended.
 
         The grace period starts at `heard_at`, the loop time of its last message, so that detecting a broken connection late
         does not extend it.
         """
-        self._miss(node_id, why, self._grace_seconds, heard_at)
+        self._mark_absent(node_id, reason, self._grace_seconds, heard_at)
 
     def silent(self, node_id: NodeId) -> None:
         """Record that a node has sent nothing for the whole grace period."""
-        self._miss(node_id, "", 0.0)
+        self._mark_absent(node_id, "", 0.0)
 
     async def run(self) -> None:
         """Report disconnected and down nodes until cancelled."""
         while True:
             self._changed.clear()
             try:
-                for node_id, absence in tuple(self._away.items()):
+                for node_id, absence in tuple(self._absent.items()):
                     await self._report(node_id, absence)
             except StackdError as error:
                 log.info("failed to report node states, retrying: error=%s", error)
@@ -95,25 +95,25 @@ class Liveness:
         """Report the state of an absent node. If the node reconnects meanwhile, its registration is ordered after this
         report.
         """
-        if absence.news and self._away.get(node_id) is absence:
-            await self._submit(ReportNode(id=node_id, state=NodeState.DISCONNECTED, message=absence.news))
-            absence.news = ""
-        if absence.deadline <= self._now() and self._away.get(node_id) is absence:
+        if absence.reason and self._absent.get(node_id) is absence:
+            await self._submit(ReportNode(id=node_id, state=NodeState.DISCONNECTED, message=absence.reason))
+            absence.reason = ""
+        if absence.deadline <= self._now() and self._absent.get(node_id) is absence:
             await self._submit(ReportNode(id=node_id, state=NodeState.DOWN, message=HEARTBEAT_FAILURE))
-            if self._away.get(node_id) is absence:
-                del self._away[node_id]
+            if self._absent.get(node_id) is absence:
+                del self._absent[node_id]
 
     async def _wait_for_next(self) -> None:
-        next_at = min((absence.deadline for absence in self._away.values()), default=None)
+        next_at = min((absence.deadline for absence in self._absent.values()), default=None)
         try:
             async with asyncio.timeout_at(next_at):
                 await self._changed.wait()
         except TimeoutError:
             return
 
-    def _miss(self, node_id: NodeId, why: str, grace_seconds: float, since: float | None = None) -> None:
+    def _mark_absent(self, node_id: NodeId, why: str, grace_seconds: float, since: float | None = None) -> None:
         since = self._now() if since is None else since
-        self._away[node_id] = _Absence(since, why, since + grace_seconds)
+        self._absent[node_id] = _Absence(since, why, since + grace_seconds)
         self._changed.set()
 
     def _now(self) -> float:

@@ -18,7 +18,7 @@ _GRANT = LOG_WINDOW // 2
 """Number of lines to read before the same amount of credit is granted to the agent."""
 
 
-class Tails(RequestTable[Sequence[LogLine] | None]):
+class LogStreamTable(RequestTable[Sequence[LogLine] | None]):
     """The log streams of one node. `request` queues a message for the agent. A response of None ends a stream."""
 
     def __init__(self, request: Callable[[LogRequest], None]) -> None:
@@ -44,7 +44,7 @@ class Tails(RequestTable[Sequence[LogLine] | None]):
             if self.close(number):
                 self._request(LogRequest(request=number, task_id=task_id, cancel=True))
 
-    def take_in(self, message: LogBlock | LogChunk) -> None:
+    def on_message(self, message: LogBlock | LogChunk) -> None:
         """Route log lines from the agent to their reader. Raises StackdError if the agent exceeds its window."""
         if isinstance(message, LogChunk) and message.end:
             self.deliver(message.request, Unavailable("manager.logs.unavailable", message.error) if message.error else None)

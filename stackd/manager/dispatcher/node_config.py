@@ -10,13 +10,13 @@ from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.view import View
-from stackd.manager.auth.issuer import role_now, roots_of
+from stackd.manager.auth.issuer import effective_role, roots_of
 
 RENEWALS_PER_SECOND = 20
 """Cluster-wide certificate renewal rate during a root rotation. Renewals are spread over the time that this rate needs."""
 
 
-def standing_of(view: View, node_id: NodeId, managers: tuple[str, ...]) -> NodeConfig:
+def node_config(view: View, node_id: NodeId, managers: tuple[str, ...]) -> NodeConfig:
     """Return the configuration for a node. `managers` is the result of `manager_addresses`."""
     authority = view.authority
     if authority is None:
@@ -24,7 +24,7 @@ def standing_of(view: View, node_id: NodeId, managers: tuple[str, ...]) -> NodeC
     return NodeConfig(managers=managers, roots=roots_of(authority), renew_within_ns=_renew_within(view, authority, node_id))
 
 
-def managers_of(view: View) -> tuple[str, ...]:
+def manager_addresses(view: View) -> tuple[str, ...]:
     """Return the addresses at which managers serve nodes, with the leader first."""
     found = [status.manager for status in view.node_statuses.values() if status.manager is not None and status.manager.address]
     return tuple(one.address for one in sorted(found, key=lambda one: (not one.leader, one.address)))
@@ -35,7 +35,7 @@ def _renew_within(view: View, authority: CertificateAuthority, node_id: NodeId) 
     status = view.node_statuses.get(node_id)
     if status is None or status.certificate is None:
         return None
-    if status.certificate.role is not role_now(view, node_id):
+    if status.certificate.role is not effective_role(view, node_id):
         return Duration(0)
     newest = authority.rotation.issuer if authority.rotation is not None else authority.issuer
     if status.certificate.issuer != newest:

@@ -93,7 +93,7 @@ class RequestTable(Generic[T]):
             if is_last:
                 self.close(number)
 
-    def break_off(self) -> None:
+    def fail_all(self) -> None:
         """Fail all open requests, because the agent has disconnected."""
         for number in list(self._pending):
             self.deliver(number, Unavailable(self._lost_code, "the connection to the node was lost"))

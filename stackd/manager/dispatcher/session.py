@@ -51,16 +51,16 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import NodeCertificate, NodeDescription
 from stackd.manager.core.interfaces import Submit
 from stackd.manager.dispatcher.assignments import NodeAssignments
-from stackd.manager.dispatcher.exec_streams import Commands
+from stackd.manager.dispatcher.exec_streams import ExecStreams
 from stackd.manager.dispatcher.feeds import Feed, IngressFeed, NetworkFeed, RoutingMeshFeed
 from stackd.manager.dispatcher.liveness import HEARTBEAT_FAILURE
-from stackd.manager.dispatcher.log_streams import Tails
+from stackd.manager.dispatcher.log_streams import LogStreamTable
 from stackd.manager.dispatcher.requests import RequestTable
-from stackd.manager.dispatcher.volume_streams import VolumeWorks
-from stackd.manager.ingress.routes import Sites
-from stackd.manager.networks.acks import Confirmations
-from stackd.manager.networks.node_updates import NodeNews
-from stackd.manager.networks.routing_mesh import Entrances
+from stackd.manager.dispatcher.volume_streams import VolumeOperations
+from stackd.manager.ingress.routes import RouteTable
+from stackd.manager.networks.acks import NodeAcks
+from stackd.manager.networks.node_updates import NodeNetworkUpdates
+from stackd.manager.networks.routing_mesh import MeshPorts
 from stackd.net.desired_state import DesiredNetworks, NetworkObservation
 
 C = TypeVar("C")
@@ -71,25 +71,25 @@ REPORTS_PER_ENTRY = 200
 OVERLOAD_SECONDS = 0.5
 """Delay before status reports are resubmitted to an overloaded manager."""
 
-SWARM_SECONDS = 30.0
+SWARM_STEP_TIMEOUT_SECONDS = 30.0
 """Time that Docker Engine may take for one step of a Swarm migration."""
 
-SPANNING = frozenset({OVERLAY_FEATURE, ROUTING_MESH_FEATURE})
+ROUTING_FEATURES = frozenset({OVERLAY_FEATURE, ROUTING_MESH_FEATURE})
 """Features that let a node send connections to tasks on other nodes."""
 
 Now = Callable[[], Instant]
 """Returns the time on this manager's wall clock."""
 
-CLOCK_OFF = ((Duration(DAY), "a day"), (Duration(HOUR), "an hour"), (Duration(MINUTE), "a minute"))
+CLOCK_SKEW_THRESHOLDS = ((Duration(DAY), "a day"), (Duration(HOUR), "an hour"), (Duration(MINUTE), "a minute"))
 """Clock skew thresholds for warning the user. They are coarse so that the warning does not change with every heartbeat. Skew
 does not affect scheduling, because it is unknown which of the two clocks is wrong.
 """
 
 
-def remark_on(message: Hello | Heartbeat, now: Now | None) -> str:
+def node_warning(message: Hello | Heartbeat, now: Now | None) -> str:
     """Return the warning for a working node: the agent's own warning and any clock skew."""
     off = message.at - now() if message.at and now is not None else 0
-    size = next((words for least, words in CLOCK_OFF if abs(off) >= least), "")
+    size = next((words for least, words in CLOCK_SKEW_THRESHOLDS if abs(off) >= least), "")
     where = "ahead of" if off > 0 else "behind"
     return "; ".join(filter(None, (f"its clock is more than {size} {where} the leader's" if size else "", message.remark)))
 
@@ -113,9 +113,9 @@ class AgentSession:
         hello: Hello,
         stream: Stream[FromAgent, FromManager],
         assignments: NodeAssignments,
-        networks: NodeNews,
-        entrances: Entrances,
-        sites: Sites,
+        networks: NodeNetworkUpdates,
+        mesh_ports: MeshPorts,
+        routes: RouteTable,
         submit: Submit,
         grace_seconds: float,
         address: str,
@@ -129,14 +129,14 @@ class AgentSession:
         self._assignments = assignments
         self._due = asyncio.Event()
         self.networks = NetworkFeed(networks)
-        self.routing_mesh = RoutingMeshFeed(self.node_id, entrances)
-        self.ingress = IngressFeed(self.node_id, sites)
+        self.routing_mesh = RoutingMeshFeed(self.node_id, mesh_ports)
+        self.ingress = IngressFeed(self.node_id, routes)
         self._feeds = (self.networks, self.routing_mesh, self.ingress)
         """The feeds, in the order in which the agent must receive their messages."""
-        self.confirmations: Confirmations | None = None
+        self.acks: NodeAcks | None = None
         """The node's progress in applying feed updates, or None if it does not route to other nodes."""
-        self._is_to_open = False
-        self._take_abilities(hello.description)
+        self._needs_snapshot = False
+        self._apply_features(hello.description)
         self._submit = submit
         self._grace_seconds = grace_seconds
         self._address = address
@@ -144,22 +144,22 @@ class AgentSession:
         self._version = hello.version
         self._trouble = hello.trouble
         self._now = now
-        self._remark = remark_on(hello, now)
-        self._standing = NodeConfig()
-        self._told_standing = self._standing
+        self._warning = node_warning(hello, now)
+        self._config = NodeConfig()
+        self._sent_config = self._config
         self._touched: set[TaskId] = set()
         self._requests: list[Request] = []
         self._renewal = 0
-        self._doomed: list[str] = []
+        self._volumes_to_remove: list[str] = []
         self._describe_again = False
         self._reports = CoalescingQueue[TaskId, TaskStatus]()
-        self.tails = Tails(self._request)
+        self.logs = LogStreamTable(self._request)
         self._network_queries = RequestTable[tuple[NetworkObservation, ...]]("manager.node.silent")
         self._swarm_queries = RequestTable[SwarmView]("manager.node.silent")
-        self.commands = Commands(self._request)
-        self.volume_works = VolumeWorks(self._request)
+        self.commands = ExecStreams(self._request)
+        self.volume_operations = VolumeOperations(self._request)
         self._ended = asyncio.Event()
-        self._why = ""
+        self._end_reason = ""
         self.heard_at = asyncio.get_running_loop().time()
         """Loop time of the agent's last message."""
 
@@ -175,19 +175,19 @@ class AgentSession:
     def mark(self, feed: Feed[C], changed: C, index: int) -> None:
         """Record that the log entry `index` changed the state of a feed, and send the change if it affects this node."""
         if feed.mark(changed):
-            if self.confirmations is not None:
-                self.confirmations.note(index)
+            if self.acks is not None:
+                self.acks.note(index)
             self._due.set()
 
-    def stand(self, standing: NodeConfig) -> None:
+    def set_config(self, config: NodeConfig) -> None:
         """Set the node's configuration, and send it to the agent if it changed."""
-        self._standing = standing
+        self._config = config
         self._due.set()
 
     def remove_volume(self, name: str) -> None:
         """Ask the agent to delete its copy of a volume. An agent without this feature keeps the copy until it is upgraded."""
         if REMOVES_VOLUMES in self._description.features:
-            self._doomed.append(name)
+            self._volumes_to_remove.append(name)
             self._due.set()
 
     def register_again(self) -> None:
@@ -195,32 +195,32 @@ class AgentSession:
         self._describe_again = True
         self._reports.wake()
 
-    def end(self, why: str) -> None:
+    def end(self, reason: str) -> None:
         """End the session with a reason. `run` raises shortly afterwards."""
-        self._why = why
+        self._end_reason = reason
         self._ended.set()
 
     async def run(self, welcome: Welcome) -> NoReturn:
         """Send `welcome` and serve the agent. Always ends by raising the StackdError that ended the session."""
-        why: StackdError = StreamClosed()
-        self._standing = self._told_standing = welcome.standing
+        reason: StackdError = StreamClosed()
+        self._config = self._sent_config = welcome.standing
         try:
             await self._stream.send(welcome)
-            for message in (*list(self._opening()), *self._assignments.complete()):
+            for message in (*list(self._snapshots()), *self._assignments.complete()):
                 await self._stream.send(message)
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._listen())
-                group.create_task(self._tell())
-                group.create_task(self._hand_over())
+                group.create_task(self._receive_loop())
+                group.create_task(self._send_loop())
+                group.create_task(self._report_loop())
                 group.create_task(self._wait_for_end())
         except* StackdError as errors:
-            why = _first(errors)
+            reason = _first(errors)
         finally:
-            for table in (self.tails, self.commands, self.volume_works, self._network_queries, self._swarm_queries):
-                table.break_off()
-        raise why
+            for table in (self.logs, self.commands, self.volume_operations, self._network_queries, self._swarm_queries):
+                table.fail_all()
+        raise reason
 
-    def _take_abilities(self, description: NodeDescription) -> None:
+    def _apply_features(self, description: NodeDescription) -> None:
         """Enable the feeds that the node supports. Features can change mid-session, because dockerd may start after the
         agent.
         """
@@ -229,29 +229,29 @@ class AgentSession:
         enabled = CLUSTER_NETWORKS_FEATURE in words, ROUTING_MESH_FEATURE in words
         if enabled != (self.networks.is_enabled, self.routing_mesh.is_enabled):
             self.networks.is_enabled, self.routing_mesh.is_enabled = enabled
-            self._is_to_open = True
-            self.confirmations = Confirmations() if SPANNING & words else None
+            self._needs_snapshot = True
+            self.acks = NodeAcks() if ROUTING_FEATURES & words else None
             self._due.set()
 
-    def _opening(self) -> Iterator[FromManager]:
+    def _snapshots(self) -> Iterator[FromManager]:
         """Yield a snapshot of each feed, followed by a request for an acknowledgement."""
-        self._is_to_open = False
+        self._needs_snapshot = False
         for feed in self._feeds:
             yield from feed.snapshot()
-        if self.confirmations is not None:
-            yield NetworkBarrier(number=self.confirmations.send())
+        if self.acks is not None:
+            yield NetworkBarrier(number=self.acks.send())
 
     def desired_networks(self) -> DesiredNetworks:
         """Return the desired state of the node's networks, which is empty if the agent does not support networks."""
         return self.networks.updates.desired() if self.networks.is_enabled else {}
 
-    async def ask_networks(self) -> tuple[NetworkObservation, ...]:
+    async def query_networks(self) -> tuple[NetworkObservation, ...]:
         """Query the actual state of the node's networks. Raises Unavailable if the agent does not respond."""
         return await self._network_queries.query(lambda number: self._request(NetworkStatusRequest(request=number)))
 
-    async def ask_swarm(self, asked: SwarmRequest) -> SwarmView:
+    async def run_swarm_step(self, asked: SwarmRequest) -> SwarmView:
         """Run one Swarm migration step on the node. Raises the agent's error, or Unavailable if it does not respond."""
-        seconds = SWARM_SECONDS + asked.seconds
+        seconds = SWARM_STEP_TIMEOUT_SECONDS + asked.seconds
         return await self._swarm_queries.query(
             lambda number: self._request(SwarmMigrationRequest(request=number, asked=asked)), seconds
         )
@@ -267,9 +267,9 @@ class AgentSession:
 
     async def _wait_for_end(self) -> None:
         await self._ended.wait()
-        raise StreamClosed(self._why)
+        raise StreamClosed(self._end_reason)
 
-    async def _tell(self) -> None:
+    async def _send_loop(self) -> None:
         """Send queued messages to the agent until cancelled."""
         while True:
             await self._due.wait()
@@ -277,19 +277,19 @@ class AgentSession:
             if number := self._renewal:
                 self._renewal = 0
                 await self._stream.send(LeaseRenewal(number=number))
-            if self._standing != self._told_standing:
-                self._told_standing = self._standing
-                await self._stream.send(self._standing)
+            if self._config != self._sent_config:
+                self._sent_config = self._config
+                await self._stream.send(self._config)
             requests, self._requests = self._requests, []
             for request in requests:
                 await self._stream.send(request)
-            doomed, self._doomed = self._doomed, []
-            if doomed:
-                await self._stream.send(RemoveVolumes(names=tuple(doomed)))
-            if self._is_to_open:
-                for opening in list(self._opening()):
-                    await self._stream.send(opening)
-            number = self.confirmations.send() if self.confirmations is not None and self.confirmations.is_behind else 0
+            volumes, self._volumes_to_remove = self._volumes_to_remove, []
+            if volumes:
+                await self._stream.send(RemoveVolumes(names=tuple(volumes)))
+            if self._needs_snapshot:
+                for snapshot in list(self._snapshots()):
+                    await self._stream.send(snapshot)
+            number = self.acks.send() if self.acks is not None and self.acks.is_behind else 0
             touched, self._touched = self._touched, set()
             for feed in self._feeds:
                 for update in feed.changes(touched):
@@ -299,26 +299,26 @@ class AgentSession:
             for message in self._assignments.changes(touched):
                 await self._stream.send(message)
 
-    async def _listen(self) -> None:
+    async def _receive_loop(self) -> None:
         while True:
             match message := await self._next():
                 case TaskReports():
-                    self._take_in(message)
+                    self._queue_reports(message)
                 case Heartbeat():
                     self._renew(message.number)
-                    await self._take_news(message)
+                    await self._on_heartbeat(message)
                 case LogBlock() | LogChunk():
-                    self.tails.take_in(message)
+                    self.logs.on_message(message)
                 case VolumesRemoved(names=names):
                     await self._submit(ReportVolumes(node_id=self.node_id, removed=names))
                 case NetworkBarrierAck(number=number):
-                    if self.confirmations is not None:
-                        self.confirmations.confirm(number)
+                    if self.acks is not None:
+                        self.acks.confirm(number)
                         self._confirmed()
                 case CommandOutput():
-                    self.commands.take_in(message)
+                    self.commands.on_message(message)
                 case VolumeReport():
-                    self.volume_works.take_in(message)
+                    self.volume_operations.on_message(message)
                 case NetworkReport(request=request, networks=networks):
                     self._network_queries.deliver(request, networks)
                 case SwarmMigrationResponse(request=request):
@@ -338,22 +338,22 @@ class AgentSession:
         self.heard_at = asyncio.get_running_loop().time()
         return message
 
-    async def _take_news(self, heartbeat: Heartbeat) -> None:
+    async def _on_heartbeat(self, heartbeat: Heartbeat) -> None:
         """Re-register the node if a heartbeat reports a change.
 
         A node with a persistent fault is re-registered at every heartbeat, because the outcome also depends on the other nodes.
         """
-        before = self._trouble, self._remark
-        self._trouble, self._remark = heartbeat.trouble, remark_on(heartbeat, self._now)
-        has_changed = before != (self._trouble, self._remark)
-        is_news = heartbeat.description is not None or heartbeat.certificate is not None or has_changed
-        if is_news or (self._trouble is not None and self._trouble.lasting):
+        before = self._trouble, self._warning
+        self._trouble, self._warning = heartbeat.trouble, node_warning(heartbeat, self._now)
+        has_changed = before != (self._trouble, self._warning)
+        must_register = heartbeat.description is not None or heartbeat.certificate is not None or has_changed
+        if must_register or (self._trouble is not None and self._trouble.lasting):
             await self._describe(heartbeat.description or self._description, heartbeat.certificate)
 
     async def _describe(self, description: NodeDescription, certificate: NodeCertificate | None) -> None:
         if description != self._description:
             self._description = description
-            self._take_abilities(description)
+            self._apply_features(description)
         await self._submit(
             RegisterNode(
                 id=self.node_id,
@@ -362,17 +362,17 @@ class AgentSession:
                 certificate=certificate,
                 version=self._version,
                 trouble=self._trouble,
-                remark=self._remark,
+                remark=self._warning,
             )
         )
 
-    def _take_in(self, message: TaskReports) -> None:
+    def _queue_reports(self, message: TaskReports) -> None:
         """Queue the newest status of each task that is assigned to this agent, and ignore other tasks."""
         for status in message.statuses:
             if self._assignments.knows(status.id) or (self.networks.is_enabled and self.networks.updates.knows(status.id)):
                 self._reports.put(status.id, status)
 
-    async def _hand_over(self) -> None:
+    async def _report_loop(self) -> None:
         """Submit status reports to the writer, one durable batch at a time, and re-register the node when requested."""
         while True:
             batch = await self._reports.take(REPORTS_PER_ENTRY)

@@ -17,17 +17,17 @@ from stackd.backup.repository import Repository
 from stackd.base.errors import StackdError
 from stackd.manager.dispatcher.requests import RequestTable
 
-Work = OpenRepository | ListSnapshots | BackUp | Restore | ExpireSnapshots
+VolumeOperation = OpenRepository | ListSnapshots | BackUp | Restore | ExpireSnapshots
 
 
-class VolumeWorks(RequestTable[VolumeReport]):
+class VolumeOperations(RequestTable[VolumeReport]):
     """The volume operations running on one node. `request` queues a message for the agent."""
 
     def __init__(self, request: Callable[[VolumeRequest], None]) -> None:
         super().__init__("manager.volume.lost")
         self._request = request
 
-    async def do(self, repository: Repository, work: Work) -> AsyncGenerator[VolumeReport]:
+    async def run(self, repository: Repository, work: VolumeOperation) -> AsyncGenerator[VolumeReport]:
         """Run an operation and yield its progress reports. The last report has the result.
 
         Closing the generator cancels the operation. Raises the agent's StackdError, or Unavailable if the agent disconnects.
@@ -47,13 +47,13 @@ class VolumeWorks(RequestTable[VolumeReport]):
             if self.close(number):
                 self._request(VolumeRequest(number=number))
 
-    async def result(self, repository: Repository, work: Work) -> VolumeReport:
+    async def result(self, repository: Repository, work: VolumeOperation) -> VolumeReport:
         """Run an operation and return only its final report."""
-        async for report in self.do(repository, work):
+        async for report in self.run(repository, work):
             if report.is_over:
                 return report
         raise AssertionError
 
-    def take_in(self, report: VolumeReport) -> None:
+    def on_message(self, report: VolumeReport) -> None:
         """Route a report from the agent to its operation, if that is still open."""
         self.deliver(report.number, report, is_last=report.is_over)

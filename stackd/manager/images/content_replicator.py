@@ -33,7 +33,7 @@ from stackd.content.carrier import ContentFetcher
 from stackd.engine.state.model import Cluster, Row, SpecRow
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
-from stackd.manager.core.peers import Managers
+from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.writer import Writer
 from stackd.raft import consensus as raft
 from stackd.spec.mounts import contents_of as mounted_contents
@@ -54,7 +54,7 @@ the content of earlier revisions may be gone for good.
 HOLD_SECONDS = 15.0
 """Time after which a manager responds to a replication request with its progress so far."""
 
-SILENT_SECONDS = 60.0
+STALL_TIMEOUT_SECONDS = 60.0
 """Time without download progress after which the leader stops waiting for a manager."""
 
 Hold = Callable[[str, HoldContentsRequest], Awaitable[ContentsHeld]]
@@ -76,11 +76,11 @@ def needed_contents(view: View) -> set[str]:
     return {digest for row in rows for digest in contents_of(row)}
 
 
-class Contents:
+class ContentReplicator:
     """This manager's content store and its RPC handlers. `run` fetches missing content and deletes unused content."""
 
     def __init__(
-        self, carrier: ContentFetcher, writer: Writer, consensus: raft.Cluster, managers: Managers, hold: Hold
+        self, carrier: ContentFetcher, writer: Writer, consensus: raft.Cluster, managers: ManagerPeers, hold: Hold
     ) -> None:
         self._carrier = carrier
         self.store = carrier.store
@@ -88,8 +88,8 @@ class Contents:
         self._consensus = consensus
         self._managers = managers
         self._hold = hold
-        self._lacking: set[str] = set()
-        self._news = asyncio.Event()
+        self._missing: set[str] = set()
+        self._changed = asyncio.Event()
         writer.listen(self._notice)
 
     # RPC handlers
@@ -107,36 +107,36 @@ class Contents:
                     return
 
     @handles(SEND_CONTENT)
-    async def take(self, request: SendContentRequest, caller: Caller) -> ContentArrived:
+    async def receive(self, request: SendContentRequest, caller: Caller) -> ContentArrived:
         arrived = await asyncio.to_thread(self.store.append, request.digest, request.offset, request.data, request.size_bytes)
         return ContentArrived(arrived_bytes=arrived)
 
     @handles(HOLD_CONTENTS)
     async def hold(self, request: HoldContentsRequest, caller: Caller) -> ContentsHeld:
-        missing = await self._bring(request.digests, HOLD_SECONDS)
+        missing = await self._fetch_within(request.digests, HOLD_SECONDS)
         return ContentsHeld(missing=tuple(missing), arrived_bytes=sum(map(self.store.received_bytes, missing)))
 
     # Replication
 
-    async def secure(self, digests: Collection[str]) -> None:
+    async def replicate(self, digests: Collection[str]) -> None:
         """Wait until a majority of managers has this content on disk. Only then may the state reference it.
 
         Raises Unavailable("content.majority"), or the error that prevents this manager from fetching the content.
         """
         if not digests:
             return
-        await self.have(digests)
+        await self.ensure_local(digests)
         voters = [NodeId(member.node) for member in await self._consensus.members() if member.is_voter]
         others = [node for node in voters if node != self._managers.me]
         lacking = len(voters) // 2
-        asked = [asyncio.ensure_future(self._held_by(node, tuple(digests))) for node in others]
+        requests = [asyncio.ensure_future(self._replicate_to(node, tuple(digests))) for node in others]
         try:
-            waiting = set(asked)
+            waiting = set(requests)
             while waiting and lacking > 0:
                 done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
                 lacking -= sum(one.result() for one in done)
         finally:
-            for one in asked:
+            for one in requests:
                 one.cancel()
         if lacking > 0:
             message = (
@@ -145,40 +145,40 @@ class Contents:
             )
             raise Unavailable("content.majority", message, hint="run `stackd node ls` to find unreachable managers")
 
-    async def have(self, digests: Collection[str]) -> None:
+    async def ensure_local(self, digests: Collection[str]) -> None:
         """Wait until this manager has the content, so that nodes can fetch it. Raises Unavailable if no manager has it."""
-        while digests and await self._bring(digests, HOLD_SECONDS):
+        while digests and await self._fetch_within(digests, HOLD_SECONDS):
             pass
 
     async def run(self) -> None:
         """Fetch missing content and delete unused content, until cancelled."""
-        self._lacking |= needed_contents(self._writer.view)
+        self._missing |= needed_contents(self._writer.view)
         swept_at, backoff = _now(), Backoff(RETRY_SECONDS, SWEEP_SECONDS)
         while True:
-            self._news.clear()
-            self._lacking -= await self._brought()
+            self._changed.clear()
+            self._missing -= await self._fetch_missing()
             if _now() - swept_at >= SWEEP_SECONDS:
                 swept_at = _now()
                 needed = needed_contents(self._writer.view)
-                self._lacking &= needed
+                self._missing &= needed
                 await asyncio.to_thread(self.store.sweep, needed, UNUSED_SECONDS)
             delay = backoff.next_delay()
-            if await wait_event(self._news, delay if self._lacking else SWEEP_SECONDS):
+            if await wait_event(self._changed, delay if self._missing else SWEEP_SECONDS):
                 backoff.reset()
 
-    async def _brought(self) -> set[str]:
+    async def _fetch_missing(self) -> set[str]:
         """Try to fetch each missing digest, and return those that succeeded."""
-        brought: set[str] = set()
-        for digest in sorted(self._lacking):
+        fetched: set[str] = set()
+        for digest in sorted(self._missing):
             try:
                 await self._carrier.ensure_local(digest)
             except StackdError as error:
                 log.info("failed to fetch missing content: digest=%s reason=%s", digest[:12], error.message)
             else:
-                brought.add(digest)
-        return brought
+                fetched.add(digest)
+        return fetched
 
-    async def _bring(self, digests: Iterable[str], seconds: float) -> list[str]:
+    async def _fetch_within(self, digests: Iterable[str], seconds: float) -> list[str]:
         """Fetch content for at most `seconds`, and return the digests that are still missing. Raises any fetch error."""
         waiting = {asyncio.ensure_future(self._carrier.ensure_local(digest)): digest for digest in digests}
         try:
@@ -190,28 +190,28 @@ class Contents:
             for one in waiting:
                 one.cancel()
 
-    async def _held_by(self, node: NodeId, digests: tuple[str, ...]) -> bool:
+    async def _replicate_to(self, node: NodeId, digests: tuple[str, ...]) -> bool:
         """Ask another manager to store the content, and return True once it has. Waits while the manager makes progress."""
-        request, most, heard_at = HoldContentsRequest(digests=digests), (0, 0), _now()
+        request, most, progressed_at = HoldContentsRequest(digests=digests), (0, 0), _now()
         while (address := self._managers.address_of(node)) is not None:
             try:
-                answer = await self._hold(str(address), request)
+                response = await self._hold(str(address), request)
             except StackdError as error:
                 log.info("failed to replicate content: node=%s reason=%s", node, error.message)
                 return False
-            if not answer.missing:
+            if not response.missing:
                 return True
-            progress = len(digests) - len(answer.missing), answer.arrived_bytes
+            progress = len(digests) - len(response.missing), response.arrived_bytes
             if progress > most:
-                most, heard_at = progress, _now()
-            elif _now() - heard_at > SILENT_SECONDS:
+                most, progressed_at = progress, _now()
+            elif _now() - progressed_at > STALL_TIMEOUT_SECONDS:
                 return False
         return False
 
     def _notice(self, changes: Changes) -> None:
         if found := {digest for row in changes.puts for digest in contents_of(row)}:
-            self._lacking |= found
-            self._news.set()
+            self._missing |= found
+            self._changed.set()
 
 
 def _now() -> float:

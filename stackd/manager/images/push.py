@@ -20,13 +20,13 @@ from stackd.manager.core.reply import accepted
 
 if TYPE_CHECKING:
     from stackd.manager.core.writer import Writer
-    from stackd.manager.images.content_replicator import Contents
+    from stackd.manager.images.content_replicator import ContentReplicator
 
 
-class PushDesk:
+class ImagePushHandlers:
     """RPC handlers for the methods in `api.control.images`."""
 
-    def __init__(self, contents: Contents, writer: Writer) -> None:
+    def __init__(self, contents: ContentReplicator, writer: Writer) -> None:
         self._contents = contents
         self._writer = writer
 
@@ -37,7 +37,7 @@ class PushDesk:
     @handles(api.PUSHED_IMAGES)
     async def pushed(self, request: Empty, caller: Caller) -> api.PushedImages:
         cluster = self._view.cluster
-        return _shown(cluster.images if cluster is not None else ())
+        return _images_view(cluster.images if cluster is not None else ())
 
     @handles(api.PUSH_IMAGES)
     async def push(self, request: api.PushImagesRequest, caller: Caller) -> api.PushedImages:
@@ -47,14 +47,14 @@ class PushDesk:
         """
         path = await asyncio.to_thread(self._contents.store.path, request.content)
         found = await asyncio.to_thread(_names_in, path, request.name)
-        await self._contents.secure((request.content,))
+        await self._contents.replicate((request.content,))
         size, now = path.stat().st_size, self._view.now
         images = tuple(
             PushedImage(name=name, content=request.content, size_bytes=size, pushed_at=now, ids=ids, renamed=bool(request.name))
             for name, ids in found.items()
         )
         accepted(await self._writer.submit(SetImages(images=images, principal=caller.principal)))
-        return _shown(images)
+        return _images_view(images)
 
     @handles(api.UNPUSH_IMAGE)
     async def unpush(self, request: api.UnpushImageRequest, caller: Caller) -> Empty:
@@ -76,7 +76,7 @@ def _names_in(path: Path, name: str) -> dict[str, tuple[str, ...]]:
     return found
 
 
-def _shown(images: tuple[PushedImage, ...]) -> api.PushedImages:
+def _images_view(images: tuple[PushedImage, ...]) -> api.PushedImages:
     by_name: Callable[[PushedImage], str] = lambda image: image.name  # noqa: E731
     return api.PushedImages(
         items=tuple(

@@ -20,14 +20,14 @@ from stackd.engine.admit.inputs import SetLogin
 from stackd.engine.state.values import SealedLogin
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin, check_login, normalize_registry, registry_of
-from stackd.manager.core.interfaces import SecretKeeper
+from stackd.manager.core.interfaces import SecretSealer
 
 _read_login = decoder(RegistryLogin)
 
 
-def opened_login(login: SealedLogin, open_blob: Callable[[bytes, BlobDigest], bytes]) -> RegistryLogin:
+def unseal_login(login: SealedLogin, open_blob: Callable[[bytes, BlobDigest], bytes]) -> RegistryLogin:
     """Unseal a registry login. Raises StackdError("security.seal.broken")."""
-    opened: RegistryLogin = _read_login.decode(open_blob(login.sealed, _seal_of(login.registry)))
+    opened: RegistryLogin = _read_login.decode(open_blob(login.sealed, _sealing_label(login.registry)))
     return opened
 
 
@@ -35,27 +35,27 @@ def login_for(view: View, image: str, open_blob: Callable[[bytes, BlobDigest], b
     """Return the cluster's login for an image's registry, or None. Raises as `unseal_login` does."""
     registry = registry_of(image)
     found = next((one for one in (view.cluster.logins if view.cluster is not None else ()) if one.registry == registry), None)
-    return opened_login(found, open_blob) if found is not None else None
+    return unseal_login(found, open_blob) if found is not None else None
 
 
-def _seal_of(registry: str) -> BlobDigest:
+def _sealing_label(registry: str) -> BlobDigest:
     """Return the sealing label of a registry's login, which prevents unsealing it as another login or as a stack secret."""
     return BlobDigest(f"login to registry {registry}")
 
 
-class RegistryDesk:
+class RegistryHandlers:
     """RPC handlers for the methods in `api.control.registries`. `command` submits an input and may raise Refused."""
 
-    def __init__(self, view: Callable[[], View], command: Callable[[SetLogin], Awaitable[None]], keeper: SecretKeeper) -> None:
+    def __init__(self, view: Callable[[], View], command: Callable[[SetLogin], Awaitable[None]], sealer: SecretSealer) -> None:
         self._view = view
         self._command = command
-        self._keeper = keeper
+        self._sealer = sealer
 
     @handles(api.REGISTRIES)
     async def registries(self, request: Empty, caller: Caller) -> api.Registries:
         cluster = self._view().cluster
         logins = sorted(cluster.logins if cluster is not None else (), key=lambda one: one.registry)
-        return api.Registries(items=tuple(map(_shown, logins)))
+        return api.Registries(items=tuple(map(_registry_view, logins)))
 
     @handles(api.LOG_IN)
     async def log_in(self, request: api.LoginRequest, caller: Caller) -> api.RegistryView:
@@ -72,13 +72,13 @@ class RegistryDesk:
             await asyncio.to_thread(verify_login, login)
         sealed = SealedLogin(
             registry=login.registry,
-            sealed=self._keeper.seal_blob(encode(login), _seal_of(login.registry)),
+            sealed=self._sealer.seal_blob(encode(login), _sealing_label(login.registry)),
             created_at=self._view().now,
             user=login.user,
             parts=login.parts,
         )
         await self._command(SetLogin(registry=login.registry, login=sealed, principal=caller.principal))
-        return _shown(sealed)
+        return _registry_view(sealed)
 
     @handles(api.LOG_OUT)
     async def log_out(self, request: api.LogoutRequest, caller: Caller) -> Empty:
@@ -86,5 +86,5 @@ class RegistryDesk:
         return Empty()
 
 
-def _shown(login: SealedLogin) -> api.RegistryView:
+def _registry_view(login: SealedLogin) -> api.RegistryView:
     return api.RegistryView(name=login.registry, user=login.user, credentials=login.parts, changed_at=rfc3339(login.created_at))

@@ -31,42 +31,42 @@ from stackd.ingress import reachability as reach
 from stackd.ingress.acme import LETS_ENCRYPT, RATE_LIMITED, AcmeClient, AcmeError, Order, new_key, validity_period
 from stackd.ingress.acme_challenges import DNS_01, challenge_for, dns_record_name, dns_record_value
 from stackd.manager.core.controller import Controller
-from stackd.manager.core.interfaces import FileKeeper, Submit
-from stackd.manager.ingress.key_labels import ACCOUNT, seal_of
+from stackd.manager.core.interfaces import BlobSealer, Submit
+from stackd.manager.ingress.key_labels import ACCOUNT, sealing_label
 from stackd.manager.networks.endpoints import address_of
 from stackd.security.names import is_private_name
 
 log = logging.getLogger(__name__)
 
-AT_ONCE = 8
+MAX_CONCURRENT_ORDERS = 8
 """Maximum number of concurrent ACME orders."""
 
-LOOK_UP_NS = Duration(30 * SECOND)
+DNS_RETRY_NS = Duration(30 * SECOND)
 """Delay before retrying a host name that does not resolve to this cluster."""
 
-PAUSES_NS = tuple(map(Duration, (MINUTE, 10 * MINUTE, 100 * MINUTE, DAY)))
+RETRY_DELAYS_NS = tuple(map(Duration, (MINUTE, 10 * MINUTE, 100 * MINUTE, DAY)))
 """Delays after consecutive rejections. ACME servers allow five failures per hour and eventually expect at most one a day."""
 
-FAILURES_AN_HOUR = 5
+MAX_FAILURES_PER_HOUR = 5
 """Let's Encrypt's limit of failed validations per host name and hour."""
 
-HOOK_PAUSE_NS = Duration(5 * MINUTE)
+HOOK_RETRY_NS = Duration(5 * MINUTE)
 
-SHOWN_SECONDS = 5.0
-DECIDED_SECONDS = 90.0
-SUGGESTIONS_SECONDS = 12 * 3600.0
+PUBLISH_TIMEOUT_SECONDS = 5.0
+ORDER_TIMEOUT_SECONDS = 90.0
+RENEWAL_INFO_INTERVAL_SECONDS = 12 * 3600.0
 """Interval between requests for ACME renewal information (ARI). A CA may ask for early renewal before it revokes."""
 
-SPREAD_SECONDS = 180.0
+DNS_PROPAGATION_SECONDS = 180.0
 """Maximum time for a new DNS record to reach all name servers of its zone."""
 
-_PAUSE_SECONDS = 0.5
-_ASK_AGAIN_SECONDS = 2.0
+_ORDER_POLL_SECONDS = 0.5
+_DNS_POLL_SECONDS = 2.0
 
 OffLoop = Callable[..., Awaitable[Any]]
 
 
-class Claims:
+class AcmeOrders:
     """Runs the ACME orders of host names.
 
     `settled` returns the log index that ingress nodes have acknowledged, and `index` returns the last applied index.
@@ -76,7 +76,7 @@ class Claims:
         self,
         view: Callable[[], View],
         submit: Submit,
-        keeper: FileKeeper,
+        sealer: BlobSealer,
         clock: Clock,
         settled: Callable[[], float],
         index: Callable[[], int],
@@ -86,23 +86,23 @@ class Claims:
     ) -> None:
         self._view = view
         self._submit = submit
-        self._keeper = keeper
+        self._sealer = sealer
         self._clock = clock
         self._settled = settled
         self._index = index
         self._resolve = resolve
         self._shows = shows
         self._off_loop = off_loop
-        self._turns = asyncio.Semaphore(AT_ONCE)
+        self._order_slots = asyncio.Semaphore(MAX_CONCURRENT_ORDERS)
         self._records: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         """One lock per DNS challenge record. Names can share a record, and some hooks replace the record instead of
         appending.
         """
         self._wanted: list[str] = []
         self.controller = Controller("acme-orders", self._reconcile)
-        self.renewal_controller = Controller("acme-renewal-info", self._heed_suggestions, (), SUGGESTIONS_SECONDS)
+        self.renewal_controller = Controller("acme-renewal-info", self._try_renewal_info, (), RENEWAL_INFO_INTERVAL_SECONDS)
 
-    def want(self, hosts: Iterable[str]) -> None:
+    def set_hosts(self, hosts: Iterable[str]) -> None:
         """Set the host names that need a new certificate."""
         self._wanted = list(hosts)
         self.controller.wake()
@@ -110,15 +110,15 @@ class Claims:
     async def _reconcile(self) -> None:
         """Start one job for each host name, so that a slow order does not delay the others."""
         for host in self._wanted:
-            self.controller.start_job(host, partial(self.claim, host))
+            self.controller.start_job(host, partial(self.advance_order, host))
 
-    async def _heed_suggestions(self) -> None:
+    async def _try_renewal_info(self) -> None:
         try:
-            await self.heed_suggestions()
+            await self.apply_renewal_info()
         except (StackdError, LookupError, TypeError, ValueError) as error:  # no quick retry: ACME servers have rate limits
             log.info("failed to get ACME renewal information: error=%s", error)
 
-    async def heed_suggestions(self) -> None:
+    async def apply_renewal_info(self) -> None:
         """Schedule each certificate's renewal within the window that the ACME server suggests, at a point of its own."""
         view = self._view()
         acme = view.cluster.acme if view.cluster is not None else None
@@ -140,24 +140,24 @@ class Claims:
                 await self._submit(PutCertificates(certificates=(msgspec.structs.replace(row, renew_at=renew_at),)))
 
     def _client(self, acme: Acme) -> AcmeClient:
-        return AcmeClient(acme.directory, self._keeper.open_blob(acme.sealed_key, ACCOUNT), roots=acme.roots)
+        return AcmeClient(acme.directory, self._sealer.open_blob(acme.sealed_key, ACCOUNT), roots=acme.roots)
 
-    async def claim(self, host: str) -> None:
+    async def advance_order(self, host: str) -> None:
         """Start or resume the order for a host name, if it is due. Raises StackdError if its progress cannot be stored."""
         cluster, order = self._view().cluster, self._view().name_orders.get(host)
         acme = cluster.acme if cluster is not None else None
         challenge = challenge_for(host, acme) if acme is not None else ""
         if acme is None or not challenge or (order is not None and order.next_try > self._clock.now()):
             return
-        async with self._records[dns_record_name(host)], self._turns:
+        async with self._records[dns_record_name(host)], self._order_slots:
             try:
                 certificate = await self._certificate(acme, order or CertificateOrder(host=host), challenge)
                 await self._submit(PutCertificates(certificates=(certificate,), finished=(host,)))
             except StackdError as error:
-                await self._note(acme, host, error)
+                await self._record_failure(acme, host, error)
             except (TimeoutError, LookupError, TypeError, ValueError) as error:
                 log.info("ACME server timed out or sent an invalid response: host=%s", host, exc_info=True)
-                await self._note(
+                await self._record_failure(
                     acme, host, AcmeError(f"the ACME server timed out or sent an invalid response ({type(error).__name__})")
                 )
 
@@ -168,17 +168,17 @@ class Claims:
             await self._off_loop(client.register, acme.email)
         else:
             if challenge != DNS_01:
-                await self._check_way(order, challenge)
+                await self._check_reachable(order, challenge)
             order = await self._begin(client, acme, order, challenge)
         if challenge != DNS_01:
             return await self._finish(client, order, challenge)
         async with self._record(acme.hook, order):
             return await self._finish(client, order, challenge)
 
-    async def _check_way(self, order: CertificateOrder, challenge: str) -> None:
+    async def _check_reachable(self, order: CertificateOrder, challenge: str) -> None:
         """Check that the host name reaches an ingress node. Raises Elsewhere if it does not."""
         token, answer = secrets.token_urlsafe(16), secrets.token_urlsafe(16)
-        await self._show(msgspec.structs.replace(order, token=token, answer=answer))
+        await self._publish_challenge(msgspec.structs.replace(order, token=token, answer=answer))
         view = self._view()
         statuses = [view.node_statuses.get(node.id) for node in view.ingress_nodes() if ingress_ports(node) is not None]
         entries = {address for status in statuses if status is not None and (address := address_of(status))}
@@ -190,10 +190,10 @@ class Claims:
         former = self._view().certificates.get(order.host)
         placed: Order = await self._off_loop(client.order, order.host, former.chain if former is not None else b"")
         challenge = await self._off_loop(client.challenge, placed, kind)
-        key = self._keeper.seal_blob(await self._off_loop(new_key), seal_of(order.host))
+        key = self._sealer.seal_blob(await self._off_loop(new_key), sealing_label(order.host))
         token = challenge.token if kind != DNS_01 else ""
         begun = msgspec.structs.replace(order, url=placed.url, sealed_key=key, token=token, answer=challenge.answer, trouble="")
-        await self._show(begun)
+        await self._publish_challenge(begun)
         return begun
 
     @asynccontextmanager
@@ -205,7 +205,7 @@ class Claims:
         await hook.run(program, "present", name, text)
         is_over = True
         try:
-            await self._until_seen(name, text)
+            await self._wait_for_record(name, text)
             yield
         except asyncio.CancelledError:
             is_over = False  # the next leader resumes the order and removes the record
@@ -217,14 +217,14 @@ class Claims:
                 except hook.HookFailed as error:
                     log.warning("failed to remove the ACME challenge record from DNS: name=%s error=%s", name, error.message)
 
-    async def _until_seen(self, name: str, text: str) -> None:
+    async def _wait_for_record(self, name: str, text: str) -> None:
         """Wait until the zone's name servers, which the CA queries, have the record. If they are unreachable, trust the
         hook.
         """
         try:
-            async with asyncio.timeout(SPREAD_SECONDS):
+            async with asyncio.timeout(DNS_PROPAGATION_SECONDS):
                 while await self._off_loop(self._shows, name, text) is False:
-                    await asyncio.sleep(_ASK_AGAIN_SECONDS)
+                    await asyncio.sleep(_DNS_POLL_SECONDS)
         except TimeoutError:
             raise reach.DnsNotReady(f"waiting for DNS: the new TXT record of {name} has not reached all name servers") from None
 
@@ -235,11 +235,11 @@ class Claims:
             challenge = await self._off_loop(client.challenge, placed, kind)
             if challenge.status == "pending":
                 await self._off_loop(client.request_validation, challenge)
-            placed = await self._until(client, placed, ("pending",))
+            placed = await self._poll_order(client, placed, ("pending",))
         if placed.status == "ready":
-            key = self._keeper.open_blob(order.sealed_key, seal_of(order.host))
+            key = self._sealer.open_blob(order.sealed_key, sealing_label(order.host))
             await self._off_loop(client.finalize, placed, order.host, key)
-            placed = await self._until(client, placed, ("ready", "processing"))
+            placed = await self._poll_order(client, placed, ("ready", "processing"))
         if placed.status != "valid":
             challenge = await self._off_loop(client.challenge, placed, kind)
             raise AcmeError(challenge.trouble or f"the ACME order is {placed.status}", placed.status)
@@ -250,18 +250,18 @@ class Claims:
             chain=chain,
             sealed_key=order.sealed_key,
             issued_at=self._clock.now(),
-            renew_at=renewal_of(begin, end),
+            renew_at=renewal_time(begin, end),
             until=end,
         )
 
-    async def _until(self, client: AcmeClient, placed: Order, passing: tuple[str, ...]) -> Order:
+    async def _poll_order(self, client: AcmeClient, placed: Order, passing: tuple[str, ...]) -> Order:
         """Poll an order until its status is not in `passing`. Raises TimeoutError; the order is then resumed later."""
-        async with asyncio.timeout(DECIDED_SECONDS):
+        async with asyncio.timeout(ORDER_TIMEOUT_SECONDS):
             while (found := await self._off_loop(client.fetch_order, placed.url)).status in passing:
-                await asyncio.sleep(_PAUSE_SECONDS)
+                await asyncio.sleep(_ORDER_POLL_SECONDS)
         return found  # type: ignore[no-any-return]  # `_off_loop` returns Any
 
-    async def _show(self, order: CertificateOrder) -> None:
+    async def _publish_challenge(self, order: CertificateOrder) -> None:
         """Store an order and wait until the ingress nodes serve its challenge, because the CA may validate through any of them.
 
         The wait is bounded, so that a down node does not block the order.
@@ -269,34 +269,34 @@ class Claims:
         await self._submit(PutCertificates(orders=(order,)))
         index = self._index()
         try:
-            async with asyncio.timeout(SHOWN_SECONDS):
+            async with asyncio.timeout(PUBLISH_TIMEOUT_SECONDS):
                 while self._settled() < index:
                     await asyncio.sleep(0.02)
         except TimeoutError:
             pass  # the other ingress nodes serve it
 
-    async def _note(self, acme: Acme, host: str, error: StackdError) -> None:
+    async def _record_failure(self, acme: Acme, host: str, error: StackdError) -> None:
         """Store an order's error and its next retry time. An order that the ACME server rejected starts over."""
         order = self._view().name_orders.get(host) or CertificateOrder(host=host)
         now, trouble = self._clock.now(), error.message
         if isinstance(error, AcmeError) and error.kind:
-            pause = max(PAUSES_NS[min(order.attempts, len(PAUSES_NS) - 1)], error.after_seconds * SECOND)
+            pause = max(RETRY_DELAYS_NS[min(order.attempts, len(RETRY_DELAYS_NS) - 1)], error.after_seconds * SECOND)
             order = msgspec.structs.replace(order, attempts=order.attempts + 1, url="", sealed_key=b"")
             if acme.directory == LETS_ENCRYPT and error.kind != RATE_LIMITED:
-                trouble += f", {FAILURES_AN_HOUR - _lately(order.attempts)} of {FAILURES_AN_HOUR} tries left this hour"
+                trouble += f", {MAX_FAILURES_PER_HOUR - _failures_last_hour(order.attempts)} of {MAX_FAILURES_PER_HOUR} tries left this hour"
         else:
-            pause = HOOK_PAUSE_NS if isinstance(error, hook.HookFailed) else LOOK_UP_NS
+            pause = HOOK_RETRY_NS if isinstance(error, hook.HookFailed) else DNS_RETRY_NS
         noted = msgspec.structs.replace(order, trouble=trouble, next_try=Instant(now + pause))
         await self._submit(PutCertificates(orders=(noted,)))
 
 
-def renewal_of(begin: Instant, end: Instant) -> Instant:
+def renewal_time(begin: Instant, end: Instant) -> Instant:
     """Return the renewal time of a certificate: when a third of its lifetime remains, or half for a short-lived one."""
     share = (2, 3) if end - begin >= 10 * DAY else (1, 2)
     return Instant(begin + (end - begin) * share[0] // share[1])
 
 
-def _lately(attempts: int) -> int:
+def _failures_last_hour(attempts: int) -> int:
     """Return how many of `attempts` consecutive rejections happened within the last hour."""
-    pauses = [PAUSES_NS[min(one, len(PAUSES_NS) - 1)] for one in range(attempts - 1)]
+    pauses = [RETRY_DELAYS_NS[min(one, len(RETRY_DELAYS_NS) - 1)] for one in range(attempts - 1)]
     return 1 + sum(sum(pauses[first:]) < 60 * MINUTE for first in range(len(pauses)))

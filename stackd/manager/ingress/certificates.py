@@ -15,14 +15,14 @@ from stackd.engine.admit.inputs import PutCertificates
 from stackd.engine.state.model import Certificate, CertificateOrder
 from stackd.engine.state.routes import has_ingress_node, routes_of
 from stackd.engine.state.view import View
-from stackd.manager.core.interfaces import FileKeeper, Submit
-from stackd.manager.ingress.acme_orders import Claims
-from stackd.manager.ingress.custom_certificates import given_chain
-from stackd.manager.ingress.key_labels import seal_of
+from stackd.manager.core.interfaces import BlobSealer, Submit
+from stackd.manager.ingress.acme_orders import AcmeOrders
+from stackd.manager.ingress.custom_certificates import custom_certificate
+from stackd.manager.ingress.key_labels import sealing_label
 from stackd.security import names
 from stackd.spec.stack import ROUTES_LEVEL, TLS_AUTO
 
-LOOK_SECONDS = 15.0
+RENEWAL_CHECK_SECONDS = 15.0
 """Interval between checks for certificates that are due for renewal."""
 
 CERTIFICATES_PER_ENTRY = 50
@@ -46,41 +46,43 @@ def _hosts(view: View) -> Iterator[str]:
             yield from (route.host for route in routes_of(view, service) if route.tls == TLS_AUTO)
 
 
-class NameCertificates:
+class CertificateReconciler:
     """Reconciler of host name certificates. Runs only on the leader. `off_loop` runs a blocking function in a thread."""
 
     def __init__(
         self,
         view: Callable[[], View],
         submit: Submit,
-        keeper: FileKeeper,
+        sealer: BlobSealer,
         clock: Clock,
-        claims: Claims,
+        acme_orders: AcmeOrders,
         off_loop: OffLoop = asyncio.to_thread,
     ) -> None:
         self._view = view
         self._submit = submit
-        self._keeper = keeper
+        self._sealer = sealer
         self._clock = clock
-        self._claims = claims
+        self._orders = acme_orders
         self._off_loop = off_loop
 
-    async def look(self) -> None:
+    async def reconcile(self) -> None:
         """Replace missing and expiring certificates: sign cluster-internal names locally, and order the others through ACME."""
         view, now = self._view(), self._clock.now()
         if view.cluster is None or view.cluster.feature_level < ROUTES_LEVEL:
             return
         wanted = wanted_hosts(view)
         due = sorted(host for host in wanted if names.is_private_name(host) and _is_due(view.certificates.get(host), now))
-        over = tuple(row.host for row in view.certificates.values() if row.host and row.host not in wanted and row.until < now)
+        expired = tuple(
+            row.host for row in view.certificates.values() if row.host and row.host not in wanted and row.until < now
+        )
         bad = {one.host: one for one in self._bad_secrets(view)}
         given_up = tuple(row.host for row in view.name_orders.values() if row.host not in wanted and row.host not in bad)
-        news = tuple(order for host, order in bad.items() if view.name_orders.get(host) != order)
-        if over or given_up or news:
-            await self._submit(PutCertificates(removed=over, finished=given_up, orders=news))
+        failures = tuple(order for host, order in bad.items() if view.name_orders.get(host) != order)
+        if expired or given_up or failures:
+            await self._submit(PutCertificates(removed=expired, finished=given_up, orders=failures))
         if due:
             await self._sign(view, due, now)
-        self._claims.want(
+        self._orders.set_hosts(
             sorted(host for host in wanted if not names.is_private_name(host) and _is_due(view.certificates.get(host), now))
         )
 
@@ -89,7 +91,7 @@ class NameCertificates:
         for service in view.services.values() if has_ingress_node(view) else ():
             for route in service.settings.routes if not service.removing else ():
                 try:
-                    given_chain(view, service, route, self._keeper.open_blob)
+                    custom_certificate(view, service, route, self._sealer.open_blob)
                 except StackdError as error:
                     yield CertificateOrder(host=route.host, trouble=f"secret {route.tls}: {error.message}")
 
@@ -101,7 +103,7 @@ class NameCertificates:
             chain, key = await self._off_loop(names.new_root, cluster, now)
             root = self._sealed(ROOT, chain, key, now)
             await self._submit(PutCertificates(certificates=(root,)))
-        key = self._keeper.open_blob(root.sealed_key, seal_of(ROOT))
+        key = self._sealer.open_blob(root.sealed_key, sealing_label(ROOT))
         for first in range(0, len(hosts), CERTIFICATES_PER_ENTRY):
             some = hosts[first : first + CERTIFICATES_PER_ENTRY]
             pairs: list[tuple[bytes, bytes]] = await self._off_loop(_issued, root.chain, key, some, now)
@@ -114,7 +116,7 @@ class NameCertificates:
         return Certificate(
             host=host,
             chain=chain,
-            sealed_key=self._keeper.seal_blob(key, seal_of(host)),
+            sealed_key=self._sealer.seal_blob(key, sealing_label(host)),
             issued_at=now,
             renew_at=Instant(now + life * 2 // 3),
             until=Instant(now + life),

@@ -10,7 +10,7 @@ from stackd.security.names import certificate_expiry
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
 
 
-def given_chain(view: View, service: Service, route: Route, open_blob: OpenBlob) -> bytes:
+def custom_certificate(view: View, service: Service, route: Route, open_blob: OpenBlob) -> bytes:
     """Return the PEM in a route's certificate secret, or b"" if the route has none. Raises StackdError if it is unusable."""
     if route.tls in (TLS_AUTO, TLS_OFF):
         return b""

@@ -16,12 +16,12 @@ from stackd.engine.state.view import View
 from stackd.ingress.acme import LETS_ENCRYPT, new_key
 from stackd.ingress.acme_challenges import CHALLENGES, DNS_01
 from stackd.ingress.dns_hook import hook_problem
-from stackd.manager.core.interfaces import SecretKeeper
+from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.ingress.certificates import ROOT
 from stackd.manager.ingress.key_labels import ACCOUNT
 
 
-def acme_of(request: ClusterRequest, known: Acme | None, keeper: SecretKeeper) -> Acme | None:
+def updated_acme_settings(request: ClusterRequest, known: Acme | None, sealer: SecretSealer) -> Acme | None:
     """Return the ACME settings that result from a request, or None if it changes none. Raises Refused.
 
     The account is kept as long as the ACME server stays the same.
@@ -30,16 +30,16 @@ def acme_of(request: ClusterRequest, known: Acme | None, keeper: SecretKeeper) -
         return None
     if request.acme_email == "":
         return Acme(email="")
-    found = _authority(request, known, keeper)
+    found = _updated_account(request, known, sealer)
     challenge = found.challenge if request.acme_challenge is None else request.acme_challenge
     program = found.hook if request.acme_hook is None else request.acme_hook
     if challenge not in ("", *CHALLENGES):
         raise Refused(
             "names.authority.bad", f'unknown ACME challenge type "{challenge}"', hint=f"use one of: {', '.join(CHALLENGES)}"
         )
-    if request.acme_hook and (why := hook_problem(program)):
+    if request.acme_hook and (reason := hook_problem(program)):
         raise Refused(
-            "names.hook.bad", f"cannot run {program} on the leader: {why}", hint="install the program on every manager"
+            "names.hook.bad", f"cannot run {program} on the leader: {reason}", hint="install the program on every manager"
         )
     if challenge == DNS_01 and not program:
         raise Refused(
@@ -50,7 +50,7 @@ def acme_of(request: ClusterRequest, known: Acme | None, keeper: SecretKeeper) -
     return msgspec.structs.replace(found, challenge=challenge, hook=program)
 
 
-def _authority(request: ClusterRequest, known: Acme | None, keeper: SecretKeeper) -> Acme:
+def _updated_account(request: ClusterRequest, known: Acme | None, sealer: SecretSealer) -> Acme:
     if request.acme_email is None:
         if known is None:
             raise Refused(
@@ -66,14 +66,14 @@ def _authority(request: ClusterRequest, known: Acme | None, keeper: SecretKeeper
         raise Refused("names.authority.bad", f'invalid email address "{request.acme_email}"', hint="ops@example.com")
     if known is not None and known.directory == directory:
         return msgspec.structs.replace(known, email=request.acme_email, roots=request.acme_roots or known.roots)
-    key = keeper.seal_blob(new_key(), ACCOUNT)
+    key = sealer.seal_blob(new_key(), ACCOUNT)
     found = known or Acme(email="")
     return msgspec.structs.replace(
         found, email=request.acme_email, directory=directory, sealed_key=key, roots=request.acme_roots
     )
 
 
-class NamesDesk:
+class IngressHandlers:
     def __init__(self, view: Callable[[], View]) -> None:
         self._view = view
 

@@ -7,5 +7,5 @@ from stackd.base.ids import BlobDigest
 ACCOUNT = BlobDigest("key of the account for host names")
 
 
-def seal_of(host: str) -> BlobDigest:
+def sealing_label(host: str) -> BlobDigest:
     return BlobDigest(f"key of the name {host}")

@@ -22,10 +22,10 @@ from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import TLS_ALPN_01
 from stackd.ingress.desired_state import ChallengeResponse, HostCertificate, IngressRoute, NodeIngress, RouteBackend
 from stackd.manager.core.interfaces import OpenBlob
-from stackd.manager.ingress.custom_certificates import given_chain
-from stackd.manager.ingress.key_labels import seal_of
+from stackd.manager.ingress.custom_certificates import custom_certificate
+from stackd.manager.ingress.key_labels import sealing_label
 from stackd.manager.networks.endpoints import host_of, is_down
-from stackd.manager.networks.proxy_endpoints import Doorways
+from stackd.manager.networks.proxy_endpoints import ProxyEndpoints
 from stackd.spec.stack import TLS_OFF, Route
 
 log = logging.getLogger(__name__)
@@ -33,36 +33,36 @@ log = logging.getLogger(__name__)
 ALL = ""
 """Marker meaning that all routes changed, for example because a node joined or left."""
 
-SITES_PER_MESSAGE = 500
+ROUTES_PER_MESSAGE = 500
 
 
-class _Place(NamedTuple):
+class _Backend(NamedTuple):
     """The node and address at which a task accepts requests."""
 
     node_id: NodeId
     address: str
 
 
-class Sites:
+class RouteTable:
     """The cluster's ingress routes, updated incrementally from applied entries."""
 
     def __init__(self, view: View, open_blob: OpenBlob) -> None:
         self._view = view
         self._open_blob = open_blob
-        self._doorways = Doorways(view)
+        self._proxy_endpoints = ProxyEndpoints(view)
         self._hosts: dict[NodeId, tuple[str, bool]] = {}
         self._routes: dict[ServiceId, dict[str, Route]] = {}
         self._owners: dict[str, set[ServiceId]] = {}
         self._keys: defaultdict[str, set[str]] = defaultdict(set)
         """Route keys (host name and path), by host name."""
-        self._places: dict[ServiceId, dict[TaskId, _Place]] = {}
+        self._backends: dict[ServiceId, dict[TaskId, _Backend]] = {}
         self._is_by_tls = _is_by_tls(view.cluster)
         for status in view.node_statuses.values():
-            self._hosts[status.id] = _standing(status)
+            self._hosts[status.id] = _reachability(status)
         for service in view.services.values():
-            self._look_at_service(service.id)
+            self._update_service(service.id)
 
-    def takes_requests(self, node_id: NodeId) -> bool:
+    def is_ingress_node(self, node_id: NodeId) -> bool:
         """Return True if the node is an ingress node."""
         return ingress_ports(self._view.nodes.get(node_id)) is not None
 
@@ -88,8 +88,8 @@ class Sites:
                 case Cluster() if self._is_by_tls != _is_by_tls(row):
                     self._is_by_tls = _is_by_tls(row)
                     changed.add(ALL)
-                case NodeStatus() if self._hosts.get(row.id) != _standing(row):
-                    self._hosts[row.id] = _standing(row)
+                case NodeStatus() if self._hosts.get(row.id) != _reachability(row):
+                    self._hosts[row.id] = _reachability(row)
                     changed.add(ALL)
                 case _:
                     pass
@@ -100,16 +100,16 @@ class Sites:
                 services[ServiceId(key)] = None
             elif table in ("certificates", "name_orders"):
                 changed.add(key)
-        if self._doorways.notice(changes) or ALL in changed:
+        if self._proxy_endpoints.notice(changes) or ALL in changed:
             services |= dict.fromkeys(self._routes)
             changed.add(ALL)
         for service_id in services:
-            changed |= self._look_at_service(service_id)
+            changed |= self._update_service(service_id)
         for task_id in tasks:
-            changed |= self._look_at_task(task_id)
+            changed |= self._update_task(task_id)
         return changed
 
-    def told(self, node_id: NodeId, names: Iterable[str] = (ALL,)) -> Iterator[NodeIngress]:
+    def messages(self, node_id: NodeId, names: Iterable[str] = (ALL,)) -> Iterator[NodeIngress]:
         """Yield the messages that send these routes to a node, split to fit the message size limit."""
         ports = ingress_ports(self._view.nodes.get(node_id))
         if ports is None:
@@ -118,21 +118,21 @@ class Sites:
         wanted = set(names)
         complete = ALL in wanted
         keys = sorted(self._owners if complete else wanted)
-        attachments = self._doorways.of(node_id)
+        attachments = self._proxy_endpoints.of(node_id)
         answers = tuple(
             ChallengeResponse(token=row.token, answer=row.answer, host=row.host if self._is_by_tls else "")
             for row in self._view.name_orders.values()
             if row.token
         )
-        for first in range(0, max(len(keys), 1), SITES_PER_MESSAGE):
-            piece = keys[first : first + SITES_PER_MESSAGE]
+        for first in range(0, max(len(keys), 1), ROUTES_PER_MESSAGE):
+            piece = keys[first : first + ROUTES_PER_MESSAGE]
             hosts = dict.fromkeys(key.partition("/")[0] for key in piece)
             yield NodeIngress(
                 ports=ports,
                 attachments=attachments,
                 complete=complete and first == 0,
-                sites=tuple(self._site(key, node_id) for key in piece if "/" in key),
-                chains=tuple(self._chain(host) for host in hosts),
+                sites=tuple(self._route(key, node_id) for key in piece if "/" in key),
+                chains=tuple(self._certificate(host) for host in hosts),
                 answers=answers,
                 by_tls=self._is_by_tls,
             )
@@ -142,7 +142,7 @@ class Sites:
         services = (self._view.services.get(id) for id in self._owners.get(key, ()))
         return min(filter(None, services), key=lambda service: (service.created_at, service.id), default=None)
 
-    def _chain(self, host: str) -> HostCertificate:
+    def _certificate(self, host: str) -> HostCertificate:
         """Return the certificate of a host name. It is empty for a name without routes, so that the node drops it."""
         try:
             return HostCertificate(host=host, pem=self._pem(host) if self._keys[host] else b"")
@@ -154,12 +154,14 @@ class Sites:
         """Return a host name's private key and chain (PEM), preferring a custom certificate. Raises StackdError."""
         for key in self._keys[host]:
             owner = self.owner(key)
-            if owner is not None and (given := given_chain(self._view, owner, self._routes[owner.id][key], self._open_blob)):
+            if owner is not None and (
+                given := custom_certificate(self._view, owner, self._routes[owner.id][key], self._open_blob)
+            ):
                 return given
         row = self._view.certificates.get(host)
-        return self._open_blob(row.sealed_key, seal_of(host)) + row.chain if row is not None else b""
+        return self._open_blob(row.sealed_key, sealing_label(host)) + row.chain if row is not None else b""
 
-    def _site(self, key: str, node_id: NodeId) -> IngressRoute:
+    def _route(self, key: str, node_id: NodeId) -> IngressRoute:
         owner = self.owner(key)
         if owner is None:
             host, slash, path = key.partition("/")
@@ -174,64 +176,64 @@ class Sites:
             http2=route.http2,
             secure=route.tls != TLS_OFF,
             servers=tuple(
-                RouteBackend(task=task, address=place.address)
-                for task, place in sorted(self._places.get(owner.id, {}).items())
-                if place.node_id == node_id or (here and self._hosts.get(place.node_id, ("", False))[0])
+                RouteBackend(task=task, address=backend.address)
+                for task, backend in sorted(self._backends.get(owner.id, {}).items())
+                if backend.node_id == node_id or (here and self._hosts.get(backend.node_id, ("", False))[0])
             ),
         )
 
-    def _look_at_service(self, id: ServiceId) -> set[str]:
+    def _update_service(self, id: ServiceId) -> set[str]:
         """Update a service's routes, and return the keys that were added, removed or changed."""
         service = self._view.services.get(id)
         routes = routes_of(self._view, service) if service is not None and not service.removing else ()
-        present = {f"{route.host}{route.path}": route for route in routes}
+        current = {f"{route.host}{route.path}": route for route in routes}
         before = self._routes.pop(id, {})
-        changed = {key for key in before.keys() | present.keys() if before.get(key) != present.get(key)}
-        for key in before.keys() - present.keys():
+        changed = {key for key in before.keys() | current.keys() if before.get(key) != current.get(key)}
+        for key in before.keys() - current.keys():
             self._owners[key].discard(id)
             if not self._owners[key]:
                 del self._owners[key]
                 self._keys[key.partition("/")[0]].discard(key)
-        for key in present:
+        for key in current:
             self._keys[key.partition("/")[0]].add(key)
             self._owners.setdefault(key, set()).add(id)
-        if not present:
-            self._places.pop(id, None)
+        if not current:
+            self._backends.pop(id, None)
             return changed
-        self._routes[id] = present
+        self._routes[id] = current
         for task in self._view.tasks_of_service(id) if not before or not changed else ():
-            changed |= self._look_at_task(task.id)
+            changed |= self._update_task(task.id)
         return changed
 
-    def _look_at_task(self, id: TaskId) -> set[str]:
+    def _update_task(self, id: TaskId) -> set[str]:
         """Update a task's backend, and return the keys of the routes whose backends changed."""
         task = self._view.tasks.get(id)
         if task is None:
-            found = [service for service, places in self._places.items() if id in places]
+            found = [service for service, backends in self._backends.items() if id in backends]
             for service in found:
-                del self._places[service][id]
+                del self._backends[service][id]
             return {key for service in found for key in self._routes.get(service, ())}
         if task.service_id not in self._routes:
             return set()
-        places = self._places.setdefault(task.service_id, {})
-        place, before = self._place(task), places.pop(id, None)
-        if place is not None:
-            places[id] = place
-        return set(self._routes[task.service_id]) if place != before else set()
+        backends = self._backends.setdefault(task.service_id, {})
+        backend, before = self._backend(task), backends.pop(id, None)
+        if backend is not None:
+            backends[id] = backend
+        return set(self._routes[task.service_id]) if backend != before else set()
 
-    def _place(self, task: Task) -> _Place | None:
+    def _backend(self, task: Task) -> _Backend | None:
         """Return a task's backend, or None if the task accepts no requests or shares no network with the ingress nodes."""
         runs = self._view.status_of(task.id).state is TaskState.RUNNING and task.desired <= TaskState.COMPLETE
         if not runs or self._hosts.get(task.node_id, ("", True))[1]:
             return None
-        attachment = next((one for one in task.attachments if self._doorways.on(one.network)), None)
-        return _Place(task.node_id, (attachment.v4 or attachment.v6).partition("/")[0]) if attachment is not None else None
+        attachment = next((one for one in task.attachments if self._proxy_endpoints.on(one.network)), None)
+        return _Backend(task.node_id, (attachment.v4 or attachment.v6).partition("/")[0]) if attachment is not None else None
 
 
 def _is_by_tls(cluster: Cluster | None) -> bool:
     return cluster is not None and cluster.acme is not None and cluster.acme.challenge == TLS_ALPN_01
 
 
-def _standing(status: NodeStatus) -> tuple[str, bool]:
+def _reachability(status: NodeStatus) -> tuple[str, bool]:
     """Return the address at which other nodes reach a node's tasks, and whether the node is down."""
     return host_of(status), is_down(status)

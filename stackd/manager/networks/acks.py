@@ -21,7 +21,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
 
 
-class Confirmations:
+class NodeAcks:
     """One node's progress: the log indexes whose changes were sent to it, and those that it has applied in its kernel."""
 
     def __init__(self) -> None:
@@ -55,68 +55,70 @@ class Confirmations:
         return math.inf if self._confirmed >= self._noted else self._confirmed
 
 
-Present = Mapping[NodeId, Confirmations]
+ConnectedAcks = Mapping[NodeId, NodeAcks]
 """Progress of the connected routing nodes, by node ID."""
 
 
-class Audience:
+class AckTracker:
     """Computes cluster-wide ack progress, taking disconnected and timed-out nodes into account."""
 
     def __init__(self) -> None:
-        self._away: set[NodeId] = set()
+        self._disconnected: set[NodeId] = set()
         self._late: set[NodeId] = set()
 
-    def leave(self, node_id: NodeId) -> None:
+    def disconnected(self, node_id: NodeId) -> None:
         """Record that a node is disconnected. Its kernel keeps routing with its last state."""
-        self._away.add(node_id)
+        self._disconnected.add(node_id)
 
-    def come(self, node_id: NodeId) -> None:
+    def connected(self, node_id: NodeId) -> None:
         """Record that a node has reconnected, so that its own acks count again."""
-        self._away.discard(node_id)
+        self._disconnected.discard(node_id)
 
     def drop(self, node_id: NodeId) -> None:
         """Stop waiting for a node that is down or was removed."""
-        self._away.discard(node_id)
+        self._disconnected.discard(node_id)
         self._late.discard(node_id)
 
-    def is_several(self, present: Present) -> bool:
+    def has_several_nodes(self, acks: ConnectedAcks) -> bool:
         """Return True if there are several routing nodes. A single node needs no draining, because it gets updates in order."""
-        return len(self._away | present.keys()) > 1
+        return len(self._disconnected | acks.keys()) > 1
 
-    def settled(self, present: Present) -> float:
+    def settled(self, acks: ConnectedAcks) -> float:
         """Return the highest log index that all awaited nodes have acknowledged."""
-        self._late -= {node for node, one in present.items() if one.settled == math.inf}
-        if self._away - self._late:
+        self._late -= {node for node, one in acks.items() if one.settled == math.inf}
+        if self._disconnected - self._late:
             return -1
-        return min((one.settled for node, one in present.items() if node not in self._late), default=math.inf)
+        return min((one.settled for node, one in acks.items() if node not in self._late), default=math.inf)
 
-    def give_up(self, present: Present, index: int) -> set[NodeId]:
+    def give_up(self, acks: ConnectedAcks, index: int) -> set[NodeId]:
         """Stop waiting for nodes that have not acknowledged `index`, until they catch up. Return the newly timed-out nodes."""
-        late = self._away | {node for node, one in present.items() if one.settled < index}
-        news = late - self._late
+        late = self._disconnected | {node for node, one in acks.items() if one.settled < index}
+        newly_late = late - self._late
         self._late |= late
-        return news
+        return newly_late
 
 
 def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
     """Return the stopping tasks that may have clients and whose service has another running task to take them."""
-    relieved: dict[ServiceId, bool] = {}
+    has_replacement: dict[ServiceId, bool] = {}
     found = []
     for task in stopping:
         row = view.specs.get(task.spec)
         if not task.attachments and (row is None or not row.spec.ports):
             continue
-        if task.service_id not in relieved:
-            relieved[task.service_id] = any(_goes_on(view, other) for other in view.each_task_of_service(task.service_id))
-        if relieved[task.service_id]:
+        if task.service_id not in has_replacement:
+            has_replacement[task.service_id] = any(
+                _keeps_running(view, other) for other in view.each_task_of_service(task.service_id)
+            )
+        if has_replacement[task.service_id]:
             found.append(task.id)
     return found
 
 
-def is_to_end(view: View, task: Task) -> bool:
+def is_stopping(view: View, task: Task) -> bool:
     """Return True if the task is running but its desired state is to stop."""
     return task.desired > TaskState.COMPLETE and view.status_of(task.id).state is TaskState.RUNNING
 
 
-def _goes_on(view: View, task: Task) -> bool:
+def _keeps_running(view: View, task: Task) -> bool:
     return task.desired <= TaskState.COMPLETE and view.status_of(task.id).state is TaskState.RUNNING

@@ -17,7 +17,7 @@ from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 
 
-class GuestDesk:
+class AttachedContainerHandlers:
     """RPC handlers that allocate and release the network addresses of attached containers."""
 
     def __init__(self, writer: Writer) -> None:
@@ -30,7 +30,7 @@ class GuestDesk:
             network=request.network,
             container=TaskId(request.container),
             name=request.name,
-            node_id=_checked(request.node, caller),
+            node_id=_authorized_node(request.node, caller),
             principal=caller.principal,
         )
         accepted(await self._writer.submit(command))
@@ -44,14 +44,14 @@ class GuestDesk:
         command = DetachContainer(
             network=request.network,
             container=request.container,
-            node_id=_checked(request.node, caller),
+            node_id=_authorized_node(request.node, caller),
             principal=caller.principal,
         )
         accepted(await self._writer.submit(command))
         return Empty()
 
 
-def _checked(node: str, caller: Caller) -> NodeId:
+def _authorized_node(node: str, caller: Caller) -> NodeId:
     """Return the node ID after checking that a calling node acts only for its own containers."""
     if caller.principal.kind is PrincipalKind.NODE and caller.principal.name != node:
         raise Refused("api.access.denied", f"node {caller.principal.name} may not act for node {node}")
@@ -60,18 +60,22 @@ def _checked(node: str, caller: Caller) -> NodeId:
 
 def attachments_to(view: View, network: Network) -> tuple[AttachmentView, ...]:
     """Return the standalone containers attached to a network, sorted by name."""
-    found = sorted(view.guests.values(), key=lambda guest: (guest.name, guest.id))
-    return tuple(_view(view, guest, network) for guest in found if any(one.network == network.id for one in guest.attachments))
+    found = sorted(view.guests.values(), key=lambda container: (container.name, container.id))
+    return tuple(
+        _view(view, container, network)
+        for container in found
+        if any(one.network == network.id for one in container.attachments)
+    )
 
 
-def _view(view: View, guest: AttachedContainer, network: Network) -> AttachmentView:
-    held = next(one for one in guest.attachments if one.network == network.id)
+def _view(view: View, container: AttachedContainer, network: Network) -> AttachmentView:
+    held = next(one for one in container.attachments if one.network == network.id)
     return AttachmentView(
         network=network.name,
         network_id=network.id,
-        container=guest.name,
-        container_id=guest.id,
-        node=node_name(view, guest.node_id),
+        container=container.name,
+        container_id=container.id,
+        node=node_name(view, container.node_id),
         addresses=tuple(text for text in (held.v4, held.v6) if text),
-        state="running" if guest.runs else "stopped",
+        state="running" if container.runs else "stopped",
     )

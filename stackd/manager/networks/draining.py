@@ -14,21 +14,25 @@ from stackd.base.latest import LatencyWindow
 from stackd.engine.state.model import Task
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.manager.networks.acks import Audience, Present, is_to_end, served_by_others
+from stackd.manager.networks.acks import AckTracker, ConnectedAcks, is_stopping, served_by_others
 
 log = logging.getLogger(__name__)
 
-PATIENCE_SECONDS = 15.0
+DRAIN_TIMEOUT_SECONDS = 15.0
 """Maximum wait for acks. Nodes normally respond in tens of milliseconds, and a restarting daemon takes seconds on a busy host.
 A slower node is about to be marked down.
 """
 
 
-class Withdrawals:
+class ConnectionDrainer:
     """Holds back the shutdown of tasks that are being drained, for one leader term."""
 
     def __init__(
-        self, view: View, acks: Callable[[], Present], has_ingress_node: Callable[[], bool], release: Callable[[TaskId], None]
+        self,
+        view: View,
+        acks: Callable[[], ConnectedAcks],
+        has_ingress_node: Callable[[], bool],
+        release: Callable[[TaskId], None],
     ) -> None:
         """`acks` returns the progress of the connected nodes. `release` is called for each task that may now stop."""
         self.is_stopping = False
@@ -37,10 +41,10 @@ class Withdrawals:
         self._acks = acks
         self._has_ingress_node = has_ingress_node
         self._release = release
-        self._tracker = Audience()
+        self._tracker = AckTracker()
         self._held: dict[TaskId, int] = {}
-        self._told_at: dict[int, float] = {}
-        self._took = LatencyWindow()
+        self._sent_at: dict[int, float] = {}
+        self._latencies = LatencyWindow()
 
     def __contains__(self, task_id: object, /) -> bool:
         """Return True if the task is being drained and must keep running for now."""
@@ -58,29 +62,29 @@ class Withdrawals:
 
     def connected(self, node_id: NodeId) -> None:
         """Record that a node has opened a session."""
-        self._tracker.come(node_id)
+        self._tracker.connected(node_id)
 
     def disconnected(self, node_id: NodeId) -> None:
         """Keep waiting for a node that has lost its session, unless it is down: its kernel still routes connections."""
         status = self._view.node_statuses.get(node_id)
         if status is not None and status.state is not NodeState.DOWN:
-            self._tracker.leave(node_id)
+            self._tracker.disconnected(node_id)
 
     def remove_node(self, node_id: NodeId) -> None:
         """Stop waiting for a node that is down or was removed."""
         self._tracker.drop(node_id)
-        self.look()
+        self.release_drained()
 
     def hold(self, tasks: Iterable[Task], index: int) -> None:
         """Keep the tasks that the log entry `index` stops running until no node sends them new connections."""
-        stopping = [task for task in tasks if is_to_end(self._view, task)]
-        if not stopping or not (self._has_ingress_node() or self._tracker.is_several(self._acks())):
+        stopping = [task for task in tasks if is_stopping(self._view, task)]
+        if not stopping or not (self._has_ingress_node() or self._tracker.has_several_nodes(self._acks())):
             return
         held = [task for task in served_by_others(self._view, stopping) if task not in self._held]
         if not held or self.settled() >= index:
             return
         self._held.update(dict.fromkeys(held, index))
-        asyncio.get_running_loop().call_later(PATIENCE_SECONDS, self._lose_patience, held, index)
+        asyncio.get_running_loop().call_later(DRAIN_TIMEOUT_SECONDS, self._on_timeout, held, index)
 
     def note(self, index: int) -> None:
         """Start timing the propagation of the routing change in entry `index`.
@@ -88,28 +92,28 @@ class Withdrawals:
         Nothing is measured while a node is disconnected, because that would measure its absence.
         """
         if self._acks() and 0 <= self.settled() < index:
-            self._told_at[index] = asyncio.get_running_loop().time()
+            self._sent_at[index] = asyncio.get_running_loop().time()
 
     def seconds(self, share: float) -> float:
         """Return the quantile `share` of the time that recent changes took to reach every node's kernel."""
-        return self._took.percentile(share)
+        return self._latencies.percentile(share)
 
-    def look(self) -> None:
+    def release_drained(self) -> None:
         """Release the tasks that are fully drained. Call this after a node sends an ack or goes away."""
-        if self._held or self._told_at:
+        if self._held or self._sent_at:
             settled, now = self.settled(), asyncio.get_running_loop().time()
-            for index in [index for index in self._told_at if index <= settled]:
-                self._took.record(now - self._told_at.pop(index))
-            self._let_go([task for task, index in self._held.items() if index <= settled])
+            for index in [index for index in self._sent_at if index <= settled]:
+                self._latencies.record(now - self._sent_at.pop(index))
+            self._release_all([task for task, index in self._held.items() if index <= settled])
 
-    def _lose_patience(self, tasks: Iterable[TaskId], index: int) -> None:
+    def _on_timeout(self, tasks: Iterable[TaskId], index: int) -> None:
         if any(task in self._held for task in tasks):
             late = self._tracker.give_up(self._acks(), index)
             if late and not self.is_stopping:
                 log.warning("connection draining timed out, stopping tasks anyway: nodes=%s", ",".join(sorted(late)))
-            self.look()
+            self.release_drained()
 
-    def _let_go(self, tasks: Iterable[TaskId]) -> None:
+    def _release_all(self, tasks: Iterable[TaskId]) -> None:
         for task in tasks:
             if self._held.pop(task, None) is not None:
                 self._release(task)

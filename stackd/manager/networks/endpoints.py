@@ -22,33 +22,33 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Attachment, NodeState
 from stackd.engine.state.view import View
-from stackd.manager.networks.proxy_endpoints import ENTRY, Doorways, guest_of, members_of
+from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE_ID, ProxyEndpoints, proxy_memberships, proxy_task_id
 from stackd.net.desired_state import NetworkMember, WireGuardPeer
 from stackd.net.overlay.wireguard import tunnel_address
 
-Place = tuple[NetworkId, ServiceId]
+ServiceKey = tuple[NetworkId, ServiceId]
 """Key of a service on a network."""
 
-Part = tuple[ServiceId, TaskId]
+MemberKey = tuple[ServiceId, TaskId]
 """Key of one task of a service, within a network."""
 
 ITSELF = TaskId("")
 """Task ID placeholder that refers to the service itself."""
 
-WHOLE: Part = (ServiceId(""), ITSELF)
+WHOLE: MemberKey = (ServiceId(""), ITSELF)
 """Marker for a change to the whole network, including all its services."""
 
-KEYS: Part = (ServiceId(""), TaskId("keys"))
+KEYS: MemberKey = (ServiceId(""), TaskId("keys"))
 """Marker for a change to the nodes' WireGuard keys, which affects all encrypted networks but not their members."""
 
-Change = tuple[NetworkId, Part]
+Change = tuple[NetworkId, MemberKey]
 
 
-class Members:
+class MemberIndex:
     """Index of member tasks by network and service."""
 
     def __init__(self) -> None:
-        self._places: dict[TaskId, Mapping[Place, NetworkMember]] = {}
+        self._memberships: dict[TaskId, Mapping[ServiceKey, NetworkMember]] = {}
         self._members: dict[NetworkId, dict[ServiceId, dict[TaskId, NetworkMember]]] = {}
 
     @property
@@ -59,20 +59,22 @@ class Members:
     def of(self, network: NetworkId, service: ServiceId) -> Iterable[NetworkMember]:
         return self._members.get(network, {}).get(service, {}).values()
 
-    def one(self, network: NetworkId, part: Part) -> NetworkMember | None:
+    def one(self, network: NetworkId, part: MemberKey) -> NetworkMember | None:
         service, task_id = part
         return self._members.get(network, {}).get(service, {}).get(task_id)
 
-    def put(self, task_id: TaskId, present: Mapping[Place, NetworkMember]) -> set[Change]:
+    def put(self, task_id: TaskId, current: Mapping[ServiceKey, NetworkMember]) -> set[Change]:
         """Replace a task's memberships, and return those that changed."""
-        before = self._places.pop(task_id, {})
-        if present:
-            self._places[task_id] = present
-        changed = {place for place in before.keys() | present.keys() if before.get(place) != present.get(place)}
+        before = self._memberships.pop(task_id, {})
+        if current:
+            self._memberships[task_id] = current
+        changed = {
+            service_key for service_key in before.keys() | current.keys() if before.get(service_key) != current.get(service_key)
+        }
         for network, service in changed:
             members = self._members.setdefault(network, {}).setdefault(service, {})
-            if (network, service) in present:
-                members[task_id] = present[network, service]
+            if (network, service) in current:
+                members[task_id] = current[network, service]
                 continue
             del members[task_id]
             if not members:
@@ -82,7 +84,7 @@ class Members:
         return {(network, (service, task_id)) for network, service in changed}
 
 
-class Everywhere:
+class ClusterEndpoints:
     """Cluster-wide index of the tasks on all nodes that support multi-host networks."""
 
     def __init__(self, view: View) -> None:
@@ -92,10 +94,10 @@ class Everywhere:
         """Each node's current and next WireGuard public key."""
         self._encrypted: dict[NetworkId, bool] = {}
         self._down: set[NodeId] = set()
-        self._members = Members()
-        self.doorways = Doorways(view)
+        self._members = MemberIndex()
+        self.proxy_endpoints = ProxyEndpoints(view)
         for status in view.node_statuses.values():
-            self._look_at_node(status.id)
+            self._update_node(status.id)
 
     @property
     def peers(self) -> tuple[WireGuardPeer, ...]:
@@ -121,13 +123,13 @@ class Everywhere:
             self._encrypted[network] = known.spec.is_encrypted
         return self._encrypted.get(network, True)
 
-    def elsewhere(self, network: NetworkId, service: ServiceId, node_id: NodeId) -> list[NetworkMember]:
+    def remote_members(self, network: NetworkId, service: ServiceId, node_id: NodeId) -> list[NetworkMember]:
         """Return a service's tasks on other nodes that this node can reach."""
         if not self._host(node_id, network):
             return []
         return [member for member in self._members.of(network, service) if member.node_id != node_id]
 
-    def one_elsewhere(self, network: NetworkId, part: Part, node_id: NodeId) -> NetworkMember | None:
+    def remote_member(self, network: NetworkId, part: MemberKey, node_id: NodeId) -> NetworkMember | None:
         """Return one task if it is on another node that this node can reach, else None."""
         member = self._members.one(network, part) if self._host(node_id, network) else None
         return member if member is not None and member.node_id != node_id else None
@@ -141,32 +143,32 @@ class Everywhere:
                 case Task() | TaskStatus() | AttachedContainer():
                     tasks[row.id] = None
                 case NodeStatus():
-                    changed |= self._look_at_node(row.id)
+                    changed |= self._update_node(row.id)
                 case _:
                     pass
         for table, key in changes.deletes:
             if table in ("tasks", "guests"):
                 tasks[TaskId(key)] = None
             elif table == "node_statuses":
-                changed |= self._look_at_node(NodeId(key))
+                changed |= self._update_node(NodeId(key))
         for task_id in tasks:
-            changed |= self._look_at_task(task_id)
-        for network, node_id in self.doorways.notice(changes):
-            changed |= {(network, (ENTRY, guest_of(node_id))), *self._look_at_entry(node_id)}
+            changed |= self._update_task(task_id)
+        for network, node_id in self.proxy_endpoints.notice(changes):
+            changed |= {(network, (PROXY_SERVICE_ID, proxy_task_id(node_id))), *self._update_proxy_endpoint(node_id)}
         return changed
 
-    def _look_at_entry(self, node_id: NodeId) -> set[Change]:
-        present = members_of(self.doorways.of(node_id), node_id) if node_id in self._hosts else {}
+    def _update_proxy_endpoint(self, node_id: NodeId) -> set[Change]:
+        current = proxy_memberships(self.proxy_endpoints.of(node_id), node_id) if node_id in self._hosts else {}
         return self._members.put(
-            guest_of(node_id),
+            proxy_task_id(node_id),
             {
-                place: msgspec.structs.replace(member, host=host)
-                for place, member in present.items()
-                if (host := self._host(node_id, place[0]))
+                service_key: msgspec.structs.replace(member, host=host)
+                for service_key, member in current.items()
+                if (host := self._host(node_id, service_key[0]))
             },
         )
 
-    def _look_at_node(self, node_id: NodeId) -> set[Change]:
+    def _update_node(self, node_id: NodeId) -> set[Change]:
         status = self._view.node_statuses.get(node_id)
         host, keys, down = host_of(status), (active_key(status), pending_key(status)), is_down(status)
         former = self._keys.get(node_id, ("", ""))
@@ -184,21 +186,21 @@ class Everywhere:
             self._hosts[node_id] = host
         else:
             self._hosts.pop(node_id, None)
-        changed = {change for one in holders_on(self._view, node_id) for change in self._look_at_task(one.id)}
-        changed |= self._look_at_entry(node_id)
+        changed = {change for one in endpoint_owners_on(self._view, node_id) for change in self._update_task(one.id)}
+        changed |= self._update_proxy_endpoint(node_id)
         return changed | rekeyed | {(network, WHOLE) for network, _ in changed}  # the node may now reach other nodes too
 
-    def _look_at_task(self, task_id: TaskId) -> set[Change]:
-        task = holder(self._view, task_id)
+    def _update_task(self, task_id: TaskId) -> set[Change]:
+        task = find_endpoint_owner(self._view, task_id)
         if task is None or task.node_id not in self._hosts:
             return self._members.put(task_id, {})
         runs = is_running(self._view, task_id) and task.node_id not in self._down
         return self._members.put(
             task_id,
             {
-                place: msgspec.structs.replace(member, host=host, balanced=member.balanced and runs)
-                for place, member in memberships(self._view, task).items()
-                if (host := self._host(task.node_id, place[0]))
+                service_key: msgspec.structs.replace(member, host=host, balanced=member.balanced and runs)
+                for service_key, member in memberships(self._view, task).items()
+                if (host := self._host(task.node_id, service_key[0]))
             },
         )
 
@@ -224,25 +226,25 @@ def address_of(status: NodeStatus) -> str:
     return "" if address.is_loopback or address.is_unspecified else str(address)
 
 
-def holder(view: View, id: TaskId) -> Task | AttachedContainer | None:
+def find_endpoint_owner(view: View, id: TaskId) -> Task | AttachedContainer | None:
     """Return the task or attached container with this ID. An attached container counts as a service of its own."""
     return view.tasks.get(id) or view.guests.get(id)
 
 
-def holders_on(view: View, node_id: NodeId) -> Iterable[Task | AttachedContainer]:
+def endpoint_owners_on(view: View, node_id: NodeId) -> Iterable[Task | AttachedContainer]:
     """Return all tasks and attached containers of a node."""
     return (*view.tasks_of_node(node_id), *view.attached_containers_on(node_id))
 
 
 def is_running(view: View, id: TaskId) -> bool:
-    guest = view.guests.get(id)
-    return guest.runs if guest is not None else view.status_of(id).state is TaskState.RUNNING
+    container = view.guests.get(id)
+    return container.runs if container is not None else view.status_of(id).state is TaskState.RUNNING
 
 
-def memberships(view: View, task: Task | AttachedContainer) -> dict[Place, NetworkMember]:
+def memberships(view: View, task: Task | AttachedContainer) -> dict[ServiceKey, NetworkMember]:
     """Return a task's network memberships, as they are sent to its own node."""
     if isinstance(task, AttachedContainer):
-        return {(one.network, ServiceId(task.id)): _guest_member(task, one) for one in task.attachments}
+        return {(one.network, ServiceId(task.id)): _container_member(task, one) for one in task.attachments}
     if not task.attachments or not task.node_id:
         return {}
     status = view.status_of(task.id)
@@ -260,13 +262,13 @@ def _hostname(view: View, task: Task) -> str:
     return "" if "{{" in name else name
 
 
-def _guest_member(guest: AttachedContainer, attachment: Attachment) -> NetworkMember:
-    v4, v6 = bare(attachment)
-    return NetworkMember(task_id=guest.id, node_id=guest.node_id, slot=0, v4=v4, v6=v6, balanced=guest.runs)
+def _container_member(container: AttachedContainer, attachment: Attachment) -> NetworkMember:
+    v4, v6 = bare_addresses(attachment)
+    return NetworkMember(task_id=container.id, node_id=container.node_id, slot=0, v4=v4, v6=v6, balanced=container.runs)
 
 
 def _member(task: Task, attachment: Attachment, hostname: str) -> NetworkMember:
-    v4, v6 = bare(attachment)
+    v4, v6 = bare_addresses(attachment)
     return NetworkMember(
         task_id=task.id,
         node_id=task.node_id,
@@ -278,6 +280,6 @@ def _member(task: Task, attachment: Attachment, hostname: str) -> NetworkMember:
     )
 
 
-def bare(attachment: Attachment | None) -> tuple[str, str]:
+def bare_addresses(attachment: Attachment | None) -> tuple[str, str]:
     """Return an attachment's IPv4 and IPv6 addresses without prefix lengths."""
     return (attachment.v4.partition("/")[0], attachment.v6.partition("/")[0]) if attachment is not None else ("", "")

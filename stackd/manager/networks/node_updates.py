@@ -22,15 +22,15 @@ from stackd.manager.networks.endpoints import (
     KEYS,
     WHOLE,
     Change,
-    Everywhere,
-    Members,
-    Part,
-    bare,
-    holder,
-    holders_on,
+    ClusterEndpoints,
+    MemberIndex,
+    MemberKey,
+    bare_addresses,
+    endpoint_owners_on,
+    find_endpoint_owner,
     memberships,
 )
-from stackd.manager.networks.proxy_endpoints import ENTRY, ENTRY_SERVICE, guest_of, members_of
+from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE, PROXY_SERVICE_ID, proxy_memberships, proxy_task_id
 from stackd.net.desired_state import (
     DesiredNetwork,
     DesiredNetworks,
@@ -42,27 +42,27 @@ from stackd.net.desired_state import (
     merge_update,
 )
 
-Changed = Mapping[NetworkId, Set[Part]]
+Changed = Mapping[NetworkId, Set[MemberKey]]
 """The changed services and tasks, by network. `WHOLE` marks a change to the network itself."""
 
 
-class Directory:
+class NetworkDirectory:
     """Cluster-wide index of networks and their services. It includes only those tasks that other nodes can reach."""
 
     def __init__(self, view: View) -> None:
         self._view = view
-        self.everywhere = Everywhere(view)
+        self.endpoints = ClusterEndpoints(view)
         self._networks: dict[NetworkId, DesiredNetwork] = {}
         self._services: dict[NetworkId, dict[ServiceId, NetworkService]] = {}
-        self._places: dict[ServiceId, frozenset[NetworkId]] = {}
+        self._networks_by_service: dict[ServiceId, frozenset[NetworkId]] = {}
         for status in view.network_statuses.values():
-            self._look_at_network(status.id, status.name)
+            self._update_network(status.id, status.name)
         for service in view.services.values():
-            self._look_at_service(service.id)
+            self._update_service(service.id)
         for guest in view.guests.values():
-            self._look_at_service(ServiceId(guest.id))
+            self._update_service(ServiceId(guest.id))
         for status in view.network_statuses.values():
-            self._look_for_entries(status.id)
+            self._update_proxy_service(status.id)
 
     def network(self, id: NetworkId) -> DesiredNetwork | None:
         return self._networks.get(id)
@@ -72,16 +72,16 @@ class Directory:
 
     def notice(self, changes: Changes) -> Changed:
         """Update the index from an applied entry, and return what changed."""
-        changed: dict[NetworkId, set[Part]] = {}
-        for network, part in self.everywhere.notice(changes):
+        changed: dict[NetworkId, set[MemberKey]] = {}
+        for network, part in self.endpoints.notice(changes):
             changed.setdefault(network, set()).add(part)
-            if part[0] == ENTRY:
-                self._look_for_entries(network)
+            if part[0] == PROXY_SERVICE_ID:
+                self._update_proxy_service(network)
         services: dict[ServiceId, None] = {}
         for row in changes.puts:
             match row:
                 case Network() | NetworkStatus():
-                    if self._look_at_network(row.id, row.name):
+                    if self._update_network(row.id, row.name):
                         changed.setdefault(row.id, set()).add(WHOLE)
                 case Service():
                     services[row.id] = None
@@ -98,16 +98,16 @@ class Directory:
             if table == "network_statuses":
                 self._networks.pop(NetworkId(key), None)
         for id in services:
-            for network in self._look_at_service(id):
+            for network in self._update_service(id):
                 changed.setdefault(network, set()).add((id, ITSELF))
         return changed
 
-    def _look_at_network(self, id: NetworkId, name: str) -> bool:
+    def _update_network(self, id: NetworkId, name: str) -> bool:
         """Update one network, and return True if it changed."""
         status, network = self._view.network_statuses.get(id), self._view.networks.get(name)
         if status is None or network is None or network.id != id:
             return False  # keep the last state for tasks that are still attached
-        present = DesiredNetwork(
+        current = DesiredNetwork(
             id=id,
             name=network.name,
             stack=network.stack,
@@ -116,34 +116,34 @@ class Directory:
             vni=status.vni,
             encrypted=network.spec.is_encrypted,
         )
-        if self._networks.get(id) == present:
+        if self._networks.get(id) == current:
             return False
-        self._networks[id] = present
+        self._networks[id] = current
         return True
 
-    def _look_for_entries(self, network: NetworkId) -> None:
+    def _update_proxy_service(self, network: NetworkId) -> None:
         services = self._services.setdefault(network, {})
-        if self.everywhere.doorways.on(network):
-            services[ENTRY] = ENTRY_SERVICE
+        if self.endpoints.proxy_endpoints.on(network):
+            services[PROXY_SERVICE_ID] = PROXY_SERVICE
         else:
-            services.pop(ENTRY, None)
+            services.pop(PROXY_SERVICE_ID, None)
 
-    def _look_at_service(self, id: ServiceId) -> list[NetworkId]:
+    def _update_service(self, id: ServiceId) -> list[NetworkId]:
         """Update one service, and return the networks on which it changed."""
-        present = dict(self._entries(id))
-        before = self._places.get(id, frozenset())
-        changed = [network for network in before if network not in present]
+        current = dict(self._entries(id))
+        before = self._networks_by_service.get(id, frozenset())
+        changed = [network for network in before if network not in current]
         for network in changed:
             del self._services[network][id]
-        for network, service in present.items():
+        for network, service in current.items():
             known = self._services.setdefault(network, {})
             if known.get(id) != service:
                 known[id] = service
                 changed.append(network)
-        if present:
-            self._places[id] = frozenset(present)
+        if current:
+            self._networks_by_service[id] = frozenset(current)
         else:
-            self._places.pop(id, None)
+            self._networks_by_service.pop(id, None)
         return changed
 
     def _entries(self, id: ServiceId) -> Iterable[tuple[NetworkId, NetworkService]]:
@@ -160,45 +160,45 @@ class Directory:
             network = self._view.networks.get(attachment.network)
             if network is None or not has_managed_addresses(network.spec):
                 continue
-            v4, v6 = bare(virtual.get(network.id))
+            v4, v6 = bare_addresses(virtual.get(network.id))
             yield (
                 network.id,
                 NetworkService(id=id, name=service.name, stack=service.stack, aliases=attachment.aliases, v4=v4, v6=v6),
             )
 
 
-class NodeNews:
+class NodeNetworkUpdates:
     """Network state of one session with the agent of `node_id`."""
 
-    def __init__(self, view: View, node_id: NodeId, directory: Directory) -> None:
+    def __init__(self, view: View, node_id: NodeId, directory: NetworkDirectory) -> None:
         self._view = view
         self._node_id = node_id
         self._directory = directory
         self._generation = 0
-        self._own = Members()
-        self._told_peers: tuple[tuple[WireGuardPeer, ...], int] = ((), 0)
-        self._told_guests: tuple[AttachedContainer, ...] = ()
-        self._told: set[NetworkId] = set()
+        self._own = MemberIndex()
+        self._sent_peers: tuple[tuple[WireGuardPeer, ...], int] = ((), 0)
+        self._sent_containers: tuple[AttachedContainer, ...] = ()
+        self._sent: set[NetworkId] = set()
         self._changed: set[Change] = set()
 
     def complete(self) -> NodeNetworks:
         """Return the message that opens a session, with all of the node's networks."""
-        for one in holders_on(self._view, self._node_id):
-            self._look_at(one.id)
-        self._look_at(guest_of(self._node_id))
+        for one in endpoint_owners_on(self._view, self._node_id):
+            self._update_task(one.id)
+        self._update_task(proxy_task_id(self._node_id))
         self._changed.clear()
-        self._told = set(self._own.networks)
-        return self._message(complete=True, networks=[self._whole(id) for id in sorted(self._told)])
+        self._sent = set(self._own.networks)
+        return self._message(complete=True, networks=[self._whole(id) for id in sorted(self._sent)])
 
     def desired(self) -> DesiredNetworks:
         """Return the desired state of the node's networks, without affecting what this session sends next."""
-        return merge_update({}, NodeNews(self._view, self._node_id, self._directory).complete())
+        return merge_update({}, NodeNetworkUpdates(self._view, self._node_id, self._directory).complete())
 
     def mark(self, changed: Changed) -> bool:
         """Record changed services, and return True if they affect this node. The cost depends only on the node's networks."""
-        guest = guest_of(self._node_id)
-        if any((ENTRY, guest) in parts for parts in changed.values()):
-            self._look_at(guest)
+        guest = proxy_task_id(self._node_id)
+        if any((PROXY_SERVICE_ID, guest) in parts for parts in changed.values()):
+            self._update_task(guest)
         ours = self._own.networks & changed.keys()
         self._changed.update((network, part) for network in ours for part in changed[network] if part != KEYS)
         return bool(ours)
@@ -206,19 +206,19 @@ class NodeNews:
     def changes(self, touched: Iterable[TaskId]) -> NodeNetworks | None:
         """Return the update for the recorded changes and these possibly changed tasks, or None if there is none."""
         for task_id in touched:
-            self._look_at(task_id)
+            self._update_task(task_id)
         changed, self._changed = self._changed, set()
-        dropped = tuple(sorted(self._told - self._own.networks))
-        by_network: dict[NetworkId, set[Part]] = {}
+        dropped = tuple(sorted(self._sent - self._own.networks))
+        by_network: dict[NetworkId, set[MemberKey]] = {}
         for network, part in changed:
             if network in self._own.networks:
                 by_network.setdefault(network, set()).add(part)
         networks = [
-            self._part(network, parts) if network in self._told and WHOLE not in parts else self._whole(network)
+            self._part(network, parts) if network in self._sent and WHOLE not in parts else self._whole(network)
             for network, parts in sorted(by_network.items())
         ]
-        self._told = set(self._own.networks)
-        if not (networks or dropped or self._peers() != self._told_peers or self._guests() != self._told_guests):
+        self._sent = set(self._own.networks)
+        if not (networks or dropped or self._peers() != self._sent_peers or self._containers() != self._sent_containers):
             return None
         return self._message(complete=False, networks=networks, dropped=dropped)
 
@@ -227,30 +227,30 @@ class NodeNews:
         heads = (self._directory.network(network) for network in self._own.networks)
         if not any(head is not None and head.encrypted for head in heads):
             return (), 0
-        return self._directory.everywhere.peers, self._view.cluster.key_round if self._view.cluster is not None else 0
+        return self._directory.endpoints.peers, self._view.cluster.key_round if self._view.cluster is not None else 0
 
-    def _guests(self) -> tuple[AttachedContainer, ...]:
+    def _containers(self) -> tuple[AttachedContainer, ...]:
         return tuple(sorted(self._view.attached_containers_on(self._node_id), key=lambda guest: guest.id))
 
     def knows(self, task_id: TaskId) -> bool:
         """Return True if the ID is that of an attached container that was sent to the agent."""
-        return any(guest.id == task_id for guest in self._told_guests)
+        return any(guest.id == task_id for guest in self._sent_containers)
 
     def _message(
         self, *, complete: bool, networks: Iterable[DesiredNetwork | None], dropped: tuple[NetworkId, ...] = ()
     ) -> NodeNetworks:
         self._generation += 1
         known = tuple(network for network in networks if network is not None)
-        before, self._told_peers = self._told_peers, self._peers()
-        (peers, key_round), has_news = self._told_peers, complete or self._told_peers != before
-        known_guests, self._told_guests = self._told_guests, self._guests()
-        guests = self._told_guests if complete or self._told_guests != known_guests else None
+        before, self._sent_peers = self._sent_peers, self._peers()
+        (peers, key_round), peers_changed = self._sent_peers, complete or self._sent_peers != before
+        previous_containers, self._sent_containers = self._sent_containers, self._containers()
+        guests = self._sent_containers if complete or self._sent_containers != previous_containers else None
         return NodeNetworks(
             generation=self._generation,
             complete=complete,
             networks=known,
             dropped=dropped,
-            peers=peers if has_news else None,
+            peers=peers if peers_changed else None,
             guests=guests,
             key_round=key_round,
         )
@@ -262,7 +262,7 @@ class NodeNews:
         ordered = sorted(services.values(), key=lambda service: (service.name, service.id))
         return msgspec.structs.replace(head, services=tuple(self._with_members(head, service) for service in ordered))
 
-    def _part(self, network: NetworkId, parts: set[Part]) -> DesiredNetwork | None:
+    def _part(self, network: NetworkId, parts: set[MemberKey]) -> DesiredNetwork | None:
         """Return a partial network that contains only its changed services and tasks."""
         head, services = self._directory.network(network), self._directory.services(network)
         if head is None:
@@ -289,25 +289,25 @@ class NodeNews:
             left=tuple(task for task, member in found.items() if member is None),
         )
 
-    def _member(self, network: DesiredNetwork, part: Part) -> NetworkMember | None:
+    def _member(self, network: DesiredNetwork, part: MemberKey) -> NetworkMember | None:
         if member := self._own.one(network.id, part):
             return member
-        return self._directory.everywhere.one_elsewhere(network.id, part, self._node_id) if network.vni else None
+        return self._directory.endpoints.remote_member(network.id, part, self._node_id) if network.vni else None
 
     def _with_members(self, network: DesiredNetwork, service: NetworkService) -> NetworkService:
         members = list(self._own.of(network.id, service.id))
         if network.vni:
-            members += self._directory.everywhere.elsewhere(network.id, service.id, self._node_id)
+            members += self._directory.endpoints.remote_members(network.id, service.id, self._node_id)
         if not members:
             return service
         return msgspec.structs.replace(service, members=tuple(sorted(members, key=lambda member: member.task_id)))
 
-    def _look_at(self, task_id: TaskId) -> None:
+    def _update_task(self, task_id: TaskId) -> None:
         """Update the memberships of one of the node's own tasks."""
-        if task_id == guest_of(self._node_id):
-            attachments = self._directory.everywhere.doorways.of(self._node_id)
-            self._changed |= self._own.put(task_id, members_of(attachments, self._node_id))
+        if task_id == proxy_task_id(self._node_id):
+            attachments = self._directory.endpoints.proxy_endpoints.of(self._node_id)
+            self._changed |= self._own.put(task_id, proxy_memberships(attachments, self._node_id))
             return
-        task = holder(self._view, task_id)
-        present = memberships(self._view, task) if task is not None and task.node_id == self._node_id else {}
-        self._changed |= self._own.put(task_id, present)
+        task = find_endpoint_owner(self._view, task_id)
+        current = memberships(self._view, task) if task is not None and task.node_id == self._node_id else {}
+        self._changed |= self._own.put(task_id, current)

@@ -9,18 +9,18 @@ from stackd.engine.state.values import Attachment
 from stackd.engine.state.view import View
 from stackd.net.desired_state import NetworkMember, NetworkService
 
-ENTRY = ServiceId("entry")
+PROXY_SERVICE_ID = ServiceId("entry")
 """ID of the pseudo-service to which all ingress proxies belong."""
 
-ENTRY_SERVICE = NetworkService(id=ENTRY, name="entry.stackd", stack="")
+PROXY_SERVICE = NetworkService(id=PROXY_SERVICE_ID, name="entry.stackd", stack="")
 
 
-def guest_of(node_id: NodeId) -> TaskId:
+def proxy_task_id(node_id: NodeId) -> TaskId:
     """Return the pseudo task ID of a node's ingress proxy."""
     return TaskId(f"entry-{node_id}")
 
 
-class Doorways:
+class ProxyEndpoints:
     """Index of the proxy endpoints on each network."""
 
     def __init__(self, view: View) -> None:
@@ -31,29 +31,29 @@ class Doorways:
 
     def of(self, node_id: NodeId) -> tuple[Attachment, ...]:
         """Return the network attachments of a node's ingress proxy, sorted by network."""
-        found = (one.attachment for _, doorways in sorted(self._known.items()) for one in doorways if one.node_id == node_id)
+        found = (one.attachment for _, endpoints in sorted(self._known.items()) for one in endpoints if one.node_id == node_id)
         return tuple(found)
 
     def notice(self, changes: Changes) -> set[tuple[NetworkId, NodeId]]:
         """Update the index from an applied entry, and return the (network, node) pairs whose proxy endpoint changed."""
-        present = {row.id: row.doorways for row in changes.puts if isinstance(row, NetworkStatus)}
-        present |= {NetworkId(key): () for table, key in changes.deletes if table == "network_statuses"}
+        current = {row.id: row.doorways for row in changes.puts if isinstance(row, NetworkStatus)}
+        current |= {NetworkId(key): () for table, key in changes.deletes if table == "network_statuses"}
         changed: set[tuple[NetworkId, NodeId]] = set()
-        for network, doorways in present.items():
+        for network, endpoints in current.items():
             before = self._known.get(network, ())
-            if doorways != before:
-                changed |= {(network, one.node_id) for one in set(before) ^ set(doorways)}
-                self._known[network] = doorways
-                if not doorways:
+            if endpoints != before:
+                changed |= {(network, one.node_id) for one in set(before) ^ set(endpoints)}
+                self._known[network] = endpoints
+                if not endpoints:
                     del self._known[network]
         return changed
 
 
-def members_of(attachments: tuple[Attachment, ...], node_id: NodeId) -> dict[tuple[NetworkId, ServiceId], NetworkMember]:
+def proxy_memberships(attachments: tuple[Attachment, ...], node_id: NodeId) -> dict[tuple[NetworkId, ServiceId], NetworkMember]:
     """Return the network memberships of a node's ingress proxy."""
     return {
-        (one.network, ENTRY): NetworkMember(
-            task_id=guest_of(node_id),
+        (one.network, PROXY_SERVICE_ID): NetworkMember(
+            task_id=proxy_task_id(node_id),
             node_id=node_id,
             slot=0,
             v4=one.v4.partition("/")[0],

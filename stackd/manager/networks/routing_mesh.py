@@ -19,16 +19,16 @@ from stackd.manager.networks.endpoints import address_of, is_down
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts
 from stackd.spec.stack import PublishMode
 
-Door = tuple[str, int]
+PortKey = tuple[str, int]
 """Key of a published port, such as ("tcp", 8080)."""
 
-ALL: Door = ("", 0)
+ALL: PortKey = ("", 0)
 """Marker meaning that all ports changed, because a node joined or left the mesh."""
 
 _ANY_ADDRESS = ("", "0.0.0.0")
 
 
-class Entrances:
+class MeshPorts:
     """Index of the routing mesh's ports and the running tasks behind each port."""
 
     def __init__(self, view: View) -> None:
@@ -38,15 +38,15 @@ class Entrances:
         """Down nodes. They receive no connections but may still send some, because they may only be cut off from the
         managers.
         """
-        self._doors: dict[TaskId, frozenset[Door]] = {}
-        self._tasks: dict[Door, dict[TaskId, str]] = {}
-        self._services: dict[Door, str] = {}
+        self._ports_by_task: dict[TaskId, frozenset[PortKey]] = {}
+        self._tasks: dict[PortKey, dict[TaskId, str]] = {}
+        self._services: dict[PortKey, str] = {}
         for status in view.node_statuses.values():
-            self._look_at_node(status.id)
+            self._update_node(status.id)
 
-    def notice(self, changes: Changes) -> set[Door]:
+    def notice(self, changes: Changes) -> set[PortKey]:
         """Update the index from an applied entry, and return the ports whose backends changed."""
-        changed: set[Door] = set()
+        changed: set[PortKey] = set()
         tasks: dict[TaskId, None] = {}
         for row in changes.puts:
             match row:
@@ -55,35 +55,35 @@ class Entrances:
                 case Endpoint() if row.ports:
                     tasks.update((task.id, None) for task in self._view.tasks_of_service(ServiceId(row.service_id)))
                 case NodeStatus():
-                    changed |= self._look_at_node(row.id)
+                    changed |= self._update_node(row.id)
                 case _:
                     pass
         for table, key in changes.deletes:
             if table == "tasks":
                 tasks[TaskId(key)] = None
             elif table == "node_statuses":
-                changed |= self._look_at_node(NodeId(key))
+                changed |= self._update_node(NodeId(key))
         for task_id in tasks:
-            changed |= self._look_at_task(task_id)
+            changed |= self._update_task(task_id)
         return changed
 
-    def told(self, node_id: NodeId, doors: Iterable[Door] = (ALL,)) -> NodeMeshPorts:
+    def message(self, node_id: NodeId, ports: Iterable[PortKey] = (ALL,)) -> NodeMeshPorts:
         """Return the message that sends these ports to a node."""
-        wanted = set(doors)
+        wanted = set(ports)
         complete = ALL in wanted
         return NodeMeshPorts(
             here=self._hosts.get(node_id, ""),
             hosts=tuple(sorted(self._hosts.values())),
             complete=complete,
-            entrances=tuple(map(self._entrance, sorted(self._tasks if complete else wanted))),
+            entrances=tuple(map(self._mesh_port, sorted(self._tasks if complete else wanted))),
         )
 
-    def _entrance(self, door: Door) -> MeshPort:
-        tasks = Counter(self._tasks.get(door, {}).values())
+    def _mesh_port(self, port_key: PortKey) -> MeshPort:
+        tasks = Counter(self._tasks.get(port_key, {}).values())
         shares = tuple(HostWeight(host=host, tasks=number) for host, number in sorted(tasks.items()))
-        return MeshPort(protocol=door[0], number=door[1], service=self._services.get(door, ""), shares=shares)
+        return MeshPort(protocol=port_key[0], number=port_key[1], service=self._services.get(port_key, ""), shares=shares)
 
-    def _look_at_node(self, node_id: NodeId) -> set[Door]:
+    def _update_node(self, node_id: NodeId) -> set[PortKey]:
         status = self._view.node_statuses.get(node_id)
         host, down = _host_of(status), is_down(status)
         if (self._hosts.get(node_id, ""), node_id in self._down) == (host, down):
@@ -94,28 +94,28 @@ class Entrances:
         else:
             self._hosts.pop(node_id, None)
         for task in self._view.tasks_of_node(node_id):
-            self._look_at_task(task.id)
+            self._update_task(task.id)
         return {ALL}
 
-    def _look_at_task(self, task_id: TaskId) -> set[Door]:
+    def _update_task(self, task_id: TaskId) -> set[PortKey]:
         """Update one task, and return the ports on which it was added, removed or moved to another host."""
         task = self._view.tasks.get(task_id)
         host = self._hosts.get(task.node_id, "") if task is not None and task.node_id not in self._down else ""
-        present = frozenset(self._doors_of(task)) if task is not None and host else frozenset()
-        before = self._doors.pop(task_id, frozenset())
-        known = {door: self._tasks[door][task_id] for door in before}
-        changed = {door for door in before | present if known.get(door) != (host if door in present else None)}
-        for door in before - present:
-            del self._tasks[door][task_id]
-            if not self._tasks[door]:
-                del self._tasks[door]
-        for door in present:
-            self._tasks.setdefault(door, {})[task_id] = host
-        if present:
-            self._doors[task_id] = present
+        current = frozenset(self._ports_of(task)) if task is not None and host else frozenset()
+        before = self._ports_by_task.pop(task_id, frozenset())
+        known = {port_key: self._tasks[port_key][task_id] for port_key in before}
+        changed = {port_key for port_key in before | current if known.get(port_key) != (host if port_key in current else None)}
+        for port_key in before - current:
+            del self._tasks[port_key][task_id]
+            if not self._tasks[port_key]:
+                del self._tasks[port_key]
+        for port_key in current:
+            self._tasks.setdefault(port_key, {})[task_id] = host
+        if current:
+            self._ports_by_task[task_id] = current
         return changed
 
-    def _doors_of(self, task: Task) -> Iterator[Door]:
+    def _ports_of(self, task: Task) -> Iterator[PortKey]:
         """Yield the mesh ports on which a task accepts new connections."""
         row, service = self._view.specs.get(task.spec), self._view.services.get(task.service_id)
         if row is None or not row.spec.ports or service is None or task.desired > TaskState.COMPLETE:
@@ -124,12 +124,12 @@ class Entrances:
         if status.state is not TaskState.RUNNING:
             return
         endpoint = self._view.endpoints.get(task.service_id)
-        lasting = {(port.protocol, port.target): port.published for port in endpoint.ports} if endpoint is not None else {}
+        allocated = {(port.protocol, port.target): port.published for port in endpoint.ports} if endpoint is not None else {}
         chosen = {(port.protocol, port.target): port.published for port in status.ports}
         for port in row.spec.ports:
-            place = port.protocol, port.target
-            number = port.published or lasting.get(place, 0)
-            if number != (port.published or chosen.get(place, number)):
+            target = port.protocol, port.target
+            number = port.published or allocated.get(target, 0)
+            if number != (port.published or chosen.get(target, number)):
                 continue  # a start-first replacement could not bind the service's port
             if port.mode is PublishMode.INGRESS and port.host_ip in _ANY_ADDRESS and number:
                 self._services[port.protocol, number] = service.name

@@ -11,28 +11,28 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, StackdError
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.state.view import View
-from stackd.manager.notify.sender import Keys, contained, secret_named
+from stackd.manager.notify.sender import Keys, guard_delivery, read_secret
 from stackd.notify.message import Notification
 from stackd.notify.targets import deliver
 
 
-class NewsDesk:
+class NotificationHandlers:
     """RPC handler for test notifications. `off_loop` runs a blocking function in a thread."""
 
     def __init__(
         self,
         view: Callable[[], View],
-        carry_out: Callable[..., Awaitable[None]],
+        execute: Callable[..., Awaitable[None]],
         keys: Keys,
         off_loop: Callable[..., Awaitable[object]],
     ) -> None:
         self._view = view
-        self._carry_out = carry_out
+        self._execute = execute
         self._keys = keys
         self._off_loop = off_loop
 
     @handles(api.SEND_TEST_NOTIFICATION)
-    async def try_news(self, request: api.NotificationTestRequest, caller: Caller) -> api.NotificationTestView:
+    async def send_test(self, request: api.NotificationTestRequest, caller: Caller) -> api.NotificationTestView:
         """Send a test notification. Raises NotFound if the source does not exist or has no notification targets."""
         status = self._view().source_statuses.get(request.name)
         if request.name not in self._view().sources:
@@ -44,16 +44,18 @@ class NewsDesk:
         if not names:
             hint = "add `notify: [NAME]` to the source's .stackd.yaml, where NAME is a secret that contains the address"
             raise NotFound("news.nobody", f"source {request.name} has no notification targets", hint=hint)
-        news = Notification(event="test", subject=request.name, what="this is a test", why=f"requested by {caller.principal}")
-        items = tuple(await asyncio.gather(*(self._try(name, request.name, news) for name in names)))
+        notification = Notification(
+            event="test", subject=request.name, what="this is a test", why=f"requested by {caller.principal}"
+        )
+        items = tuple(await asyncio.gather(*(self._send_to(name, request.name, notification) for name in names)))
         status = self._view().source_statuses.get(request.name)
         if status is not None and status.untold and not any(one.error for one in items):
-            await self._carry_out(ReportNotifications(name=request.name, told=status.told))
+            await self._execute(ReportNotifications(name=request.name, told=status.told))
         return api.NotificationTestView(items=items)
 
-    async def _try(self, name: str, source: str, news: Notification) -> api.NotificationResultView:
+    async def _send_to(self, name: str, source: str, notification: Notification) -> api.NotificationResultView:
         try:
-            await contained(self._off_loop(deliver, secret_named(self._view(), self._keys, name), source, (news,)))
+            await guard_delivery(self._off_loop(deliver, read_secret(self._view(), self._keys, name), source, (notification,)))
         except StackdError as error:
             return api.NotificationResultView(name=name, error=error.message, error_code=error.code, hint=error.hint or "")
         return api.NotificationResultView(name=name)

@@ -30,7 +30,7 @@ REPEAT_NS = HOUR
 COMMITS_REMEMBERED = 10
 """Number of recent commits whose reported status is remembered, because it may still change."""
 
-_ENDLESS = ("approval", "held-back")
+_NO_RECOVERY_NOTICE = ("approval", "held-back")
 """Problem kinds that get no recovery notification, because a user resolved them."""
 
 _NO_FAULT_OF_THE_COMMIT = (
@@ -51,14 +51,14 @@ class Topic(NamedTuple):
     news: Notification
 
 
-class Situation(NamedTuple):
+class SourceProblems(NamedTuple):
     """A source's current problems. `unsettled` are subjects that are still rolling out or have failed only once."""
 
     topics: tuple[Topic, ...]
     unsettled: frozenset[str] = frozenset()
 
 
-def situation(view: View, source: Source) -> Situation:
+def current_problems(view: View, source: Source) -> SourceProblems:
     """Return the current problems of a source and of the services in its stacks."""
     latest = latest_revision(view, source.name)
     is_open = source.suspension is not None or (latest is not None and latest.state is RevisionState.ROLLING)
@@ -66,7 +66,7 @@ def situation(view: View, source: Source) -> Situation:
     shown = source_view(view, source, (), None)
     for found in source_problems(shown):
         if found.level == ACT:
-            event = "approval" if found.kind in _ENDLESS else "problem"
+            event = "approval" if found.kind in _NO_RECOVERY_NOTICE else "problem"
             waiting = [wait.stack for wait in shown.waits if wait.reason == WaitReason.APPROVAL]
             for name in waiting if found.kind == "approval" and waiting else ("",):  # each stack has its own recipients
                 what = f"changes to {name} are awaiting approval" if name else found.what
@@ -81,7 +81,7 @@ def situation(view: View, source: Source) -> Situation:
                 topics.append(_topic(problem.kind, service.name, "problem", problem))
             elif trouble is not None:
                 unsettled.add(service.name)
-    return Situation(tuple(topics), frozenset(unsettled))
+    return SourceProblems(tuple(topics), frozenset(unsettled))
 
 
 def _evidence(view: View, source: Source) -> tuple[str, ...]:
@@ -106,50 +106,50 @@ def _topic(kind: str, subject: str, event: str, problem: ProblemView) -> Topic:
     return Topic(f"{kind}:{subject}:{problem.revision}", subject, news)
 
 
-class Due(NamedTuple):
+class DueNotifications(NamedTuple):
     """Notifications to send, each with the record to store afterwards, and existing records to keep."""
 
     news: tuple[tuple[Notification, SentNotification], ...]
     kept: tuple[SentNotification, ...]
 
 
-def due(present: Situation, told: Iterable[SentNotification], now: Instant) -> Due:
+def due_notifications(current: SourceProblems, sent: Iterable[SentNotification], now: Instant) -> DueNotifications:
     """Return the notifications that are due: each failure once, a recurrence at most hourly, and each recovery."""
-    before = {one.key: one for one in told}
+    before = {one.key: one for one in sent}
     news: list[tuple[Notification, SentNotification]] = []
     kept: list[SentNotification] = []
-    for topic in present.topics:
+    for topic in current.topics:
         known = before.pop(topic.key, None)
         if known is not None and (not known.is_over or now - known.at < REPEAT_NS):
             kept.append(known)
         else:
             news.append((topic.news, SentNotification(key=topic.key, subject=topic.subject, at=now)))
-    troubled = {topic.subject for topic in present.topics}
+    troubled = {topic.subject for topic in current.topics}
     for one in before.values():
         over = msgspec.structs.replace(one, is_over=True)
         if one.is_over:
             kept += [one] if now - one.at < REPEAT_NS else []
-        elif one.subject in present.unsettled:
+        elif one.subject in current.unsettled:
             kept.append(one)
-        elif one.subject in troubled or one.key.startswith(_ENDLESS):
+        elif one.subject in troubled or one.key.startswith(_NO_RECOVERY_NOTICE):
             kept.append(over)
         elif all(other.subject != one.subject for _, other in news):
             news.append((Notification(event="recovered", subject=one.subject, what=f"{one.subject} has recovered"), over))
         else:
             kept.append(over)
-    return Due(tuple(news), tuple(kept))
+    return DueNotifications(tuple(news), tuple(kept))
 
 
 # Commit statuses.
 
 
 def statuses_due(
-    view: View, source: Source, told: Iterable[SentNotification]
+    view: View, source: Source, sent: Iterable[SentNotification]
 ) -> tuple[tuple[CommitStatus, SentNotification], ...]:
     """Return the commit statuses that the forge does not have yet, each with the record to store after posting it."""
     if source.kind is not SourceKind.GIT:
         return ()
-    known = {one.subject: one for one in told if one.key.startswith(_STATUS)}
+    known = {one.subject: one for one in sent if one.key.startswith(_STATUS)}
     latest, status = latest_revision(view, source.name), view.source_statuses.get(source.name)
     commits = [one.subject for one in known.values() if not one.is_over]
     commits += [latest.label if latest is not None else "", status.seen if status is not None else ""]
@@ -166,13 +166,13 @@ def statuses_due(
 _STATUS = "status:"
 
 
-def without_statuses(told: Iterable[SentNotification]) -> tuple[SentNotification, ...]:
-    return tuple(one for one in told if not one.key.startswith(_STATUS))
+def without_statuses(sent: Iterable[SentNotification]) -> tuple[SentNotification, ...]:
+    return tuple(one for one in sent if not one.key.startswith(_STATUS))
 
 
-def with_statuses(told: Iterable[SentNotification], new: Iterable[SentNotification]) -> tuple[SentNotification, ...]:
+def with_statuses(sent: Iterable[SentNotification], new: Iterable[SentNotification]) -> tuple[SentNotification, ...]:
     """Merge new commit status records into the stored ones, oldest first, keeping only the most recent commits."""
-    records = {one.subject: one for one in told if one.key.startswith(_STATUS)}
+    records = {one.subject: one for one in sent if one.key.startswith(_STATUS)}
     for one in new:
         records.pop(one.subject, None)
         records[one.subject] = one

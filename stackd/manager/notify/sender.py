@@ -20,8 +20,15 @@ from stackd.engine.state.status import Rollout, SourceStatus, TaskStatus
 from stackd.engine.state.values import NotificationSettings, SentNotification
 from stackd.engine.state.view import View
 from stackd.manager.core.writer import Writer
-from stackd.manager.notify.pending import Due, due, situation, statuses_due, with_statuses, without_statuses
-from stackd.manager.sources.handlers import opened_credentials
+from stackd.manager.notify.pending import (
+    DueNotifications,
+    current_problems,
+    due_notifications,
+    statuses_due,
+    with_statuses,
+    without_statuses,
+)
+from stackd.manager.sources.handlers import unseal_credentials
 from stackd.notify.commit_status import CommitStatus, build_status_request, detect_forge, is_duplicate_status
 from stackd.notify.http_post import PostRequest, send
 from stackd.notify.message import Notification
@@ -29,16 +36,16 @@ from stackd.notify.targets import deliver
 
 log = logging.getLogger(__name__)
 
-SETTLE_SECONDS = 5.0
+DEBOUNCE_SECONDS = 5.0
 """Debounce delay. Problems that resolve within it are not reported, and simultaneous events share one message."""
 
-LOOK_SECONDS = 60.0
+NOTIFY_INTERVAL_SECONDS = 60.0
 """Interval between passes without a state change, for retries and for reporting recurring failures."""
 
-NEWSWORTHY = (Source, SourceStatus, Revision, Service, Rollout, TaskStatus)
+NOTIFY_WATCHES = (Source, SourceStatus, Revision, Service, Rollout, TaskStatus)
 """Record types whose changes can trigger a notification."""
 
-_PAUSE = MINUTE
+_RETRY_DELAY = MINUTE
 _GIVE_UP = HOUR
 
 
@@ -54,32 +61,32 @@ class _Attempts:
     def __init__(self) -> None:
         self.not_before = Instant(0)
         self._began: dict[str, Instant] = {}
-        self._had: set[tuple[str, str]] = set()
+        self._delivered: set[tuple[str, str]] = set()
 
     def begin(self, records: Iterable[SentNotification], now: Instant) -> None:
         """Set the records that are due, and forget attempts for any others."""
         self._began = {key: self._began.get(key, now) for key in map(_key, records)}
-        self._had = {(target, key) for target, key in self._had if key in self._began}
+        self._delivered = {(target, key) for target, key in self._delivered if key in self._began}
 
     def lacks(self, target: str, key: str) -> bool:
         """Return True if this notification has not been delivered to the target yet."""
-        return (target, key) not in self._had
+        return (target, key) not in self._delivered
 
     def succeeded(self, target: str, key: str) -> None:
-        self._had.add((target, key))
+        self._delivered.add((target, key))
 
-    def finished(self, troubles: Mapping[str, StackdError], now: Instant) -> set[str]:
+    def finished(self, errors: Mapping[str, StackdError], now: Instant) -> set[str]:
         """Return the keys that need no retry, because they were delivered, failed permanently or timed out."""
         done = {
             key
             for key, began in self._began.items()
-            if key not in troubles or troubles[key].retry is Retry.NEVER or now - began >= _GIVE_UP
+            if key not in errors or errors[key].retry is Retry.NEVER or now - began >= _GIVE_UP
         }
-        self.not_before = after(now, _PAUSE) if len(done) < len(self._began) else Instant(0)
+        self.not_before = after(now, _RETRY_DELAY) if len(done) < len(self._began) else Instant(0)
         return done
 
 
-class Telling:
+class NotificationSender:
     """Reconciler that sends due notifications. `deliver` and `send` block, so `off_loop` runs them in threads."""
 
     def __init__(
@@ -100,43 +107,43 @@ class Telling:
         self._off_loop = off_loop
         self._attempts: defaultdict[str, _Attempts] = defaultdict(_Attempts)
 
-    async def look(self) -> None:
+    async def reconcile(self) -> None:
         """Send all due notifications. Raises StackdError if the results cannot be stored."""
         if not any(status.outlets != NotificationSettings() for status in self._view.source_statuses.values()):
             return
-        await asyncio.sleep(SETTLE_SECONDS)
+        await asyncio.sleep(DEBOUNCE_SECONDS)
         for source in list(self._view.sources.values()):
             status = self._view.source_statuses.get(source.name)
             is_due = self._clock.now() >= self._attempts[source.name].not_before
             if status is not None and status.outlets != NotificationSettings() and is_due:
-                await self._tell(source, status)
+                await self._notify_source(source, status)
 
     @property
     def _view(self) -> View:
         return self._writer.view
 
-    async def _tell(self, source: Source, status: SourceStatus) -> None:
+    async def _notify_source(self, source: Source, status: SourceStatus) -> None:
         known, attempts = without_statuses(status.told), self._attempts[source.name]
-        found = Due((), known)
+        found = DueNotifications((), known)
         if status.outlets.recipients:
-            found = due(situation(self._view, source), known, self._clock.now())
+            found = due_notifications(current_problems(self._view, source), known, self._clock.now())
         statuses = statuses_due(self._view, source, status.told) if status.outlets.forge is not None else ()
         attempts.begin([*(record for _, record in found.news), *(record for _, record in statuses)], self._clock.now())
-        troubles = await self._tell_people(source, status, found, attempts)
+        errors = await self._notify_targets(source, status, found, attempts)
         for one, record in statuses:
             try:
-                await self._tell_forge(source, status.outlets, one)
+                await self._post_commit_status(source, status.outlets, one)
             except StackdError as error:
-                troubles[_key(record)] = error
-        told = _remembered(status.told, found, statuses, attempts.finished(troubles, self._clock.now()))
-        untold = next(map(_sentence, troubles.values()), "") if found.news or statuses else status.untold
-        if troubles:
-            log.warning("notification failed: source=%s reason=%s", source.name, untold)
-        if (told, untold) != (status.told, status.untold):
-            await self._writer.submit(ReportNotifications(name=source.name, told=told, untold=untold))
+                errors[_key(record)] = error
+        sent = _records_to_store(status.told, found, statuses, attempts.finished(errors, self._clock.now()))
+        delivery_error = next(map(_error_text, errors.values()), "") if found.news or statuses else status.untold
+        if errors:
+            log.warning("notification failed: source=%s reason=%s", source.name, delivery_error)
+        if (sent, delivery_error) != (status.told, status.untold):
+            await self._writer.submit(ReportNotifications(name=source.name, told=sent, untold=delivery_error))
 
-    async def _tell_people(
-        self, source: Source, status: SourceStatus, found: Due, attempts: _Attempts
+    async def _notify_targets(
+        self, source: Source, status: SourceStatus, found: DueNotifications, attempts: _Attempts
     ) -> dict[str, StackdError]:
         """Send each target its notifications in one message. Return the delivery errors by record key."""
         recipients = {one.stack: one.secrets for one in status.outlets.recipients}
@@ -146,31 +153,31 @@ class Telling:
                 if attempts.lacks(target, _key(record)):
                     wanted[target].append((news, _key(record)))
         results = await asyncio.gather(
-            *(self._tell_one(target, source.name, tuple(news for news, _ in items)) for target, items in wanted.items())
+            *(self._notify_target(target, source.name, tuple(news for news, _ in items)) for target, items in wanted.items())
         )
-        troubles: dict[str, StackdError] = {}
+        errors: dict[str, StackdError] = {}
         for (target, items), error in zip(wanted.items(), results, strict=True):
             for _, key in items:
                 if error is None:
                     attempts.succeeded(target, key)
-                elif key not in troubles or troubles[key].retry is Retry.NEVER:  # prefer a retryable error
-                    troubles[key] = error
-        return troubles
+                elif key not in errors or errors[key].retry is Retry.NEVER:  # prefer a retryable error
+                    errors[key] = error
+        return errors
 
     def _stack_of(self, news: Notification) -> str:
         service = None if news.stack else self._view.service_named(news.subject)
         return service.stack if service is not None else news.stack
 
-    async def _tell_one(self, target: str, source: str, news: tuple[Notification, ...]) -> StackdError | None:
+    async def _notify_target(self, target: str, source: str, news: tuple[Notification, ...]) -> StackdError | None:
         try:
-            await contained(self._off_loop(self._deliver, secret_named(self._view, self._keys, target), source, news))
+            await guard_delivery(self._off_loop(self._deliver, read_secret(self._view, self._keys, target), source, news))
         except StackdError as error:
             return StackdError(error.code, f"{target}: {error.message}", hint=error.hint, retry=error.retry)
         return None
 
-    async def _tell_forge(self, source: Source, outlets: NotificationSettings, status: CommitStatus) -> None:
-        credentials = opened_credentials(source, self._keys)
-        token = secret_named(self._view, self._keys, outlets.token) if outlets.token else credentials.token
+    async def _post_commit_status(self, source: Source, outlets: NotificationSettings, status: CommitStatus) -> None:
+        credentials = unseal_credentials(source, self._keys)
+        token = read_secret(self._view, self._keys, outlets.token) if outlets.token else credentials.token
         if not token:
             hint = "store a token in a secret and set commit_status: {token: NAME}"
             raise StackdError(
@@ -179,15 +186,15 @@ class Telling:
         forge = detect_forge(source.location, outlets.forge or "")
         post = build_status_request(forge, source.location, token, source.name, status)
         try:
-            await contained(self._off_loop(self._send, post, credentials.authority))
+            await guard_delivery(self._off_loop(self._send, post, credentials.authority))
         except StackdError as error:
             if not is_duplicate_status(error):
                 raise
 
 
-def _remembered(
+def _records_to_store(
     before: tuple[SentNotification, ...],
-    found: Due,
+    found: DueNotifications,
     statuses: tuple[tuple[CommitStatus, SentNotification], ...],
     done: Container[str],
 ) -> tuple[SentNotification, ...]:
@@ -198,11 +205,11 @@ def _remembered(
     return (*found.kept, *new, *old, *with_statuses(before, [record for _, record in statuses if _key(record) in done]))
 
 
-def _sentence(error: StackdError) -> str:
+def _error_text(error: StackdError) -> str:
     return f"{error.message} ({error.hint})" if error.hint else error.message
 
 
-async def contained(sending: Awaitable[object]) -> None:
+async def guard_delivery(sending: Awaitable[object]) -> None:
     """Await a delivery, converting a library exception to StackdError without its message, which may contain the address."""
     try:
         await sending
@@ -212,7 +219,7 @@ async def contained(sending: Awaitable[object]) -> None:
         raise StackdError("news.failed", f"delivery failed with {type(error).__name__}") from None
 
 
-def secret_named(view: View, keys: Keys, name: str) -> str:
+def read_secret(view: View, keys: Keys, name: str) -> str:
     """Return the address or token stored in a secret. Raises StackdError("news.secret") if the secret does not exist."""
     row = view.secrets.get(name)
     blob = view.blobs.get(row.digest) if row is not None else None

@@ -19,7 +19,7 @@ from stackd.gitops.settings import SourceSettings, StackRules
 from stackd.gitops.windows import next_opening
 
 
-class Share(NamedTuple):
+class DeployablePart(NamedTuple):
     """The part of a commit to apply: stacks to deploy and names of stacks to remove. `waits` lists the deferred changes."""
 
     stacks: tuple[StackManifest, ...]
@@ -27,15 +27,15 @@ class Share(NamedTuple):
     waits: tuple[Wait, ...] = ()
 
 
-def share_of(
-    view: View, source: str, label: str, settings: SourceSettings, wanted: Share, now: Instant
-) -> Share | tuple[Wait, ...]:
+def deployable_part(
+    view: View, source: str, label: str, settings: SourceSettings, wanted: DeployablePart, now: Instant
+) -> DeployablePart | tuple[Wait, ...]:
     """Return the part of commit `label` that may be deployed now, or only the waits if nothing may be deployed."""
     latest = latest_revision(view, source)
     owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
     rows = (view.manifests.get(digest) for digest in (latest.manifests if latest is not None else ()))
-    present = {row.stack.name: row.stack for row in rows if row is not None and row.stack.name in owned}
-    changed = {one.name: one.owner.file for one in wanted.stacks if present.get(one.name) != one}
+    current = {row.stack.name: row.stack for row in rows if row is not None and row.stack.name in owned}
+    changed = {one.name: one.owner.file for one in wanted.stacks if current.get(one.name) != one}
     changed |= {name: owned.get(name, "") for name in wanted.prune}
     approval = _approval(view.sources.get(source), label)
     waits = tuple(
@@ -46,10 +46,12 @@ def share_of(
     waiting = {wait.stack for wait in waits}
     if not waits:
         return wanted
-    is_known = waiting & owned.keys() <= present.keys()  # manifests may be missing if they did not fit an entry
+    is_known = waiting & owned.keys() <= current.keys()  # manifests may be missing if they did not fit an entry
     if not is_known or (len(waits) == len(changed) and (latest is None or latest.label != label)):
         return waits
-    return Share(_joined(wanted.stacks, present, waiting), tuple(name for name in wanted.prune if name not in waiting), waits)
+    return DeployablePart(
+        _merge(wanted.stacks, current, waiting), tuple(name for name in wanted.prune if name not in waiting), waits
+    )
 
 
 def wait_of(stack: str, rules: StackRules, approval: Approval | None, now: Instant) -> Wait | None:
@@ -65,10 +67,10 @@ def _approval(source: Source | None, label: str) -> Approval | None:
     return approval if approval is not None and approval.commit == label else None
 
 
-def _joined(
-    wanted: Iterable[StackManifest], present: Mapping[str, StackManifest], waiting: set[str]
+def _merge(
+    wanted: Iterable[StackManifest], current: Mapping[str, StackManifest], waiting: set[str]
 ) -> tuple[StackManifest, ...]:
     """Return the desired stacks, with each waiting stack at its current version, or omitted if it is new."""
     new = {one.name: one for one in wanted if one.name not in waiting}
-    kept = {name: present[name] for name in waiting if name in present}
+    kept = {name: current[name] for name in waiting if name in current}
     return tuple(stack for _, stack in sorted((new | kept).items()))

@@ -11,43 +11,43 @@ from stackd.engine.state.manifest import manifest_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, Wait, WaitReason
 from stackd.gitops.runner import DeployResult
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.core.interfaces import FileKeeper
+from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.image_tags import Tags
-from stackd.manager.deploy.sops import SecretFiles
-from stackd.manager.deploy.staging import Prepared, Preparing, deploy
-from stackd.manager.sources.approvals import Share, share_of
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.sops import SopsDecryptor
+from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
+from stackd.manager.sources.approvals import DeployablePart, deployable_part
 from stackd.spec.mounts import contents_of
 from stackd.spec.places import KeyPosition, key_positions
 
-MOUNTS_CONTENTS = 4
+CONTENT_LEVEL = 4
 """Feature level at which managers start to store mounted content."""
 
-KNOWS_WAITS = 4
+WAITS_LEVEL = 4
 """Feature level at which revisions record their waiting stacks. Waiting itself works at every level."""
 
-KNOWS_REVERTS = 4
+REVERTS_LEVEL = 4
 """Feature level at which a failed revision can be reverted automatically."""
 
-Secure = Callable[[Collection[str]], Awaitable[None]]
+Replicate = Callable[[Collection[str]], Awaitable[None]]
 
 
-async def _nothing_to_secure(contents: Collection[str]) -> None:
+async def _replicate_nothing(contents: Collection[str]) -> None:
     assert not contents
 
 
-class Proposals:
+class SourceDeployer:
     """Deploys each snapshot of a source as one revision. Implements `gitops.runner.Deployer`."""
 
     def __init__(
-        self, writer: Writer, keeper: FileKeeper, secure: Secure = _nothing_to_secure, tags: Tags | None = None
+        self, writer: Writer, sealer: BlobSealer, secure: Replicate = _replicate_nothing, tags: TagResolver | None = None
     ) -> None:
         """`secure` waits until a majority of managers has the content (see `ContentReplicator`). `tags` resolves image tags."""
         self._writer = writer
-        self._secure = secure
-        self._tags = tags or Tags(lambda: writer.view)
-        self._preparing = Preparing(keeper)
-        self._files = SecretFiles(lambda: writer.view, keeper)
+        self._replicate = secure
+        self._tags = tags or TagResolver(lambda: writer.view)
+        self._preparer = CachingPreparer(sealer)
+        self._files = SopsDecryptor(lambda: writer.view, sealer)
 
     def owned_stacks(self, source: str) -> Mapping[str, str]:
         stacks = self._writer.view.stacks.values()
@@ -63,43 +63,43 @@ class Proposals:
         if code := deferral_code(self._writer.view.sources.get(source), snapshot.label):
             waits = (Wait(stack="", reason=WaitReason.APPROVAL),) if code == UNAPPROVED else ()
             return DeployResult(_waiting(code), waits)  # skip preparing a commit that must wait
-        specs = self._files.opened(stack.spec for stack in snapshot.stacks)
+        specs = self._files.decrypt(stack.spec for stack in snapshot.stacks)
         owners = [Owner(source=source, file=stack.file) for stack in snapshot.stacks]
-        prepared = await self._tags.settled(self._preparing.prepare(zip(specs, owners, strict=True)))
+        prepared = await self._tags.pin_all(self._preparer.prepare(zip(specs, owners, strict=True)))
         view = self._writer.view
-        share = share_of(view, source, snapshot.label, snapshot.settings, Share(prepared.manifests, prune), now)
-        if not isinstance(share, Share):
-            return DeployResult(_waiting(WAITING), share)
+        part = deployable_part(view, source, snapshot.label, snapshot.settings, DeployablePart(prepared.manifests, prune), now)
+        if not isinstance(part, DeployablePart):
+            return DeployResult(_waiting(WAITING), part)
         command = DeployRevision(
             label=snapshot.label,
             source=source,
-            stacks=share.stacks,
+            stacks=part.stacks,
             principal=Principal(kind=PrincipalKind.SOURCE, name=source),
-            prune=share.prune,
+            prune=part.prune,
             adopt=adopt,
             author=snapshot.author,
             subject=snapshot.subject,
             places=tuple(self._places(snapshot, prepared)),
-            left=tuple(wait.stack for wait in share.waits) if self._level() >= KNOWS_WAITS else (),
-            reverts=snapshot.settings.reverts and self._level() >= KNOWS_REVERTS,
+            left=tuple(wait.stack for wait in part.waits) if self._level() >= WAITS_LEVEL else (),
+            reverts=snapshot.settings.reverts and self._level() >= REVERTS_LEVEL,
         )
-        await self._secure(self._new_contents(prepared))
-        return DeployResult(await deploy(self._writer, prepared, command), share.waits)
+        await self._replicate(self._new_contents(prepared))
+        return DeployResult(await deploy(self._writer, prepared, command), part.waits)
 
     def _level(self) -> int:
         cluster = self._writer.view.cluster
         return cluster.feature_level if cluster is not None else 1
 
-    def _new_contents(self, prepared: Prepared) -> set[str]:
+    def _new_contents(self, prepared: PreparedStacks) -> set[str]:
         """Return the content that the state does not reference yet. At a lower feature level the revision is refused
         instead.
         """
         view = self._writer.view
-        if self._level() < MOUNTS_CONTENTS:
+        if self._level() < CONTENT_LEVEL:
             return set()
         return {content for row in prepared.specs if row.digest not in view.specs for content in contents_of(row.spec)}
 
-    def _places(self, snapshot: SourceSnapshot, prepared: Prepared) -> Iterator[KeyPosition]:
+    def _places(self, snapshot: SourceSnapshot, prepared: PreparedStacks) -> Iterator[KeyPosition]:
         """Yield the file positions of the stacks that differ from their stored manifests."""
         view = self._writer.view
         for stack, manifest in zip(snapshot.stacks, prepared.manifests, strict=True):

@@ -27,7 +27,7 @@ from stackd.engine.state.view import View
 from stackd.gitops.credentials import HOOK, NO_CREDENTIALS, Credentials, check_credentials
 from stackd.gitops.remote import Remote, validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import validate_signers
-from stackd.manager.core.interfaces import FileKeeper, SecretKeeper
+from stackd.manager.core.interfaces import BlobSealer, SecretSealer
 
 SHORTEST_INTERVAL = Duration(1 * SECOND)
 
@@ -43,39 +43,39 @@ class Opener(Protocol):
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 
 
-def sealed_credentials(credentials: Credentials, source: str, keeper: SecretKeeper) -> SealedCredentials | None:
+def seal_credentials(credentials: Credentials, source: str, sealer: SecretSealer) -> SealedCredentials | None:
     if not credentials.parts:
         return None
-    return SealedCredentials(sealed=keeper.seal_blob(encode(credentials), _seal_of(source)), parts=credentials.parts)
+    return SealedCredentials(sealed=sealer.seal_blob(encode(credentials), _sealing_label(source)), parts=credentials.parts)
 
 
-def opened_credentials(source: Source, keys: Opener) -> Credentials:
+def unseal_credentials(source: Source, keys: Opener) -> Credentials:
     """Unseal a source's credentials. Raises StackdError("security.seal.broken")."""
     if source.credentials is None:
         return NO_CREDENTIALS
-    opened: Credentials = _read_credentials.decode(keys.open_blob(source.credentials.sealed, _seal_of(source.name)))
+    opened: Credentials = _read_credentials.decode(keys.open_blob(source.credentials.sealed, _sealing_label(source.name)))
     return opened
 
 
-def _seal_of(source: str) -> BlobDigest:
+def _sealing_label(source: str) -> BlobDigest:
     """Return the sealing label of a source's credentials, which prevents unsealing them for another source or as a secret."""
     return BlobDigest(f"credentials of source {source}")
 
 
-class SourceDesk:
+class SourceHandlers:
     """RPC handlers for the methods in `api.control.sources`. `views` returns the public views of the sources."""
 
     def __init__(
         self,
         view: Callable[[], View],
         views: Callable[[], tuple[SourceView, ...]],
-        carry_out: Callable[..., Awaitable[None]],
-        keeper: FileKeeper,
+        execute: Callable[..., Awaitable[None]],
+        sealer: BlobSealer,
     ) -> None:
         self._view = view
         self._views = views
-        self._carry_out = carry_out
-        self._keeper = keeper
+        self._execute = execute
+        self._sealer = sealer
 
     @handles(api.SOURCES)
     async def sources(self, request: Empty, caller: Caller) -> api.SourcesView:
@@ -106,15 +106,15 @@ class SourceDesk:
             signers=base.signers if request.signers is None else validate_signers(request.signers),
             reverts=base.reverts if request.reverts is None else request.reverts,
         )
-        await self._carry_out(PutSource(source=source, principal=caller.principal, new=request.new, with_credentials=True))
-        return self._shown(request.name)
+        await self._execute(PutSource(source=source, principal=caller.principal, new=request.new, with_credentials=True))
+        return self._source_view(request.name)
 
     def _credentials(self, request: api.PutSourceRequest, before: Source | None, remote: Remote) -> SealedCredentials | None:
         """Merge the given credentials into the stored ones. Stored credentials are never reused for a different host."""
         given = request.credentials
         if before is not None and before.credentials is not None and given != NO_CREDENTIALS:
             if _server(before.location) == _server(remote.url) or before.credentials.parts == (HOOK,):
-                given = _joined(opened_credentials(before, self._keeper), given or NO_CREDENTIALS)
+                given = _merge(unseal_credentials(before, self._sealer), given or NO_CREDENTIALS)
             elif given is None:
                 raise StackdError(
                     "source.credentials.elsewhere",
@@ -124,7 +124,7 @@ class SourceDesk:
         if given is None:
             return None
         check_credentials(given, remote)
-        return sealed_credentials(given, request.name, self._keeper)
+        return seal_credentials(given, request.name, self._sealer)
 
     @handles(api.REMOVE_SOURCE)
     async def remove_source(self, request: api.RemoveSourceRequest, caller: Caller) -> Empty:
@@ -132,7 +132,7 @@ class SourceDesk:
         commands: list[Input] = [RemoveSource(name=request.name, principal=caller.principal)]
         if request.with_stacks:
             commands += [RemoveStack(name=stack, principal=caller.principal) for stack in stacks]
-        await self._carry_out(*commands)
+        await self._execute(*commands)
         return Empty()
 
     @handles(api.SUSPEND_SOURCE)
@@ -140,13 +140,13 @@ class SourceDesk:
         command = SuspendSource(
             name=request.name, principal=caller.principal, reason=request.reason, span_ns=Duration(request.span_ns)
         )
-        await self._carry_out(command)
-        return self._shown(request.name)
+        await self._execute(command)
+        return self._source_view(request.name)
 
     @handles(api.RESUME_SOURCE)
     async def resume_source(self, request: api.ResumeSourceRequest, caller: Caller) -> SourceView:
-        await self._carry_out(SuspendSource(name=request.name, principal=caller.principal, resume=True))
-        return self._shown(request.name)
+        await self._execute(SuspendSource(name=request.name, principal=caller.principal, resume=True))
+        return self._source_view(request.name)
 
     @handles(api.APPROVE_SOURCE)
     async def approve_source(self, request: api.ApproveSourceRequest, caller: Caller) -> SourceView:
@@ -158,17 +158,17 @@ class SourceDesk:
                 f"source {request.name} has moved to another commit",
                 hint="review the new commit and approve it",
             )
-        await self._carry_out(
+        await self._execute(
             ApproveSource(name=request.name, commit=request.commit, principal=caller.principal, at_once=request.at_once)
         )
-        return self._shown(request.name)
+        return self._source_view(request.name)
 
     def _source(self, name: str) -> Source:
         if (source := self._view().sources.get(name)) is None:
             raise NotFound("source.not_found", f'there is no source "{name}"', hint="run `stackd source ls` to list sources")
         return source
 
-    def _shown(self, name: str) -> SourceView:
+    def _source_view(self, name: str) -> SourceView:
         found = next((one for one in self._views() if one.name == name), None)
         if found is None:
             raise NotFound("source.not_found", f'source "{name}" was removed by another request')
@@ -181,10 +181,10 @@ def _checked_interval(interval_ns: int) -> Duration:
     return Duration(interval_ns)
 
 
-def _joined(known: Credentials, given: Credentials) -> Credentials:
+def _merge(known: Credentials, given: Credentials) -> Credentials:
     """Return `known` with its fields overridden by the non-empty fields of `given`."""
-    said = {name: value for name, value in msgspec.structs.asdict(given).items() if value}
-    return msgspec.structs.replace(known, **said)
+    overrides = {name: value for name, value in msgspec.structs.asdict(given).items() if value}
+    return msgspec.structs.replace(known, **overrides)
 
 
 def _server(url: str) -> str:

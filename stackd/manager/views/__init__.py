@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from stackd.manager.views.nodes import cluster_info_view, cluster_view, node_view, user_view
 from stackd.manager.views.problems import Troubles
-from stackd.manager.views.replica_counts import wanted_tasks
+from stackd.manager.views.replica_counts import desired_task_count
 from stackd.manager.views.revisions import history, revision_view
 from stackd.manager.views.services import service_view, spec_json
-from stackd.manager.views.stacks import shown_stacks, source_view, stack_view, worst
+from stackd.manager.views.stacks import shown_stacks, source_view, stack_view, worst_health
 from stackd.manager.views.status import event_view, status_view
 from stackd.manager.views.tasks import task_view
 
@@ -15,6 +15,7 @@ __all__ = [
     "Troubles",
     "cluster_info_view",
     "cluster_view",
+    "desired_task_count",
     "event_view",
     "history",
     "node_view",
@@ -27,6 +28,5 @@ __all__ = [
     "status_view",
     "task_view",
     "user_view",
-    "wanted_tasks",
-    "worst",
+    "worst_health",
 ]

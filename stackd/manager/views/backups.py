@@ -7,13 +7,15 @@ from collections.abc import Iterator
 from stackd.api.views import BackupView, ProblemView, rfc3339
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.view import View
-from stackd.manager.volumes.backup_policy import scheduled
+from stackd.manager.volumes.backup_policy import scheduled_backups
 from stackd.manager.volumes.views import backup_view
 
 
 def backup_views(view: View) -> tuple[BackupView, ...]:
     """Return the last backup of each volume that has a backup schedule."""
-    return tuple(backup_view(one.copy, one.copy.backup or VolumeBackup(target=one.settings.to)) for one in scheduled(view))
+    return tuple(
+        backup_view(one.copy, one.copy.backup or VolumeBackup(target=one.settings.to)) for one in scheduled_backups(view)
+    )
 
 
 def backup_problems(view: View) -> Iterator[ProblemView]:

@@ -80,5 +80,5 @@ def advice_on_node(node: str, message: str) -> str:
     return next((one.text.format(node=node) for one in _FOR_NODES if one.pattern.search(message)), "")
 
 
-def told(advice: Advice, service: Service, node: str) -> str:
+def format_advice(advice: Advice, service: Service, node: str) -> str:
     return advice.text.format(service=service.name, node=node or "its node")

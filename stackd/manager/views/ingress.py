@@ -30,28 +30,28 @@ def name_views(view: View) -> tuple[NameView, ...]:
     ]
     named.sort(key=lambda one: (one[0], one[1].created_at, one[1].id))
     first: dict[str, Service] = {}
-    return tuple(_shown(view, route, service, first.setdefault(name, service)) for name, service, route in named)
+    return tuple(_route_view(view, route, service, first.setdefault(name, service)) for name, service, route in named)
 
 
-def _shown(view: View, route: Route, service: Service, owner: Service) -> NameView:
+def _route_view(view: View, route: Route, service: Service, owner: Service) -> NameView:
     is_given = route.tls not in (TLS_AUTO, TLS_OFF)
     certificate = view.certificates.get(route.host) if route.tls == TLS_AUTO else None
     order = view.name_orders.get(route.host)
     has_https = certificate is not None or (is_given and route.host not in view.name_orders)
-    lacking = _lacking(view, service, owner)
+    lacking = _unserved_reason(view, service, owner)
     return NameView(
         name=str(route),
         service=service.name,
         port=route.port,
         https=has_https,
         https_until=rfc3339(certificate.until) if certificate is not None else None,
-        message=lacking or (_why_old(certificate, order) if has_https else _why_http(view, route, order)),
+        message=lacking or (_renewal_error(certificate, order) if has_https else _http_only_reason(view, route, order)),
         served=not lacking,
         https_renews_at=rfc3339(certificate.renew_at) if certificate is not None else None,
     )
 
 
-def _lacking(view: View, service: Service, owner: Service) -> str:
+def _unserved_reason(view: View, service: Service, owner: Service) -> str:
     """Return the reason why a route does not reach its service, or "" if it does."""
     if not has_ingress_node(view):
         return _NO_ENTRY
@@ -65,14 +65,16 @@ def _lacking(view: View, service: Service, owner: Service) -> str:
     return "" if view.ledger.running.count(service.id) else f"{service.name} has no running task"
 
 
-def _why_old(certificate: Certificate | None, order: CertificateOrder | None) -> str:
+def _renewal_error(certificate: Certificate | None, order: CertificateOrder | None) -> str:
     """Return the reason why a due certificate renewal is failing, or ""."""
     if certificate is None or order is None or not order.trouble:
         return ""
-    return f"certificate renewal failed: {_trouble(order)}. The current certificate is valid until {_day(certificate.until)}"
+    return (
+        f"certificate renewal failed: {_order_error(order)}. The current certificate is valid until {_day(certificate.until)}"
+    )
 
 
-def _why_http(view: View, route: Route, order: CertificateOrder | None) -> str:
+def _http_only_reason(view: View, route: Route, order: CertificateOrder | None) -> str:
     if route.tls == TLS_OFF:
         return "HTTP only, as set in the stack file"
     if route.tls != TLS_AUTO:
@@ -84,10 +86,10 @@ def _why_http(view: View, route: Route, order: CertificateOrder | None) -> str:
         return "HTTP only: run `stackd cluster update --acme-email ADDRESS` to get certificates for public names"
     if not challenge_for(route.host, acme):
         return "HTTP only: a wildcard name needs the dns-01 challenge; run `stackd cluster update --acme-hook PROGRAM`"
-    return _trouble(order) if order is not None and order.trouble else "the certificate is being ordered"
+    return _order_error(order) if order is not None and order.trouble else "the certificate is being ordered"
 
 
-def _trouble(order: CertificateOrder) -> str:
+def _order_error(order: CertificateOrder) -> str:
     return f"{order.trouble}. Next try {_minute(order.next_try)}"
 
 
@@ -115,21 +117,21 @@ def name_problems(view: View) -> Iterator[ProblemView]:
                 why="the node has no cluster networking, which needs root and nftables, or runs an older stackd",
                 next=f"run `stackd doctor` on the node to see what is missing, or run `stackd node update --entry off {name}`",
             )
-    yield from _published_beside(view)
-    asked = [name.name for name in name_views(view) if name.message == _NO_ENTRY]
-    if asked:
-        more = f" and {len(asked) - 1} more" if len(asked) > 1 else ""
+    yield from _port_conflicts(view)
+    unserved = [name.name for name in name_views(view) if name.message == _NO_ENTRY]
+    if unserved:
+        more = f" and {len(unserved) - 1} more" if len(unserved) > 1 else ""
         yield ProblemView(
             level="act",
             kind="name",
-            subject=asked[0],
+            subject=unserved[0],
             what=_NO_ENTRY,
-            why=f"{asked[0]}{more} can't be reached",
+            why=f"{unserved[0]}{more} can't be reached",
             next="run `stackd node update --entry on NODE` to serve them on that node's ports 80 and 443",
         )
 
 
-def _published_beside(view: View) -> Iterator[ProblemView]:
+def _port_conflicts(view: View) -> Iterator[ProblemView]:
     """Yield a problem for each service that publishes a port of the ingress proxy and so receives all of its traffic."""
     taken = {port for node in view.ingress_nodes() for port in ingress_ports(node) or ()}
     for endpoint in view.endpoints.values() if taken else ():

@@ -18,13 +18,13 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.tasks import named
+from stackd.manager.views.tasks import task_name
 from stackd.spec.constraints import Attribute
 
 NODES_COMPARED = 20
 """Cluster size above which only `stackd why` compares nodes. Status is requested often and covers many services."""
 
-_FAR = 100
+_IMPOSSIBLE = 100
 """Effort value for an obstacle that the user cannot remove."""
 
 
@@ -35,7 +35,7 @@ class Reason(NamedTuple):
     """
 
     why: str
-    effort: int = _FAR
+    effort: int = _IMPOSSIBLE
     options: str = ""
     change: str = ""
 
@@ -53,7 +53,7 @@ class Verdict(NamedTuple):
     @property
     def change(self) -> str:
         """Return all steps needed for the node to run the task, or "" if that is impossible."""
-        if any(reason.effort >= _FAR for reason in self.reasons):
+        if any(reason.effort >= _IMPOSSIBLE for reason in self.reasons):
             return ""
         options = " ".join(reason.options for reason in self.reasons if reason.options)
         command = f"`stackd node update {options} {self.node}`" if options else ""
@@ -75,25 +75,25 @@ def verdict_view(verdict: Verdict) -> NodeVerdictView:
     return NodeVerdictView(node=verdict.node, reasons=tuple(reason.why for reason in verdict.reasons), change=verdict.change)
 
 
-def nearest_change(verdicts: Iterable[Verdict]) -> str:
+def easiest_fix(verdicts: Iterable[Verdict]) -> str:
     """Return the easiest fix that lets a node run the task, or "" if none is possible or needed."""
     return next((verdict.change for verdict in verdicts), "")
 
 
 def change_for(view: View, service: Service, task: Task) -> str:
     """Return the easiest fix for a pending task, or "" if the cluster is too large to compare nodes cheaply."""
-    return nearest_change(verdicts_on(view, service, task)) if len(view.nodes) <= NODES_COMPARED else ""
+    return easiest_fix(verdicts_on(view, service, task)) if len(view.nodes) <= NODES_COMPARED else ""
 
 
 def _reasons(view: View, comparison: FilterReport, info: NodeInfo, codes: Iterable[str]) -> Iterator[Reason]:
-    home = comparison.home
-    if home is not None and info.id != home.copy.node_id:
-        name, where = home.copy.name, home.copy.hostname or home.copy.node_id
+    affinity = comparison.home
+    if affinity is not None and info.id != affinity.copy.node_id:
+        name, where = affinity.copy.name, affinity.copy.hostname or affinity.copy.node_id
         yield Reason(
             f"the task's volume {name} is on {where}", 8, change=f"give up the data with `stackd volume release {name}`"
         )
-    elif home is not None and home.other is not None:
-        name, where = home.other.name, home.other.hostname or home.other.node_id
+    elif affinity is not None and affinity.other is not None:
+        name, where = affinity.other.name, affinity.other.hostname or affinity.other.node_id
         yield Reason(
             f"the task's volume {name} is on {where}", 8, change=f"give up that data with `stackd volume release {name}`"
         )
@@ -107,8 +107,8 @@ def _reasons(view: View, comparison: FilterReport, info: NodeInfo, codes: Iterab
 def _availability(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
     status, name = info.status, info.status.description.hostname or info.id
     if status.state is not NodeState.READY:
-        told = status.trouble or status.message
-        yield Reason(f"the node is {status.state}{f': {told}' if told else ''}", 2, change=f"bring {name} back")
+        text = status.trouble or status.message
+        yield Reason(f"the node is {status.state}{f': {text}' if text else ''}", 2, change=f"bring {name} back")
     if info.node.availability is not Availability.ACTIVE:
         word = "drained" if info.node.availability is Availability.DRAIN else "paused"
         yield Reason(f"the node is {word}", 1, options="--availability active")
@@ -150,13 +150,13 @@ def _resources(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
     there = {one.kind: one.amount + len(one.names) for one in whole.generic}
     kinds += [(one.kind, one.amount, offered.get(one.kind, 0), there.get(one.kind, 0), str) for one in wanted.generic]
     name = info.status.description.hostname or info.id
-    for kind, asked, left, most, told in kinds:
-        if asked <= left or not asked:
+    for kind, requested, left, most, text in kinds:
+        if requested <= left or not requested:
             continue
         left = max(0, left)
-        why = f"the node has {told(left)} of {told(most)} {kind} free, and the task reserves {told(asked)}"
-        change = f"reserve at most {told(left)} {kind}" if left else f"free {told(asked)} {kind} on {name}"
-        if most < asked and not left:
+        why = f"the node has {text(left)} of {text(most)} {kind} free, and the task reserves {text(requested)}"
+        change = f"reserve at most {text(left)} {kind}" if left else f"free {text(requested)} {kind} on {name}"
+        if most < requested and not left:
             change = f"reserve no {kind}"
         yield Reason(why, 5, change=change)
 
@@ -168,16 +168,16 @@ def _port(view: View, demand: TaskRequirements, info: NodeInfo) -> Reason:
     for task in view.tasks_of_node(info.id):
         charge, owner = view.ledger.charge(task.id), view.services.get(task.service_id)
         if charge is not None and owner is not None:
-            holders |= dict.fromkeys(charge.ports, named(view, owner.name, task))
-    told = [f"{number}/{protocol} is taken by {holders.get((protocol, number), 'another task')}" for protocol, number in taken]
+            holders |= dict.fromkeys(charge.ports, task_name(view, owner.name, task))
+    text = [f"{number}/{protocol} is taken by {holders.get((protocol, number), 'another task')}" for protocol, number in taken]
     ports = ", ".join(str(number) for _, number in taken)
-    return Reason(" and ".join(told), 4, change=f"publish a port other than {ports}")
+    return Reason(" and ".join(text), 4, change=f"publish a port other than {ports}")
 
 
-Tell = Callable[[TaskRequirements, NodeInfo], Iterator[Reason]]
+Explain = Callable[[TaskRequirements, NodeInfo], Iterator[Reason]]
 
 
-def _one(why: Callable[[TaskRequirements, NodeInfo], str], effort: int, change: str = "") -> Tell:
+def _single_reason(why: Callable[[TaskRequirements, NodeInfo], str], effort: int, change: str = "") -> Explain:
     def reason(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
         name = info.status.description.hostname or info.id
         changed = change.format(node=name, executor=demand.executor, one_more=info.slots_of_service + 1)
@@ -192,39 +192,39 @@ def _platform(demand: TaskRequirements, info: NodeInfo) -> str:
     return f"the node is {here}, and the task requires {'/'.join(filter(None, demand.platform))}"
 
 
-_REASONS: Mapping[str, Tell] = {
+_REASONS: Mapping[str, Explain] = {
     "schedule.not_ready": _availability,
     "schedule.resources": _resources,
     "schedule.constraints": _constraints,
-    "schedule.executor": _one(
+    "schedule.executor": _single_reason(
         lambda demand, info: "the node has no working executor", 7, "fix the problems that `stackd doctor` reports on {node}"
     ),
-    "schedule.executor_missing": _one(
+    "schedule.executor_missing": _single_reason(
         lambda demand, info: f"the node has no {demand.executor} executor",
         7,
         "install what the executor {executor} needs on {node}",
     ),
-    "schedule.plugin": _one(
+    "schedule.plugin": _single_reason(
         lambda demand, info: f"the node lacks one of the plugins {', '.join(demand.plugins)}", 7, "install the plugin on {node}"
     ),
-    "schedule.ports_map": _one(
+    "schedule.ports_map": _single_reason(
         lambda demand, info: "the node cannot map a published port to a different target port",
         6,
         "use the same number for the published and target port",
     ),
-    "schedule.platform": _one(_platform, 9, "use the platform of {node}"),
-    "schedule.max_per_node": _one(
+    "schedule.platform": _single_reason(_platform, 9, "use the platform of {node}"),
+    "schedule.max_per_node": _single_reason(
         lambda demand, info: (
             f"the node runs {info.slots_of_service} of the service's tasks, and the limit is {demand.max_per_node}"
         ),
         4,
         "raise `max_replicas_per_node` to {one_more}",
     ),
-    "schedule.volumes": _one(lambda demand, info: "the node cannot attach cluster volumes", _FAR),
-    "schedule.files": _one(
+    "schedule.volumes": _single_reason(lambda demand, info: "the node cannot attach cluster volumes", _IMPOSSIBLE),
+    "schedule.files": _single_reason(
         lambda demand, info: "the node's stackd is too old to mount files from git", 7, "upgrade stackd on {node}"
     ),
-    "schedule.volume_stale": _one(
+    "schedule.volume_stale": _single_reason(
         lambda demand, info: "the node has stale data in a volume of the same name",
         6,
         "choose the data to keep: run `stackd volume ls`, then `stackd volume release --to {node} NAME`",

@@ -21,11 +21,11 @@ from stackd.engine.state.values import SYSTEM, NodeState, RolloutState, WaitReas
 from stackd.engine.state.view import View
 from stackd.gitops.advice import hint_for_git_error
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.hints import advice_on, advice_on_node, told
+from stackd.manager.views.hints import advice_on, advice_on_node, format_advice
 from stackd.manager.views.placement import change_for
-from stackd.manager.views.replica_counts import tasks_that_run
-from stackd.manager.views.revisions import place_in, revision_label
-from stackd.manager.views.tasks import named
+from stackd.manager.views.replica_counts import describe_task_counts
+from stackd.manager.views.revisions import change_position, revision_label
+from stackd.manager.views.tasks import task_name
 
 Troubles = Mapping[ServiceId, ServiceCondition | None]
 """The reason why each service has not converged, or None if it has."""
@@ -36,7 +36,7 @@ COMMIT_DIGITS = 12
 ACT = "act"
 KNOW = "know"
 
-LASTING_FROM = 3
+PERSISTENT_FAILURES = 3
 """Number of consecutive failures after which a failure is considered persistent."""
 
 _ENDED_BADLY = (TaskState.FAILED, TaskState.REJECTED)
@@ -76,33 +76,33 @@ def service_problem(view: View, service: Service, trouble: ServiceCondition | No
     if service.removing:
         return None
     if trouble is not None and trouble.health == PROGRESSING and trouble.kind is ConditionKind.UNDERWAY:
-        trouble = _held_up(view, service)
+        trouble = _stuck_task(view, service)
     if trouble is None or (trouble.health == PROGRESSING and trouble.kind is not ConditionKind.PAUSED):
-        return _difference(view, service)
+        return _drift_problem(view, service)
     task = trouble.task
-    file, line = place_in(view, service.revision, service.name)
-    is_lasting = trouble.kind is ConditionKind.FAILING and task is not None and task.failures + 1 >= LASTING_FROM
-    needs_somebody = is_lasting or trouble.health == FAILED or find_stuck_task(view, service) is not None
-    needs_somebody = needs_somebody or (trouble.kind is ConditionKind.UNDERWAY and advice_on(trouble.why) is not None)
+    file, line = change_position(view, service.revision, service.name)
+    is_persistent = trouble.kind is ConditionKind.FAILING and task is not None and task.failures + 1 >= PERSISTENT_FAILURES
+    needs_action = is_persistent or trouble.health == FAILED or find_stuck_task(view, service) is not None
+    needs_action = needs_action or (trouble.kind is ConditionKind.UNDERWAY and advice_on(trouble.why) is not None)
     return ProblemView(
-        level=ACT if needs_somebody else KNOW,
+        level=ACT if needs_action else KNOW,
         kind=trouble.kind.value,
         code=view.status_of(task.id).reason if task is not None else "",
         subject=service.name,
         stack=service.stack,
         since=rfc3339(_since(view, service, trouble)),
-        what=_what(service, trouble),
+        what=_summary(service, trouble),
         why=trouble.why,
         evidence=_evidence(view, task),
-        next=_next(view, service, trouble),
+        next=_next_step(view, service, trouble),
         revision=revision_label(view, service.revision),
         file=file,
         line=line,
-        effect=tasks_that_run(view, service),
+        effect=describe_task_counts(view, service),
     )
 
 
-def _held_up(view: View, service: Service) -> ServiceCondition | None:
+def _stuck_task(view: View, service: Service) -> ServiceCondition | None:
     """Return the trouble of a task that its node keeps retrying to start, and that therefore has not failed yet."""
     if not view.ledger.underway.count(service.id):
         return None
@@ -110,12 +110,12 @@ def _held_up(view: View, service: Service) -> ServiceCondition | None:
         status = view.status_of(task.id)
         if is_live(task) and status.error and TaskState.ASSIGNED <= status.state < TaskState.RUNNING:
             return ServiceCondition(
-                DEGRADED, ConditionKind.UNDERWAY, f"{named(view, service.name, task)} is stuck", status.error, task
+                DEGRADED, ConditionKind.UNDERWAY, f"{task_name(view, service.name, task)} is stuck", status.error, task
             )
     return None
 
 
-def _what(service: Service, trouble: ServiceCondition) -> str:
+def _summary(service: Service, trouble: ServiceCondition) -> str:
     """Return the problem's summary, prefixed with the service name unless it already names a task."""
     if trouble.kind is ConditionKind.WAITING:
         return f"{trouble.what} can't be placed"
@@ -142,7 +142,7 @@ def _evidence(view: View, task: Task | None) -> tuple[str, ...]:
     return view.status_of(task.id).last_lines if task is not None else ()
 
 
-def _next(view: View, service: Service, trouble: ServiceCondition) -> str:
+def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
     logs = f"run `stackd service logs {service.name}` to see the log"
     advice = (
         advice_on(trouble.why)
@@ -150,14 +150,14 @@ def _next(view: View, service: Service, trouble: ServiceCondition) -> str:
         else None
     )
     if advice is not None:
-        return told(advice, service, node_name(view, trouble.task.node_id) if trouble.task is not None else "")
+        return format_advice(advice, service, node_name(view, trouble.task.node_id) if trouble.task is not None else "")
     match trouble.kind:
         case ConditionKind.WAITING if trouble.task is not None:
             return _next_for_no_node(view, service, trouble.task)
         case ConditionKind.PAUSED if trouble.health != FAILED:
             return f"run `stackd service resume {service.name}` to continue the update"
         case ConditionKind.PAUSED:
-            return f"deploy a version that works, or roll back with `{_way_back(view, service)}`"
+            return f"deploy a version that works, or roll back with `{_rollback_command(view, service)}`"
         case ConditionKind.TURN:
             return "fix the service that it depends on, or deploy a version that works"
         case ConditionKind.FROZEN:
@@ -172,7 +172,7 @@ def _next(view: View, service: Service, trouble: ServiceCondition) -> str:
             return logs
 
 
-def _way_back(view: View, service: Service) -> str:
+def _rollback_command(view: View, service: Service) -> str:
     """Return the rollback command. A source's service is rolled back by revision, so that it stays in sync with the source."""
     stack = view.stacks.get(service.stack)
     if stack is None or not stack.owner.source:
@@ -195,7 +195,7 @@ def is_rolled_back(view: View, service: Service) -> bool:
     return rollout is not None and rollout.state in _ROLLED_BACK and rollout.spec_version == service.spec_version
 
 
-def _difference(view: View, service: Service) -> ProblemView | None:
+def _drift_problem(view: View, service: Service) -> ProblemView | None:
     """Return the problem of a healthy service that differs from its stack file, or None."""
     rollout = view.rollouts.get(service.id)
     stack = view.stacks.get(service.stack)
@@ -218,7 +218,7 @@ def _difference(view: View, service: Service) -> ProblemView | None:
         evidence=_evidence(view, _last_failed(view, service)) if kind == "rolled-back" else (),
         next=then,
         revision=revision_label(view, service.revision),
-        effect=tasks_that_run(view, service),
+        effect=describe_task_counts(view, service),
     )
 
 
@@ -238,9 +238,9 @@ def node_problems(view: View) -> Iterator[ProblemView]:
         if not status.message:
             continue
         name, is_ready, is_down = node_name(view, status.id), status.state is NodeState.READY, status.state is NodeState.DOWN
-        is_shut = INGRESS_ERROR_PREFIX in status.message
+        ingress_failed = INGRESS_ERROR_PREFIX in status.message
         yield ProblemView(
-            level=KNOW if is_ready and not is_shut else ACT,
+            level=KNOW if is_ready and not ingress_failed else ACT,
             kind="node",
             subject=name,
             since=rfc3339(status.at),

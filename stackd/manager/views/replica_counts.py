@@ -11,7 +11,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode
 
 
-def wanted_tasks(view: View, service: Service) -> int:
+def desired_task_count(view: View, service: Service) -> int:
     """Return the desired number of tasks: the replicas, a global service's node count, or a job's required completions."""
     if service.removing:
         return 0
@@ -26,9 +26,9 @@ def wanted_tasks(view: View, service: Service) -> int:
             assert_never(other)
 
 
-def tasks_that_run(view: View, service: Service) -> str:
+def describe_task_counts(view: View, service: Service) -> str:
     """Describe the actual and desired task counts, such as "2 of 3 tasks running"."""
-    wanted = wanted_tasks(view, service)
+    wanted = desired_task_count(view, service)
     if service.iteration:
         done = len(runs_of(view, service).completed)
         return f"{done} of {wanted} run{'s have' if wanted != 1 else ' has'} completed"

@@ -113,7 +113,7 @@ def revision_label(view: View, revision: RevisionId) -> str:
     return record.label if record else ""
 
 
-def place_in(view: View, revision: RevisionId, service: str) -> tuple[str, int]:
+def change_position(view: View, revision: RevisionId, service: str) -> tuple[str, int]:
     """Return the file and line of a revision's first located change to a service, or ("", 0)."""
     row = view.revisions.get(revision)
     places = (

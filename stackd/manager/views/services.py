@@ -16,7 +16,7 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.problems import Troubles, service_problem
-from stackd.manager.views.replica_counts import wanted_tasks
+from stackd.manager.views.replica_counts import desired_task_count
 from stackd.manager.views.tasks import port_view
 from stackd.spec.changes import as_json
 from stackd.spec.hiding import redact_values
@@ -36,7 +36,7 @@ def service_view(view: View, service: Service, troubles: Troubles | None = None)
         stack=service.stack,
         mode=service.settings.mode.value,
         image=row.spec.container.image if row else "",
-        replicas=wanted_tasks(view, service),
+        replicas=desired_task_count(view, service),
         running=len(running),
         updated=sum(task.spec == service.spec for task in running),
         converged=trouble is None,

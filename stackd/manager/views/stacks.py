@@ -22,7 +22,7 @@ _HEALTH_ORDER = ("healthy", "progressing", "degraded", "failed")
 """Health states from best to worst. A group's health is the worst of its members'."""
 
 
-def worst(healths: list[str]) -> str:
+def worst_health(healths: list[str]) -> str:
     """Return the worst of several health states, or "healthy" if there are none."""
     return max(healths, key=_HEALTH_ORDER.index, default="healthy")
 
@@ -44,7 +44,7 @@ def stack_view(view: View, stack: Stack, troubles: Sequence[ServiceCondition | N
         revision=revision_label(view, stack.revision),
         services=len(troubles),
         converged=not any(troubles),
-        health=worst([trouble.health if trouble else HEALTHY for trouble in troubles]),
+        health=worst_health([trouble.health if trouble else HEALTHY for trouble in troubles]),
         sync=_stack_sync(view, stack),
         message=_message(troubles),
         updated_at=rfc3339(stack.updated_at),
@@ -94,7 +94,7 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
         error_code=status.error_code if status else "",
         held_prune=status.held_prune if status else (),
         warnings=status.warnings if status else (),
-        standing=_standing(source, status, revision, [stack.health for stack in stacks]),
+        standing=_source_state(source, status, revision, [stack.health for stack in stacks]),
         moved=source.moved,
         allowed=source.allowed,
         interval_seconds=source.interval_ns / SECOND,
@@ -138,7 +138,7 @@ def _suspension_view(suspension: Suspension) -> SuspensionView:
     )
 
 
-def _standing(source: Source, status: SourceStatus | None, revision: Revision | None, healths: list[str]) -> str:
+def _source_state(source: Source, status: SourceStatus | None, revision: Revision | None, healths: list[str]) -> str:
     """Return a source's overall state. A converged revision is not enough, because its stacks may have degraded since."""
     if source.suspension is not None:
         return "suspended"
@@ -154,6 +154,6 @@ def _standing(source: Source, status: SourceStatus | None, revision: Revision | 
         return "waiting" if status is not None and status.waits else ""
     if revision.state is not RevisionState.CONVERGED:
         return revision.state.value
-    if (health := worst(healths)) != "healthy":
+    if (health := worst_health(healths)) != "healthy":
         return health
     return "waiting" if status is not None and status.waits else revision.state.value

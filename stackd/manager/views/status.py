@@ -13,8 +13,8 @@ from stackd.engine.state.view import View
 from stackd.manager.views.backups import backup_problems, backup_views
 from stackd.manager.views.ingress import name_problems, name_views
 from stackd.manager.views.problems import Troubles, by_urgency, node_problems, service_problem, source_problems, stack_problems
-from stackd.manager.views.revisions import place_in, revision_label
-from stackd.manager.views.stacks import shown_stacks, source_view, stack_view, worst
+from stackd.manager.views.revisions import change_position, revision_label
+from stackd.manager.views.stacks import shown_stacks, source_view, stack_view, worst_health
 
 
 def status_view(
@@ -40,7 +40,7 @@ def status_view(
         version=version,
         leader=leader,
         sync=_sync(sources, stacks),
-        health=worst([stack.health for stack in stacks]),
+        health=worst_health([stack.health for stack in stacks]),
         converged=all(stack.converged for stack in stacks) and not held_back,
         sources=sources,
         stacks=stacks,
@@ -73,7 +73,7 @@ def _sync(sources: tuple[SourceView, ...], stacks: tuple[StackView, ...]) -> str
 
 
 def event_view(view: View, event: Event) -> EventView:
-    file, line = place_in(view, event.revision, event.subject)
+    file, line = change_position(view, event.revision, event.subject)
     return EventView(
         seq=event.seq,
         at=rfc3339(event.at),

@@ -6,7 +6,7 @@ from stackd.api.views import PortView, TaskView, rfc3339
 from stackd.engine.state.model import Task
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.revisions import place_in, revision_label
+from stackd.manager.views.revisions import change_position, revision_label
 from stackd.spec.stack import Port
 
 
@@ -15,10 +15,10 @@ def task_view(view: View, task: Task) -> TaskView:
     row = view.specs.get(task.spec)
     status = view.status_of(task.id)
     name = service.name if service else task.service_id
-    file, line = place_in(view, task.revision, name)
+    file, line = change_position(view, task.revision, name)
     return TaskView(
         id=task.id,
-        name=named(view, name, task),
+        name=task_name(view, name, task),
         service=name,
         stack=service.stack if service else "",
         slot=task.slot,
@@ -46,7 +46,7 @@ def task_view(view: View, task: Task) -> TaskView:
     )
 
 
-def named(view: View, service: str, task: Task) -> str:
+def task_name(view: View, service: str, task: Task) -> str:
     """Return a task's display name: the service name followed by the slot, or by the node name for a global service."""
     return f"{service}.{task.slot or node_name(view, task.node_id)}"
 

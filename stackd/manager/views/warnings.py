@@ -21,15 +21,20 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.networks.endpoints import host_of
 from stackd.manager.volumes.backup_policy import backup_warnings
 
-SERVICES_TOLD = 4
-NODES_TOLD = 3
+MAX_SERVICES_SHOWN = 4
+MAX_NODES_SHOWN = 3
 
 _HINT = "place them on one node with a constraint (node.hostname == NAME), or publish a port"
 
 
 def warnings_of(view: View, stack: str) -> tuple[WarningView, ...]:
     """Return a stack's warnings: unreachable services, foreign secrets, backup obstacles and unsupported proxy labels."""
-    return (*_apart(view, stack), *_secrets_of_others(view, stack), *backup_warnings(view, stack), *_labels(view, stack))
+    return (
+        *_unreachable_services(view, stack),
+        *_secrets_of_others(view, stack),
+        *backup_warnings(view, stack),
+        *_labels(view, stack),
+    )
 
 
 def _labels(view: View, stack: str) -> Iterator[WarningView]:
@@ -46,17 +51,23 @@ def _secrets_of_others(view: View, stack: str) -> tuple[WarningView, ...]:
         return ()
     hint = "create the secret with `stackd secret create`; new clusters don't let sources share secrets"
     specs = ((service.name, view.specs.get(service.spec)) for service in view.services_of_stack(stack) if not service.removing)
-    uses = [(name, wish.what) for name, row in specs if row is not None for wish in foreign_secrets(view, stack, row.spec)]
+    uses = [(name, access.what) for name, row in specs if row is not None for access in foreign_secrets(view, stack, row.spec)]
     return tuple(WarningView(message=f"{name} {what}", hint=hint) for name, what in sorted(uses))
 
 
-def _apart(view: View, stack: str) -> tuple[WarningView, ...]:
+def _unreachable_services(view: View, stack: str) -> tuple[WarningView, ...]:
     for network, services in _by_network(view, stack).items():
-        places = {service.name: frozenset(view.ledger.live_tasks_by_node(service.id)) for service in services}
-        places = {name: nodes for name, nodes in places.items() if nodes}
-        if len(set(places.values())) > 1 and not _is_spanned(view, network, frozenset().union(*places.values())):
-            told = _first(SERVICES_TOLD, (f"{name} on {_nodes(view, nodes)}" for name, nodes in sorted(places.items())), "; ")
-            message = f"services of {stack} are on different nodes and can't reach each other there: {told}"
+        nodes_by_service = {service.name: frozenset(view.ledger.live_tasks_by_node(service.id)) for service in services}
+        nodes_by_service = {name: nodes for name, nodes in nodes_by_service.items() if nodes}
+        if len(set(nodes_by_service.values())) > 1 and not _is_spanned(
+            view, network, frozenset().union(*nodes_by_service.values())
+        ):
+            listing = _join_first(
+                MAX_SERVICES_SHOWN,
+                (f"{name} on {_nodes(view, nodes)}" for name, nodes in sorted(nodes_by_service.items())),
+                "; ",
+            )
+            message = f"services of {stack} are on different nodes and can't reach each other there: {listing}"
             return (WarningView(message=message, hint=_HINT),)
     return ()
 
@@ -85,10 +96,10 @@ def _by_network(view: View, stack: str) -> dict[str, list[Service]]:
 
 
 def _nodes(view: View, nodes: Iterable[str]) -> str:
-    return _first(NODES_TOLD, sorted(node_name(view, NodeId(node)) for node in nodes), ", ")
+    return _join_first(MAX_NODES_SHOWN, sorted(node_name(view, NodeId(node)) for node in nodes), ", ")
 
 
-def _first(number: int, words: Iterable[str], between: str) -> str:
+def _join_first(number: int, words: Iterable[str], between: str) -> str:
     known = list(words)
     more = f" and {len(known) - number} more" if len(known) > number else ""
     return f"{between.join(known[:number])}{more}"

@@ -16,11 +16,11 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.placement import nearest_change, verdict_view, verdicts_on
+from stackd.manager.views.placement import easiest_fix, verdict_view, verdicts_on
 from stackd.manager.views.problems import service_problem
-from stackd.manager.views.replica_counts import tasks_that_run
-from stackd.manager.views.revisions import place_in, revision_label
-from stackd.manager.views.tasks import named
+from stackd.manager.views.replica_counts import describe_task_counts
+from stackd.manager.views.revisions import change_position, revision_label
+from stackd.manager.views.tasks import task_name
 
 WAITING_SHOWN = 5
 """Maximum number of distinct pending reasons shown. Usually all pending tasks share one."""
@@ -32,15 +32,16 @@ def why_view(view: View, service: Service, task: Task | None = None) -> WhyView:
     """Explain a service, or one `task` together with its predecessors in the same slot."""
     trouble = service_condition(view, service)
     slots = slots_of(view, service, None if task is None else {slot_key(task)}).values()
-    name = service.name if task is None else named(view, service.name, task)
+    name = service.name if task is None else task_name(view, service.name, task)
     if task is not None:
         sentence = f"{name}: {explain_task(view, task)}"
     elif trouble is None:
-        sentence = f"{name} has converged: {tasks_that_run(view, service)}"
+        sentence = f"{name} has converged: {describe_task_counts(view, service)}"
     else:
         sentence = trouble.message if trouble.what.startswith(f"{service.name}.") else f"{name}: {trouble.message}"
     steps = sorted(
-        (step for slot in slots for step in _folded(_steps(view, service, slot.tasks))), key=lambda step: step.at or ""
+        (step for slot in slots for step in _collapse_repeats(_steps(view, service, slot.tasks))),
+        key=lambda step: step.at or "",
     )
     return WhyView(
         name=name,
@@ -63,18 +64,18 @@ def _waiting(view: View, service: Service, live: Iterable[Task], *, is_whole: bo
         status = view.status_of(tasks[0].id)
         verdicts = verdicts_on(view, service, tasks[0]) if status.reason.startswith("schedule.") else ()
         yield WaitingView(
-            task=named(view, service.name, tasks[0]),
+            task=task_name(view, service.name, tasks[0]),
             why=status.error or status.message,
             since=rfc3339(status.at),
             nodes=tuple(map(verdict_view, verdicts)),
-            nearest=nearest_change(verdicts),
+            nearest=easiest_fix(verdicts),
             more=len(tasks) - 1,
         )
     if is_whole and service.settings.mode in GLOBAL_MODES and not service.removing:
-        yield from _left_out(view, service)
+        yield from _unsuitable_nodes(view, service)
 
 
-def _left_out(view: View, service: Service) -> Iterator[WaitingView]:
+def _unsuitable_nodes(view: View, service: Service) -> Iterator[WaitingView]:
     """Yield the nodes on which a global service has no task because they do not meet its requirements."""
     there = {node_name(view, task.node_id) for task in view.tasks_of_service(service.id) if is_live(task)}
     verdicts = [one for one in verdicts_on(view, service) if one.reasons and one.node not in there]
@@ -84,17 +85,17 @@ def _left_out(view: View, service: Service) -> Iterator[WaitingView]:
             why="these nodes do not meet the global service's requirements",
             since=None,
             nodes=tuple(map(verdict_view, verdicts)),
-            nearest=nearest_change(verdicts),
+            nearest=easiest_fix(verdicts),
         )
 
 
 def _steps(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[StepView]:
     """Yield the history of one slot, oldest first. `tasks` are in creation order."""
     if tasks:
-        yield _made(view, service, tasks[0], None)
+        yield _creation_step(view, service, tasks[0], None)
     earlier: set[str] = set()
     for before, task in pairwise(tasks):
-        step = _made(view, service, task, before)
+        step = _creation_step(view, service, task, before)
         yield msgspec.structs.replace(step, step="rolled back") if task.spec != before.spec and task.spec in earlier else step
         earlier.add(before.spec)
     if tasks and not is_live(tasks[-1]):
@@ -102,14 +103,14 @@ def _steps(view: View, service: Service, tasks: Sequence[Task]) -> Iterator[Step
         at = rfc3339(view.status_of(last.id).at)
         yield StepView(
             at=at,
-            task=named(view, service.name, last),
+            task=task_name(view, service.name, last),
             step="stopped",
             why=last.why_stopped,
             node=node_name(view, last.node_id),
         )
 
 
-def _folded(steps: Iterable[StepView]) -> list[StepView]:
+def _collapse_repeats(steps: Iterable[StepView]) -> list[StepView]:
     """Collapse consecutive identical steps into one, with a count and the time of the last."""
     found: list[StepView] = []
     for step in steps:
@@ -121,14 +122,14 @@ def _folded(steps: Iterable[StepView]) -> list[StepView]:
     return found
 
 
-def _made(view: View, service: Service, task: Task, before: Task | None) -> StepView:
-    file, line = place_in(view, task.revision, service.name)
+def _creation_step(view: View, service: Service, task: Task, before: Task | None) -> StepView:
+    file, line = change_position(view, task.revision, service.name)
     ended = view.status_of(before.id) if before is not None else None
     has_failed = ended is not None and ended.state in (TaskState.FAILED, TaskState.REJECTED)
     is_changed = before is None or before.spec != task.spec
     return StepView(
         at=rfc3339(task.created_at),
-        task=named(view, service.name, task),
+        task=task_name(view, service.name, task),
         step=_step(task, before),
         why=task.why_made,
         node=node_name(view, task.node_id),

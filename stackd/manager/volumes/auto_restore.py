@@ -21,8 +21,8 @@ from stackd.engine.state.values import SYSTEM, Availability, NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
-from stackd.manager.volumes.backups import VolumeBackups, label_of
-from stackd.manager.volumes.moves import company_of
+from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
+from stackd.manager.volumes.moves import volume_group
 from stackd.spec.stack import WhenLost
 
 log = logging.getLogger(__name__)
@@ -30,18 +30,18 @@ log = logging.getLogger(__name__)
 LOST_AFTER = 10 * MINUTE
 """Time for which a node must be down before its volumes are restored. Most nodes return sooner, with their data."""
 
-LOOK_SECONDS = 20.0
+POLL_INTERVAL_SECONDS = 20.0
 RETRY = 5 * MINUTE
 
 
-class Lost(NamedTuple):
+class LostVolumeGroup(NamedTuple):
     """Volumes on one lost node that must be restored together, and the services that use them."""
 
     copies: list[Volume]
     services: list[Service]
 
 
-def lost(view: View, now: Instant) -> Iterator[Lost]:
+def find_lost_volumes(view: View, now: Instant) -> Iterator[LostVolumeGroup]:
     """Yield the lost volume groups in which every service opts in and every volume has a backup."""
     seen: set[str] = set()
     for copy in sorted(view.volumes.values(), key=lambda one: one.key):
@@ -49,20 +49,20 @@ def lost(view: View, now: Instant) -> Iterator[Lost]:
         is_lost = status is None or (status.state is NodeState.DOWN and after(status.at, LOST_AFTER) <= now)
         if not is_lost or copy.key in seen or not copy.holders:
             continue
-        found = Lost(*company_of(view, copy))
+        found = LostVolumeGroup(*volume_group(view, copy))
         seen.update(one.key for one in found.copies)
         wants = found.services and all(service.settings.when_lost is WhenLost.RESTORE for service in found.services)
-        if wants and all(_can_come_back(view, one) for one in found.copies):
+        if wants and all(_is_restorable(view, one) for one in found.copies):
             yield found
 
 
-def _can_come_back(view: View, copy: Volume) -> bool:
+def _is_restorable(view: View, copy: Volume) -> bool:
     """Return True if a copy has a backup and is the only one in use. Other nodes' copies would conflict with a restore."""
     is_alone = sum(bool(other.holders) for other in view.copies_of(copy.name)) == 1
     return is_alone and all(holder.slot for holder in copy.holders) and copy.backup is not None and bool(copy.backup.at)
 
 
-def refuge(view: View, services: list[Service]) -> NodeId | None:
+def choose_restore_node(view: View, services: list[Service]) -> NodeId | None:
     """Return the node with the fewest tasks that can run all the services and restore backups, or None."""
     specs = [row.spec for service in services if (row := view.specs.get(service.spec)) is not None]
     found = [
@@ -77,7 +77,7 @@ def refuge(view: View, services: list[Service]) -> NodeId | None:
     return min(found)[1] if found else None
 
 
-class LostVolumes:
+class AutoRestorer:
     """Controller that restores lost volumes from their last backup."""
 
     def __init__(self, writer: Writer, backups: VolumeBackups, clock: Clock) -> None:
@@ -85,31 +85,33 @@ class LostVolumes:
         self._backups = backups
         self._clock = clock
         self._not_before: dict[str, Instant] = {}
-        self.controller = Controller("auto-restore", self._reconcile, (), LOOK_SECONDS, delay_seconds=LOOK_SECONDS)
+        self.controller = Controller(
+            "auto-restore", self._reconcile, (), POLL_INTERVAL_SECONDS, delay_seconds=POLL_INTERVAL_SECONDS
+        )
 
     async def _reconcile(self) -> None:
         """Restore lost volumes one at a time: a lost node usually holds only one database."""
         now = self._clock.now()
-        for one in list(lost(self._writer.view, now)):
+        for one in list(find_lost_volumes(self._writer.view, now)):
             name = one.copies[0].name
             if self._not_before.get(name, now) > now:
                 continue
             try:
-                await self._bring_back(one)
+                await self._restore(one)
             except StackdError as error:
                 self._not_before[name] = after(now, RETRY)
                 log.warning(
                     "failed to restore volume: volume=%s retry_seconds=%s error=%s", name, RETRY // SECOND, error.message
                 )
 
-    async def _bring_back(self, one: Lost) -> None:
+    async def _restore(self, one: LostVolumeGroup) -> None:
         view = self._writer.view
-        node_id = refuge(view, one.services)
+        node_id = choose_restore_node(view, one.services)
         if node_id is None:
             raise NotFound("backup.restic.missing", "restic is not installed on any node that can run the services")
         for copy in one.copies:
             target = self._backups.target("", copy.backup)
-            found = await self._backups.snapshots(target, label_of(view, copy), node_id)
+            found = await self._backups.snapshots(target, snapshot_label(view, copy), node_id)
             if not found:
                 raise NotFound("backup.snapshot.unknown", f"{copy.name} has no snapshot in {target.name}")
             async for _ in self._backups.restore(copy.name, found[0], target, node_id, SYSTEM):

@@ -20,29 +20,29 @@ from stackd.engine.admit.inputs import SetBackupTarget
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole
 from stackd.engine.state.view import View
-from stackd.manager.core.interfaces import Command, SecretKeeper
-from stackd.manager.core.lookup import node_name, node_of
-from stackd.manager.volumes.backups import VolumeBackups, label_of, seal_of
-from stackd.manager.volumes.moves import VolumeMoves, check_move, company_of
+from stackd.manager.core.interfaces import Execute, SecretSealer
+from stackd.manager.core.lookup import find_node, node_name
+from stackd.manager.volumes.backups import VolumeBackups, sealing_label, snapshot_label
+from stackd.manager.volumes.moves import VolumeMover, check_move, volume_group
 from stackd.manager.volumes.views import backup_view
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 _VOLUME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,200}")
 
 
-class BackupDesk:
+class BackupHandlers:
     """RPC handlers for the methods in `api.control.backups`."""
 
-    def __init__(self, view: Callable[[], View], command: Command, keeper: SecretKeeper, backups: VolumeBackups) -> None:
-        self._present = view
+    def __init__(self, view: Callable[[], View], command: Execute, sealer: SecretSealer, backups: VolumeBackups) -> None:
+        self._get_view = view
         self._command = command
-        self._keeper = keeper
+        self._sealer = sealer
         self._backups = backups
-        self._moves = VolumeMoves(backups, command)
+        self._moves = VolumeMover(backups, command)
 
     @property
     def _view(self) -> View:
-        return self._present()
+        return self._get_view()
 
     # Targets.
 
@@ -50,7 +50,7 @@ class BackupDesk:
     async def targets(self, request: Empty, caller: Caller) -> api.BackupTargets:
         cluster = self._view.cluster
         found = sorted(cluster.backup_targets if cluster is not None else (), key=lambda one: one.name)
-        return api.BackupTargets(items=tuple(map(_shown, found)))
+        return api.BackupTargets(items=tuple(map(_target_view, found)))
 
     @handles(api.ADD_BACKUP_TARGET)
     async def add_target(self, request: api.AddTargetRequest, caller: Caller) -> api.BackupTargetView:
@@ -63,24 +63,24 @@ class BackupDesk:
         target = BackupTarget(
             name=request.name,
             location=request.repository.location,
-            sealed=self._keeper.seal_blob(encode(request.repository), seal_of(request.name)),
+            sealed=self._sealer.seal_blob(encode(request.repository), sealing_label(request.name)),
             created_at=self._view.now,
             parts=request.repository.parts,
         )
         await self._command(SetBackupTarget(name=request.name, target=target, principal=caller.principal))
-        return _shown(target)
+        return _target_view(target)
 
     async def _open(self, repository: Repository) -> None:
         """Open or initialize the repository on one node. A directory repository may be node-local, so all nodes open it."""
-        first, *others = self._able()
+        first, *others = self._capable_nodes()
         await self._open_on(first, repository)
         if repository.is_directory:
             async with asyncio.TaskGroup() as group:
-                opening = [group.create_task(self._trouble_on(node_id, repository)) for node_id in others]
+                opening = [group.create_task(self._try_open_on(node_id, repository)) for node_id in others]
             for error in filter(None, (one.result() for one in opening)):
                 raise error
 
-    async def _trouble_on(self, node_id: NodeId, repository: Repository) -> StackdError | None:
+    async def _try_open_on(self, node_id: NodeId, repository: Repository) -> StackdError | None:
         try:
             await self._open_on(node_id, repository)
         except StackdError as error:
@@ -89,12 +89,12 @@ class BackupDesk:
 
     async def _open_on(self, node_id: NodeId, repository: Repository) -> None:
         try:
-            await self._backups.works(node_id).result(repository, OpenRepository())
+            await self._backups.operations(node_id).result(repository, OpenRepository())
         except StackdError as error:
             text = f"{node_name(self._view, node_id)} can't use {repository.location}: {error.message}"
             raise StackdError(error.code, text, hint=error.hint) from error
 
-    def _able(self) -> list[NodeId]:
+    def _capable_nodes(self) -> list[NodeId]:
         """Return the nodes that can currently run backups. Raises Refused if there is none."""
         statuses = sorted(self._view.node_statuses.values(), key=lambda status: status.id)
         found = [one.id for one in statuses if one.state is NodeState.READY and BACKUP_FEATURE in one.description.features]
@@ -130,12 +130,12 @@ class BackupDesk:
         """List a volume's snapshots through the node that has the volume, or through another node if that one is
         unavailable.
         """
-        able = self._able()
+        capable = self._capable_nodes()
         copies = self._copies(request.volume, request.node)
-        here = next((copy.node_id for copy in copies if copy.node_id in able), able[0])
+        here = next((copy.node_id for copy in copies if copy.node_id in capable), capable[0])
         known = next((copy.backup for copy in copies if copy.backup is not None), None)
         target = self._backups.target(request.source, known)
-        label = label_of(self._view, copies[0]) if copies else request.volume
+        label = snapshot_label(self._view, copies[0]) if copies else request.volume
         found = await self._backups.snapshots(target, label, here)
         return api.Snapshots(
             items=tuple(
@@ -154,7 +154,9 @@ class BackupDesk:
         known = next((copy.backup for copy in copies if copy.backup is not None), None)
         target = self._backups.target(request.source, known)
         own = next((copy for copy in copies if copy.node_id == node_id), copies[0] if copies else None)
-        found = await self._backups.snapshots(target, label_of(self._view, own) if own is not None else request.volume, node_id)
+        found = await self._backups.snapshots(
+            target, snapshot_label(self._view, own) if own is not None else request.volume, node_id
+        )
         snapshot = next((one for one in found if one.id.startswith(request.snapshot)), None)
         if snapshot is None:
             what = f"{request.volume} has no snapshot {request.snapshot}".rstrip()
@@ -179,16 +181,16 @@ class BackupDesk:
 
     @handles(api.MOVE_VOLUME)
     async def move(self, request: api.MoveRequest, caller: Caller) -> AsyncIterator[api.MoveProgress]:
-        copy, to = self._copy(request.volume, ""), node_of(self._view, request.to).id
+        copy, to = self._copy(request.volume, ""), find_node(self._view, request.to).id
         if not copy.holders:
             raise Refused(
                 "volume.unused",
                 f"no service uses {copy.name}",
                 hint="run `stackd volume restore --to` to restore a backup on another node",
             )
-        copies, services = company_of(self._view, copy)
+        copies, services = volume_group(self._view, copy)
         check_move(self._view, copies, services, to)
-        self._backups.works(to)  # fail now, before the service is stopped
+        self._backups.operations(to)  # fail now, before the service is stopped
         target = self._backups.target(request.through, copy.backup)
         steps = self._moves.move(self._view, copies, target, to, caller.principal)
         async with aclosing(steps):
@@ -200,15 +202,15 @@ class BackupDesk:
     def _destination(self, request: api.RestoreRequest, copies: list[Volume]) -> NodeId:
         """Return the node to restore on: the requested node, the node that has the volume, or the only node."""
         if request.to:
-            return node_of(self._view, request.to).id
-        homes = {copy.node_id for copy in copies if copy.holders} or {NodeId(node.id) for node in self._view.nodes.values()}
-        if len(homes) > 1:
+            return find_node(self._view, request.to).id
+        nodes = {copy.node_id for copy in copies if copy.holders} or {NodeId(node.id) for node in self._view.nodes.values()}
+        if len(nodes) > 1:
             raise Refused(
                 "volume.ambiguous",
                 f"cannot choose among several nodes to restore {request.volume} on",
                 hint="choose a node with --to",
             )
-        return homes.pop()
+        return nodes.pop()
 
     def _copy(self, name: str, node: str) -> Volume:
         copies = self._copies(name, node)
@@ -233,7 +235,7 @@ class BackupDesk:
         return [copy for copy in found if copy.holders] or found
 
 
-def _shown(target: BackupTarget) -> api.BackupTargetView:
+def _target_view(target: BackupTarget) -> api.BackupTargetView:
     return api.BackupTargetView(
         name=target.name, location=target.location, credentials=target.parts, changed_at=rfc3339(target.created_at)
     )

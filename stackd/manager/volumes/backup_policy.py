@@ -25,7 +25,7 @@ RETRY_NS = (5 * MINUTE, HOUR)
 """Minimum and maximum retry delay after a failed backup."""
 
 
-class Scheduled(NamedTuple):
+class ScheduledBackup(NamedTuple):
     """A volume copy with the service and the settings that schedule its backups."""
 
     copy: Volume
@@ -33,7 +33,7 @@ class Scheduled(NamedTuple):
     settings: BackupSettings
 
 
-def scheduled(view: View) -> Iterator[Scheduled]:
+def scheduled_backups(view: View) -> Iterator[ScheduledBackup]:
     """Yield each volume copy that has a backup schedule, once even if several services use it."""
     seen: set[str] = set()
     for service in sorted(view.services.values(), key=lambda one: one.name):
@@ -44,7 +44,7 @@ def scheduled(view: View) -> Iterator[Scheduled]:
             for copy in view.copies_of(name):
                 if copy.key not in seen and any(holder.service == service.name for holder in copy.holders):
                     seen.add(copy.key)
-                    yield Scheduled(copy, service, settings)
+                    yield ScheduledBackup(copy, service, settings)
 
 
 def due_at(copy: Volume, settings: BackupSettings) -> Instant | None:

@@ -14,19 +14,19 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
-from stackd.manager.volumes.backup_policy import Scheduled, due_at, scheduled
-from stackd.manager.volumes.backups import VolumeBackups, label_of
+from stackd.manager.volumes.backup_policy import ScheduledBackup, due_at, scheduled_backups
+from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS = 20.0
+POLL_INTERVAL_SECONDS = 20.0
 """Interval between checks for due backups. Schedules have a resolution of one minute."""
 
-AT_ONCE = 4
+MAX_CONCURRENT_BACKUPS = 4
 """Maximum number of concurrent backups in the cluster."""
 
 
-class BackupSchedule:
+class VolumeBackupScheduler:
     """Controller for scheduled volume backups.
 
     Old snapshots are removed only while no backup uses the same target, because restic cannot do both at once.
@@ -36,78 +36,83 @@ class BackupSchedule:
         self._writer = writer
         self._backups = backups
         self._clock = clock
-        self.controller = Controller("volume-backups", self._reconcile, (), LOOK_SECONDS)
+        self.controller = Controller("volume-backups", self._reconcile, (), POLL_INTERVAL_SECONDS)
         self._users: Counter[str] = Counter()
-        self._untidy: defaultdict[str, dict[str, tuple[Volume, ExpireSnapshots]]] = defaultdict(dict)
-        self._tidied: set[str] = set()
+        self._pending_retention: defaultdict[str, dict[str, tuple[Volume, ExpireSnapshots]]] = defaultdict(dict)
+        self._pruning: set[str] = set()
         """Targets from which old snapshots are currently being removed."""
 
     async def _reconcile(self) -> None:
-        for one in self._due():
-            self.controller.start_job(one.copy.key, partial(self._serve, one))
+        for backup in self._due():
+            self.controller.start_job(backup.copy.key, partial(self._run_backup, backup))
 
-    def _due(self) -> list[Scheduled]:
+    def _due(self) -> list[ScheduledBackup]:
         """Return the due backups that can start now."""
         view, now = self._writer.view, self._clock.now()
         found = []
-        for one in scheduled(view):
-            status = view.node_statuses.get(one.copy.node_id)
+        for backup in scheduled_backups(view):
+            status = view.node_statuses.get(backup.copy.node_id)
             is_there = status is not None and status.state is NodeState.READY
-            if is_there and one.copy.key not in self.controller.jobs and self._place(one) not in self._tidied:
-                due = self._due_at(one)
+            if is_there and backup.copy.key not in self.controller.jobs and self._target_name(backup) not in self._pruning:
+                due = self._due_at(backup)
                 if due is not None and due <= now:
-                    found.append(one)
-        running = len(self.controller.jobs) - len(self._tidied)  # a job that only removes old snapshots doesn't count
-        return found[: max(0, AT_ONCE - running)]
+                    found.append(backup)
+        running = len(self.controller.jobs) - len(self._pruning)  # a job that only removes old snapshots doesn't count
+        return found[: max(0, MAX_CONCURRENT_BACKUPS - running)]
 
-    def _place(self, one: Scheduled) -> str:
+    def _target_name(self, backup: ScheduledBackup) -> str:
         """Return the name of a backup's target, resolving the default if the stack file names none."""
         try:
-            return self._backups.target(one.settings.to, one.copy.backup).name
+            return self._backups.target(backup.settings.to, backup.copy.backup).name
         except StackdError:
-            return one.settings.to
+            return backup.settings.to
 
-    def _due_at(self, one: Scheduled) -> Instant | None:
+    def _due_at(self, backup: ScheduledBackup) -> Instant | None:
         try:
-            return due_at(one.copy, one.settings)
+            return due_at(backup.copy, backup.settings)
         except StackdError as error:  # this host may lack a time zone that the file's validator knew
-            log.warning("cannot evaluate backup schedule: service=%s error=%s", one.service.name, error.message)
+            log.warning("cannot evaluate backup schedule: service=%s error=%s", backup.service.name, error.message)
             return None
 
-    async def _serve(self, one: Scheduled) -> None:
-        place = self._place(one)
-        self._users[place] += 1
+    async def _run_backup(self, backup: ScheduledBackup) -> None:
+        target_name = self._target_name(backup)
+        self._users[target_name] += 1
         try:
-            target = await self._backups.target_or_failure(one.copy, place)
-            steps = self._backups.back_up(one.copy, target, SYSTEM, before=one.settings.before, stops=one.settings.stops)
+            target = await self._backups.target_or_failure(backup.copy, target_name)
+            steps = self._backups.back_up(
+                backup.copy, target, SYSTEM, before=backup.settings.before, stops=backup.settings.stops
+            )
             async for _ in steps:
                 pass
-            self._untidy[place][label_of(self._writer.view, one.copy)] = one.copy, self._tidying(one)
+            self._pending_retention[target_name][snapshot_label(self._writer.view, backup.copy)] = (
+                backup.copy,
+                self._retention_request(backup),
+            )
         except StackdError as error:
-            log.warning("backup failed: volume=%s code=%s error=%s", one.copy.name, error.code, error.message)
+            log.warning("backup failed: volume=%s code=%s error=%s", backup.copy.name, error.code, error.message)
         finally:
-            self._users[place] -= 1
-        if not self._users[place]:
-            await self._tidy(place)
+            self._users[target_name] -= 1
+        if not self._users[target_name]:
+            await self._apply_retention(target_name)
 
-    def _tidying(self, one: Scheduled) -> ExpireSnapshots:
+    def _retention_request(self, backup: ScheduledBackup) -> ExpireSnapshots:
         """Return the retention request for a volume. Disk space is reclaimed (restic prune) once a week."""
-        settings, known = one.settings, one.copy.backup
+        settings, known = backup.settings, backup.copy.backup
         is_new_week = known is not None and known.at > 0 and _week(known.at) != _week(self._clock.now())
-        label = label_of(self._writer.view, one.copy)
+        label = snapshot_label(self._writer.view, backup.copy)
         return ExpireSnapshots(label=label, keep=settings.keep, time_zone=settings.time_zone, prune=is_new_week)
 
-    async def _tidy(self, place: str) -> None:
-        untidy = self._untidy.pop(place, {})
-        self._tidied.add(place)
+    async def _apply_retention(self, target_name: str) -> None:
+        requests = self._pending_retention.pop(target_name, {})
+        self._pruning.add(target_name)
         try:
-            for copy, work in untidy.values():
-                repository = self._backups.opened(self._backups.target(place, copy.backup))
-                await self._backups.works(copy.node_id).result(repository, work)
+            for copy, work in requests.values():
+                repository = self._backups.unseal(self._backups.target(target_name, copy.backup))
+                await self._backups.operations(copy.node_id).result(repository, work)
         except StackdError as error:  # retried after the next backup
-            log.info("failed to remove old snapshots: target=%s error=%s", place, error.message)
+            log.info("failed to remove old snapshots: target=%s error=%s", target_name, error.message)
         finally:
-            self._tidied.discard(place)
+            self._pruning.discard(target_name)
 
 
 def _week(at: Instant) -> tuple[int, int]:

@@ -21,10 +21,10 @@ from stackd.engine.admit.volumes import task_using
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import SYSTEM, BackupTarget, Principal
 from stackd.engine.state.view import View
-from stackd.manager.core.interfaces import Command
+from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup
-from stackd.manager.dispatcher.volume_streams import VolumeWorks
+from stackd.manager.dispatcher.volume_streams import VolumeOperations
 
 _read_repository = decoder(Repository)
 
@@ -35,7 +35,7 @@ class Opener(Protocol):
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 
 
-def seal_of(target: str) -> BlobDigest:
+def sealing_label(target: str) -> BlobDigest:
     """Return the sealing label of a backup target, which prevents unsealing it as another target or as a stack secret."""
     return BlobDigest(f"backup target {target}")
 
@@ -43,17 +43,17 @@ def seal_of(target: str) -> BlobDigest:
 class VolumeBackups:
     """Runs backups and restores on nodes. `command` submits inputs to the writer."""
 
-    def __init__(self, view: Callable[[], View], command: Command, keys: Opener, session_of: SessionLookup) -> None:
-        self._present = view
+    def __init__(self, view: Callable[[], View], command: Execute, keys: Opener, session_of: SessionLookup) -> None:
+        self._get_view = view
         self._command = command
         self._keys = keys
         self._session_of = session_of
 
     @property
     def _view(self) -> View:
-        return self._present()
+        return self._get_view()
 
-    def works(self, node_id: NodeId) -> VolumeWorks:
+    def operations(self, node_id: NodeId) -> VolumeOperations:
         """Return the volume operations of a node that supports backups. Raises Refused or Unavailable."""
         status = self._view.node_statuses.get(node_id)
         if status is None or BACKUP_FEATURE not in status.description.features:
@@ -63,7 +63,7 @@ class VolumeBackups:
                 "backup.restic.missing", f"{where} does not have restic installed, or runs an older stackd", hint=hint
             )
         try:
-            return self._session_of(node_id).volume_works
+            return self._session_of(node_id).volume_operations
         except Unavailable as error:
             if error.code != "manager.node.silent":
                 raise
@@ -105,9 +105,9 @@ class VolumeBackups:
         failed = VolumeBackup(target=target, error=error.message)
         await self._command(ReportBackup(name=copy.name, node=copy.node_id, backup=failed, principal=principal))
 
-    def opened(self, target: BackupTarget) -> Repository:
+    def unseal(self, target: BackupTarget) -> Repository:
         """Unseal a target's repository settings. Raises StackdError("security.seal.broken")."""
-        opened: Repository = _read_repository.decode(self._keys.open_blob(target.sealed, seal_of(target.name)))
+        opened: Repository = _read_repository.decode(self._keys.open_blob(target.sealed, sealing_label(target.name)))
         return opened
 
     async def back_up(
@@ -116,16 +116,16 @@ class VolumeBackups:
         """Back up a volume, yielding progress messages and finally the backup record. The outcome is stored."""
         known = copy.backup
         is_same = known is not None and known.target == target.name
-        order = BackUp(
+        operation = BackUp(
             volume=copy.name,
-            label=label_of(self._view, copy),
+            label=snapshot_label(self._view, copy),
             parent=known.snapshot if known is not None and is_same else "",
             before=before,
             stops=stops,
         )
         try:
             made: BackupResult | None = None
-            reports = self.works(copy.node_id).do(self.opened(target), order)
+            reports = self.operations(copy.node_id).run(self.unseal(target), operation)
             async with aclosing(reports):
                 async for report in reports:
                     await self._stop_users(report, copy.name, copy.node_id, "its volume is being backed up", principal)
@@ -150,7 +150,7 @@ class VolumeBackups:
     async def snapshots(self, target: BackupTarget, label: str, node_id: NodeId) -> list[Snapshot]:
         """Return the restorable snapshots that a node finds in a target, newest first."""
         return restorable_snapshots(
-            (await self.works(node_id).result(self.opened(target), ListSnapshots(label=label))).snapshots
+            (await self.operations(node_id).result(self.unseal(target), ListSnapshots(label=label))).snapshots
         )
 
     async def restore(
@@ -166,9 +166,9 @@ class VolumeBackups:
                 hint = "scale the service to 0 first, or restore on that node"
                 raise Refused("volume.in_use", f"volume {name} is in use by a task on {copy.hostname}", hint=hint)
         into = beside or unused_name(view, f"{name}.before-{snapshot.id}")
-        order = Restore(snapshot=snapshot.id, into=into, over="" if beside else name)
+        operation = Restore(snapshot=snapshot.id, into=into, over="" if beside else name)
         kept = ""
-        reports = self.works(node_id).do(self.opened(target), order)
+        reports = self.operations(node_id).run(self.unseal(target), operation)
         async with aclosing(reports):
             async for report in reports:
                 await self._stop_users(report, name, node_id, "its volume is being restored", principal)
@@ -178,10 +178,10 @@ class VolumeBackups:
         backup = VolumeBackup(target=target.name, at=snapshot.at, snapshot=snapshot.id)
         await self._command(RecordRestore(name=beside or name, node=node_id, backup=backup, kept=kept, principal=principal))
         if not beside:
-            await self._have_it_count(name, node_id, principal)
+            await self._move_affinity(name, node_id, principal)
         yield kept
 
-    async def _have_it_count(self, name: str, node_id: NodeId, principal: Principal) -> None:
+    async def _move_affinity(self, name: str, node_id: NodeId, principal: Principal) -> None:
         """Move the volume's affinity to the node that now has the data, so that its tasks run there."""
         copies = self._view.copies_of(name)
         if any(copy.holders and copy.node_id == node_id for copy in copies):
@@ -203,7 +203,7 @@ def unused_name(view: View, name: str) -> str:
     return next(one for one in names if not view.copies_of(one))
 
 
-def label_of(view: View, copy: Volume) -> str:
+def snapshot_label(view: View, copy: Volume) -> str:
     """Return the snapshot label of a volume copy: the volume name, plus the host name if several nodes have their own data."""
     is_global = any(not holder.slot for holder in copy.holders)
     is_one_of_several = sum(bool(other.holders) for other in view.copies_of(copy.name)) > 1

@@ -18,13 +18,13 @@ from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
 from stackd.engine.state.view import View
-from stackd.manager.core.lookup import node_of
+from stackd.manager.core.lookup import find_node
 from stackd.manager.volumes.views import volume_view
 
 Command = Callable[..., Awaitable[None]]
 
 
-class VolumeDesk:
+class VolumeHandlers:
     """RPC handlers for volumes."""
 
     def __init__(self, view: Callable[[], View], command: Command) -> None:
@@ -38,7 +38,7 @@ class VolumeDesk:
 
     @handles(RELEASE_VOLUME)
     async def release_volume(self, request: ReleaseVolumeRequest, caller: Caller) -> Empty:
-        to = node_of(self._view(), request.to).id if request.to else NodeId("")
+        to = find_node(self._view(), request.to).id if request.to else NodeId("")
         await self._command(ReleaseVolume(name=request.name, principal=caller.principal, to=to))
         return Empty()
 

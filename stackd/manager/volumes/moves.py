@@ -19,13 +19,13 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import Availability, BackupTarget, Principal
 from stackd.engine.state.view import View
-from stackd.manager.core.interfaces import Command
+from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
-from stackd.manager.dispatcher.volume_streams import VolumeWorks
-from stackd.manager.volumes.backups import VolumeBackups, label_of, unused_name
+from stackd.manager.dispatcher.volume_streams import VolumeOperations
+from stackd.manager.volumes.backups import VolumeBackups, snapshot_label, unused_name
 
 
-def company_of(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]:
+def volume_group(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]:
     """Return the copies on a node that must move together with `copy` because they share services, and those services."""
     copies, services, left = {copy.key: copy}, dict[str, Service](), [copy]
     while left:
@@ -65,10 +65,10 @@ def check_move(view: View, copies: list[Volume], services: list[Service], to: No
             raise Refused("volume.unsuitable", f"{where} doesn't satisfy the constraints of {service.name}", hint=hint)
 
 
-class VolumeMoves:
+class VolumeMover:
     """Runs volume moves. `command` submits inputs to the writer."""
 
-    def __init__(self, backups: VolumeBackups, command: Command) -> None:
+    def __init__(self, backups: VolumeBackups, command: Execute) -> None:
         self._backups = backups
         self._command = command
 
@@ -86,13 +86,13 @@ class VolumeMoves:
                             yield f"{copy.name}: {step}"
         async with AsyncExitStack() as leaving:
             made: dict[str, BackupResult] = {}
-            sessions: list[VolumeWorks] = []
+            sessions: list[VolumeOperations] = []
             for copy in copies:
                 known = view.volumes.get(copy.key) or copy
                 parent = known.backup.snapshot if known.backup is not None and known.backup.target == target.name else ""
-                order = BackUp(volume=copy.name, label=label_of(view, copy), parent=parent, leaves=True)
-                sessions.append(self._backups.works(source))
-                reports = sessions[-1].do(self._backups.opened(target), order)
+                operation = BackUp(volume=copy.name, label=snapshot_label(view, copy), parent=parent, leaves=True)
+                sessions.append(self._backups.operations(source))
+                reports = sessions[-1].run(self._backups.unseal(target), operation)
                 await leaving.enter_async_context(aclosing(reports))
                 async for report in _until_made(reports):
                     if report.stops:
@@ -104,20 +104,20 @@ class VolumeMoves:
                         made[copy.name] = report.made
             for name, backup in made.items():
                 yield f"{name}: restoring on {node_name(view, to)}"
-                await self._lay_out(view, name, backup, target, to, principal)
-            present = self._backups.works(source)
-            if any(one is not present for one in sessions):  # the node reconnected, and the services may have resumed there
+                await self._restore(view, name, backup, target, to, principal)
+            current = self._backups.operations(source)
+            if any(one is not current for one in sessions):  # the node reconnected, and the services may have resumed there
                 raise Unavailable("manager.volume.lost", f"the connection to {node_name(view, source)} was lost")
             names = tuple(made)
             await self._command(MoveVolumes(names=names, node=source, to=to, principal=principal))
 
-    async def _lay_out(
+    async def _restore(
         self, view: View, name: str, made: BackupResult, target: BackupTarget, to: NodeId, principal: Principal
     ) -> None:
         """Restore a volume on the destination. An existing stale copy is kept under another name."""
         into = unused_name(view, f"{name}.before-{made.snapshot}")
-        order = Restore(snapshot=made.snapshot, into=into, over=name)
-        report = await self._backups.works(to).result(self._backups.opened(target), order)
+        operation = Restore(snapshot=made.snapshot, into=into, over=name)
+        report = await self._backups.operations(to).result(self._backups.unseal(target), operation)
         backup = VolumeBackup(target=target.name, at=view.now, snapshot=made.snapshot, size_bytes=made.size_bytes)
         kept = into if report.kept else ""
         await self._command(RecordRestore(name=name, node=to, backup=backup, kept=kept, principal=principal))

@@ -49,7 +49,7 @@ def forged(
 def expired(manager: Attacked, host: Host) -> TlsMaterial:
     """Return a certificate for the node that expired yesterday."""
     issuer = manager.host.manager.issuer
-    signer, key = issuer._open(issuer.row), NodeKey.create()  # no manager would issue an expired certificate
+    signer, key = issuer._current_signer(issuer.row), NodeKey.create()  # no manager would issue an expired certificate
     identity = NodeIdentity(host.node_id, host.role, CLUSTER)
     certificate = signer.issue(key.request(), identity, Instant(NOW - 24 * HOUR), Duration(2 * HOUR))
     return TlsMaterial(certificate, key.pem(), issuer.roots)
@@ -93,7 +93,7 @@ def test_manager_rejects_missing_foreign_or_expired_client_certificates(kind: st
 def test_manager_rejects_a_certificate_for_another_cluster_from_the_same_root() -> None:
     async def scenario(manager: Attacked) -> None:
         issuer = manager.host.manager.issuer
-        material = forged(manager.host.node_id, cluster="cluster2", authority=issuer._open(issuer.row))
+        material = forged(manager.host.node_id, cluster="cluster2", authority=issuer._current_signer(issuer.row))
         assert await manager.call(material, "Info", Empty(), ANN) == "api.access.denied"
         assert "another cluster" in await manager.raft_refusal(material, manager.host.node_id)
 

@@ -17,7 +17,7 @@ from stackd.daemon.local_api import node as local
 from stackd.daemon.main import Node
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.listen_addresses import check_free
-from stackd.daemon.roles.manager import outlive
+from stackd.daemon.roles.manager import ignore_shutdown_errors
 from tests.support.hosts.node import WAIT_SECONDS, free_port
 
 
@@ -71,7 +71,7 @@ def test_task_error_is_ignored_only_while_its_role_is_ending() -> None:
     async def main(*, ending: bool) -> None:
         over = asyncio.Event()
         async with asyncio.TaskGroup() as group:
-            task = group.create_task(outlive(failing(), over))
+            task = group.create_task(ignore_shutdown_errors(failing(), over))
             await asyncio.sleep(0)
             if ending:
                 over.set()

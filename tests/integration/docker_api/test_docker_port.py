@@ -18,7 +18,7 @@ from stackd.daemon.roles.base import MANAGER
 from stackd.engine.admit.inputs import CreateAuthority, PutUser, RemoveUser
 from stackd.engine.state.values import SYSTEM, UserRole
 from stackd.http.server import serve_tcp
-from stackd.manager.auth.authorization import Access
+from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.security.identity import NodeKey
 from stackd.security.keys import Purpose
@@ -60,7 +60,7 @@ def test_docker_tls_port_enforces_user_roles(tmp_path: Path) -> None:
             manager, clock = host.manager, SystemClock()
             sealer = manager.key.sealer(Purpose.AUTHORITY)
             await manager.submit(CreateAuthority(authority=new_authority(sealer, "shop", clock.now()), principal=SYSTEM))
-            issuer, access = Issuer(lambda: manager.view.authority, sealer, clock), Access(lambda: manager.view)
+            issuer, access = Issuer(lambda: manager.view.authority, sealer, clock), Authorizer(lambda: manager.view)
             port = DockerPort(lambda: issuer, lambda: access, lambda: NODE, lambda: ("127.0.0.1",), clock)
             role: Any = SimpleNamespace(state=MANAGER, calls=manager.calls)
             address = f"unix://{host.socket.parent}/engine.sock"

@@ -14,7 +14,7 @@ import pytest
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
-from stackd.daemon.roles.sources import ContentShelf
+from stackd.daemon.roles.sources import MountedFileStore
 from stackd.gitops.git import MAX_BLOB_BYTES, BlobReader, GitMirror
 from stackd.gitops.remote import validate_remote
 from stackd.gitops.runner import SourceRunner
@@ -274,7 +274,7 @@ def test_worktree_packs_a_mount_identically_to_its_commit(repository: Repository
     (repository.path / "shop/html/run").write_text("#!/bin/sh\n")
     (repository.path / "shop/html/run").chmod(0o755)
     repository.commit({})
-    store = ContentShelf(ContentStore(mirrors / "content"))
+    store = MountedFileStore(ContentStore(mirrors / "content"))
     where = GitLocation(url=str(repository.path), allow_local=True)
     snapshot = asyncio.run(GitSource(where, home=mirrors / "infra", environment={}, mount_store=store).snapshot())
     (mount,) = snapshot.stacks[0].spec.services[0].task.container.mounts

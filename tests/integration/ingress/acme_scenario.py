@@ -28,9 +28,9 @@ from stackd.engine.state.values import Acme
 from stackd.ingress import dns_check as zone
 from stackd.ingress.acme import new_key
 from stackd.ingress.reconciler import IngressReconciler
-from stackd.manager.ingress.acme_orders import Claims
+from stackd.manager.ingress.acme_orders import AcmeOrders
 from stackd.manager.ingress.key_labels import ACCOUNT
-from stackd.manager.ingress.routes import Sites
+from stackd.manager.ingress.routes import RouteTable
 from stackd.security.keys import RootKey
 from stackd.spec.stack import Route
 from tests.support.builders.engine import TEST_USER, ToyCluster, settings
@@ -59,7 +59,7 @@ class AcmeScenario:
         self.key = RootKey.generate()
         self.cluster = ToyCluster(1, checked=False)
         self.cluster.join(1, address=NODE)
-        self.sites = Sites(self.cluster.view, self.key.open_blob)
+        self.sites = RouteTable(self.cluster.view, self.key.open_blob)
         self.proxy = IngressReconciler(FakeIngressHost(folder))
         self.proxy.open()
         self.address = NODE
@@ -86,7 +86,7 @@ class AcmeScenario:
         """Send the current routes and certificates to the ingress proxy, as the dispatcher would."""
         for changes in self.cluster.history:
             self.sites.notice(changes)
-        for message in self.sites.told(NodeId("node1")):
+        for message in self.sites.messages(NodeId("node1")):
             self.proxy.submit(msgspec.structs.replace(message, answers=()) if self.drops_challenges else message)
         self.proxy.barrier().result(20)
 
@@ -101,9 +101,9 @@ class AcmeScenario:
     def attempt_order(self, host: str = HOST) -> dict[str, Any]:
         """Make one attempt to obtain a certificate, as a newly elected leader, and return the outcome."""
         view, index = (lambda: self.cluster.view), (lambda: self.cluster.store.index)
-        claims = Claims(view, self.submit, self.key, self, index, index, lambda _host: [self.address], in_dns)
+        claims = AcmeOrders(view, self.submit, self.key, self, index, index, lambda _host: [self.address], in_dns)
         with contextlib.suppress(Unavailable):
-            asyncio.run(claims.claim(host))
+            asyncio.run(claims.advance_order(host))
         self.dies_after = -1
         order, certificate = self.cluster.view.name_orders.get(host), self.cluster.view.certificates.get(host)
         return {

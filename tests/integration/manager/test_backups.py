@@ -17,7 +17,7 @@ from stackd.raft.member import ClusterMember
 from stackd.raft.restore import restore
 from stackd.security.keys import Purpose
 from tests.support.builders.raft import SEALER
-from tests.support.fakes.manager_cluster import ANN, CLUSTER, Hosts, play
+from tests.support.fakes.manager_cluster import ANN, CLUSTER, ManagerCluster, play
 
 
 def labels(view: View) -> dict[str, str]:
@@ -29,8 +29,8 @@ def labels(view: View) -> dict[str, str]:
 def test_backup_of_a_running_cluster_can_be_restored(tmp_path: Path) -> None:
     path = tmp_path / "cluster.backup"
 
-    async def story(hosts: Hosts) -> None:
-        await hosts.found()
+    async def story(hosts: ManagerCluster) -> None:
+        await hosts.bootstrap()
         await hosts.join(Role.MANAGER)
         manager = (await hosts.leader()).manager
         await manager.cluster.update_node(UpdateNodeRequest(name="first", labels={"disk": "ssd"}), ANN)
@@ -47,10 +47,10 @@ def test_backup_of_a_running_cluster_can_be_restored(tmp_path: Path) -> None:
         assert identity == RaftIdentity(CLUSTER, "another")
 
     play(story)
-    asyncio.run(_goes_on(tmp_path / "raft"))
+    asyncio.run(_assert_restored(tmp_path / "raft"))
 
 
-async def _goes_on(path: Path) -> None:
+async def _assert_restored(path: Path) -> None:
     """Assert that the restored member is the only member and has the backed-up state."""
     directory = open_directory(path, SEALER, RaftIdentity(CLUSTER, "another"))
     member = ClusterMember(directory.disk, SEALER, directory.identity)
@@ -64,8 +64,8 @@ async def _goes_on(path: Path) -> None:
 
 
 def test_cluster_backup_excludes_writes_made_while_it_streams(tmp_path: Path) -> None:
-    async def story(hosts: Hosts) -> None:
-        await hosts.found()
+    async def story(hosts: ManagerCluster) -> None:
+        await hosts.bootstrap()
         manager = (await hosts.leader()).manager
         stream = manager.cluster.backup(Empty(), ANN)
         parts = [(await anext(stream)).data]

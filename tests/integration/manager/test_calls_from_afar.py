@@ -34,13 +34,13 @@ from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import RemoveNode
 from stackd.engine.state.values import Role, UserRole
 from stackd.security.identity import NodeKey, read_certificate
-from tests.support.fakes.manager_cluster import ANN, Host, Hosts, play
+from tests.support.fakes.manager_cluster import ANN, Host, ManagerCluster, play
 
 METHOD = {method.name: method for method in CLUSTER_METHODS}
 EVENTS = Streaming("Watermark.Events", EventsRequest, EventView, needs=UserRole.VIEWER)
 
 
-class Watermark:
+class EndlessEvents:
     """Handler of a stream that never ends."""
 
     @handles(EVENTS)
@@ -56,7 +56,7 @@ def material(host: Host, roots: bytes) -> TlsMaterial:
 @asynccontextmanager
 async def serving(host: Host) -> AsyncIterator[str]:
     manager = host.manager
-    calls = RpcRouter(handlers_of(manager.cluster, Watermark()), access=manager.access)
+    calls = RpcRouter(handlers_of(manager.cluster, EndlessEvents()), access=manager.access)
     handlers = grpc_handlers((*CLUSTER_METHODS, EVENTS), lambda _: calls, by_certificate(manager.access.identify))
     shown = material(host, manager.issuer.roots)
     async with serve_tls("127.0.0.1:0", lambda: shown, handlers) as port:
@@ -83,15 +83,15 @@ async def refusal(asked: Awaitable[object]) -> str:
     return caught.value.code
 
 
-async def let_in(host: Host, name: str, role: UserRole) -> tuple[NodeKey, IssuedUser]:
+async def add_user(host: Host, name: str, role: UserRole) -> tuple[NodeKey, IssuedUser]:
     key = NodeKey.create()
     request = IssueUserRequest(name=name, role=role, request=key.request())
     return key, await host.manager.cluster.issue_user(request, ANN)
 
 
-def story_of(story: Callable[[Hosts, Host, str], Awaitable[None]]) -> None:
-    async def main(hosts: Hosts) -> None:
-        host = await hosts.found()
+def run_with_server(story: Callable[[ManagerCluster, Host, str], Awaitable[None]]) -> None:
+    async def main(hosts: ManagerCluster) -> None:
+        host = await hosts.bootstrap()
         async with serving(host) as address:
             await story(hosts, host, address)
 
@@ -99,7 +99,7 @@ def story_of(story: Callable[[Hosts, Host, str], Awaitable[None]]) -> None:
 
 
 def test_worker_can_renew_its_certificate_over_mtls_until_it_is_removed() -> None:
-    async def story(hosts: Hosts, host: Host, address: str) -> None:
+    async def story(hosts: ManagerCluster, host: Host, address: str) -> None:
         worker = await hosts.join(Role.WORKER)
         async with secure_channel(address, material(worker, host.manager.issuer.roots)) as channel:
             request = RenewRequest(request=NodeKey.create().request())
@@ -110,13 +110,13 @@ def test_worker_can_renew_its_certificate_over_mtls_until_it_is_removed() -> Non
             await host.manager.writer.submit(remove)
             assert await refusal(call(channel, "Renew", request)) == "api.access.denied"
 
-    story_of(story)
+    run_with_server(story)
 
 
 def test_remote_user_is_limited_to_their_role_and_appears_in_the_audit_log() -> None:
-    async def story(hosts: Hosts, host: Host, address: str) -> None:
-        key, issued = await let_in(host, "bob", UserRole.VIEWER)
-        admin_key, admin = await let_in(host, "eve", UserRole.ADMIN)
+    async def story(hosts: ManagerCluster, host: Host, address: str) -> None:
+        key, issued = await add_user(host, "bob", UserRole.VIEWER)
+        admin_key, admin = await add_user(host, "eve", UserRole.ADMIN)
         change = UpdateNodeRequest(name="host1", labels={"disk": "ssd"})
         async with secure_channel(address, TlsMaterial(issued.certificate, key.pem(), issued.roots)) as channel:
             assert (await call(channel, "Info", Empty())).nodes == 1
@@ -128,12 +128,12 @@ def test_remote_user_is_limited_to_their_role_and_appears_in_the_audit_log() -> 
         said = [str(event.principal) for event in host.manager.writer.view.events_after(0) if event.kind == "node.labels"]
         assert said == ["certificate:eve"]
 
-    story_of(story)
+    run_with_server(story)
 
 
 def test_removing_a_user_ends_their_open_stream() -> None:
-    async def story(hosts: Hosts, host: Host, address: str) -> None:
-        key, issued = await let_in(host, "bob", UserRole.VIEWER)
+    async def story(hosts: ManagerCluster, host: Host, address: str) -> None:
+        key, issued = await add_user(host, "bob", UserRole.VIEWER)
         async with secure_channel(address, TlsMaterial(issued.certificate, key.pem(), issued.roots)) as channel:
             stream = channel.unary_stream(EVENTS.path)(codec.encode(EventsRequest(follow=True)), timeout=30)
             first = codec.decode(await stream.read(), EventView)
@@ -143,4 +143,4 @@ def test_removing_a_user_ends_their_open_stream() -> None:
                 await stream.read()
             assert _error(caught.value).code == "api.access.denied"
 
-    story_of(story)
+    run_with_server(story)

@@ -7,22 +7,22 @@ import pytest
 from stackd.api.cluster import LeaveRequest, MoveManagerRequest, UpdateNodeRequest
 from stackd.base.errors import Refused
 from stackd.engine.state.values import Role
-from stackd.manager.auth.issuer import role_now
-from tests.support.fakes.manager_cluster import ANN, Host, Hosts, as_node, play
+from stackd.manager.auth.issuer import effective_role
+from tests.support.fakes.manager_cluster import ANN, Host, ManagerCluster, as_node, play
 
 
-async def three(hosts: Hosts) -> None:
-    await hosts.found()
+async def three(hosts: ManagerCluster) -> None:
+    await hosts.bootstrap()
     await hosts.join(Role.MANAGER)
     await hosts.join(Role.MANAGER)
 
 
-async def demote(hosts: Hosts, host: Host) -> None:
+async def demote(hosts: ManagerCluster, host: Host) -> None:
     cluster = (await hosts.leader()).manager.cluster
     await cluster.update_node(UpdateNodeRequest(name=host.node_id, role=Role.WORKER), ANN)
 
 
-async def let_go(hosts: Hosts, host: Host) -> None:
+async def wait_until_removed(hosts: ManagerCluster, host: Host) -> None:
     """Wait until a manager is removed from Raft, then stop it as its daemon would."""
     assert host.member is not None
     await host.member.wait_failed()
@@ -30,7 +30,7 @@ async def let_go(hosts: Hosts, host: Host) -> None:
 
 
 def test_joining_managers_become_voters_and_learn_each_others_addresses() -> None:
-    async def story(hosts: Hosts) -> None:
+    async def story(hosts: ManagerCluster) -> None:
         await three(hosts)
         for host in hosts.hosts:
             statuses = host.manager.writer.view.node_statuses.values()
@@ -43,8 +43,8 @@ def test_joining_managers_become_voters_and_learn_each_others_addresses() -> Non
 
 
 def test_promoted_worker_gets_a_manager_certificate_and_becomes_a_voter() -> None:
-    async def story(hosts: Hosts) -> None:
-        first = await hosts.found()
+    async def story(hosts: ManagerCluster) -> None:
+        first = await hosts.bootstrap()
         worker = await hosts.join(Role.WORKER)
         assert worker.role is Role.WORKER
         await first.manager.cluster.update_node(UpdateNodeRequest(name="host2", role=Role.MANAGER), ANN)
@@ -57,36 +57,36 @@ def test_promoted_worker_gets_a_manager_certificate_and_becomes_a_voter() -> Non
 
 
 def test_move_manager_updates_a_managers_address_and_refuses_a_worker() -> None:
-    async def story(hosts: Hosts) -> None:
-        first = await hosts.found()
+    async def story(hosts: ManagerCluster) -> None:
+        first = await hosts.bootstrap()
         moved = await hosts.join(Role.MANAGER)
         worker = await hosts.join(Role.WORKER)
         cluster, request = first.manager.cluster, MoveManagerRequest(address="10.0.0.9:2377")
         with pytest.raises(Refused) as caught:
             await cluster.move_manager(request, as_node(worker.node_id))
         assert caught.value.code == "api.access.denied"
-        await hosts.again(lambda: cluster.move_manager(request, as_node(moved.node_id)))
+        await hosts.retry(lambda: cluster.move_manager(request, as_node(moved.node_id)))
 
-        def places(host: Host) -> set[str]:
+        def addresses(host: Host) -> set[str]:
             statuses = host.manager.writer.view.node_statuses.values()
             return {status.manager.address for status in statuses if status.manager is not None}
 
-        await hosts.until(lambda: places(first) == places(moved) == {"10.0.0.1:2377", "10.0.0.9:2377"})
+        await hosts.until(lambda: addresses(first) == addresses(moved) == {"10.0.0.1:2377", "10.0.0.9:2377"})
         assert worker.node_id not in first.manager.consensus.known_addresses
 
     play(story)
 
 
 def test_demoted_leader_transfers_leadership_before_it_is_removed() -> None:
-    async def story(hosts: Hosts) -> None:
+    async def story(hosts: ManagerCluster) -> None:
         await three(hosts)
         old = await hosts.leader()
         await demote(hosts, old)
-        await let_go(hosts, old)
+        await wait_until_removed(hosts, old)
         leader = await hosts.leader()
         assert leader is not old
         await hosts.until(lambda: len(hosts.voters()) == 2)
-        await hosts.until(lambda: role_now(leader.manager.writer.view, old.node_id) is Role.WORKER)
+        await hosts.until(lambda: effective_role(leader.manager.writer.view, old.node_id) is Role.WORKER)
         await hosts.renew(old)
         assert old.role is Role.WORKER
 
@@ -94,7 +94,7 @@ def test_demoted_leader_transfers_leadership_before_it_is_removed() -> None:
 
 
 def test_demotion_that_would_lose_quorum_is_refused_and_the_manager_keeps_its_role() -> None:
-    async def story(hosts: Hosts) -> None:
+    async def story(hosts: ManagerCluster) -> None:
         await three(hosts)
         leader = await hosts.leader()
         follower, other = (host for host in hosts.hosts if host is not leader)
@@ -103,16 +103,16 @@ def test_demotion_that_would_lose_quorum_is_refused_and_the_manager_keeps_its_ro
         with pytest.raises(Refused) as caught:
             await demote(hosts, follower)
         assert caught.value.code == "node.demote.quorum"
-        assert role_now(leader.manager.writer.view, follower.node_id) is Role.MANAGER
+        assert effective_role(leader.manager.writer.view, follower.node_id) is Role.MANAGER
         await demote(hosts, other)  # the unreachable manager can be demoted
-        await hosts.until(lambda: role_now(leader.manager.writer.view, other.node_id) is Role.WORKER)
+        await hosts.until(lambda: effective_role(leader.manager.writer.view, other.node_id) is Role.WORKER)
 
     play(story)
 
 
 def test_the_only_manager_cannot_be_demoted_or_leave() -> None:
-    async def story(hosts: Hosts) -> None:
-        first = await hosts.found()
+    async def story(hosts: ManagerCluster) -> None:
+        first = await hosts.bootstrap()
         for attempt in (
             lambda: demote(hosts, first),
             lambda: first.manager.cluster.leave(LeaveRequest(), as_node(first.node_id)),
@@ -125,11 +125,11 @@ def test_the_only_manager_cannot_be_demoted_or_leave() -> None:
 
 
 def test_leaving_manager_is_deleted_after_its_removal_from_raft() -> None:
-    async def story(hosts: Hosts) -> None:
+    async def story(hosts: ManagerCluster) -> None:
         await three(hosts)
         leader = await hosts.leader()
         await leader.manager.cluster.leave(LeaveRequest(), as_node(leader.node_id))
-        await let_go(hosts, leader)
+        await wait_until_removed(hosts, leader)
         successor = await hosts.leader()
         await hosts.until(lambda: leader.node_id not in successor.manager.writer.view.nodes)
 
@@ -137,8 +137,8 @@ def test_leaving_manager_is_deleted_after_its_removal_from_raft() -> None:
 
 
 def test_leaving_worker_is_deleted_immediately() -> None:
-    async def story(hosts: Hosts) -> None:
-        first = await hosts.found()
+    async def story(hosts: ManagerCluster) -> None:
+        first = await hosts.bootstrap()
         worker = await hosts.join(Role.WORKER)
         await first.manager.cluster.leave(LeaveRequest(), as_node(worker.node_id))
         assert worker.node_id not in first.manager.writer.view.nodes

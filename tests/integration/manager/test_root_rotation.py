@@ -5,10 +5,10 @@ from __future__ import annotations
 from stackd.api.cluster import RotateRootRequest
 from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.values import Role
-from stackd.manager.dispatcher.node_config import managers_of, standing_of
+from stackd.manager.dispatcher.node_config import manager_addresses, node_config
 from stackd.manager.manager import Manager
 from stackd.security.identity import verify_certificate
-from tests.support.fakes.manager_cluster import ANN, Host, Hosts, SystemClock, play
+from tests.support.fakes.manager_cluster import ANN, Host, ManagerCluster, SystemClock, play
 
 
 def authority(manager: Manager) -> CertificateAuthority:
@@ -17,14 +17,14 @@ def authority(manager: Manager) -> CertificateAuthority:
     return found
 
 
-def told_to_renew(manager: Manager, host: Host) -> bool:
+def must_renew(manager: Manager, host: Host) -> bool:
     view = manager.writer.view
-    return standing_of(view, host.node_id, managers_of(view)).renew_within_ns is not None
+    return node_config(view, host.node_id, manager_addresses(view)).renew_within_ns is not None
 
 
 def test_root_rotation_survives_a_leader_change_and_ends_when_all_nodes_have_renewed() -> None:
-    async def story(hosts: Hosts) -> None:
-        await hosts.found()
+    async def story(hosts: ManagerCluster) -> None:
+        await hosts.bootstrap()
         await hosts.join(Role.MANAGER)
         await hosts.join(Role.MANAGER)
         worker = await hosts.join(Role.WORKER)
@@ -35,13 +35,13 @@ def test_root_rotation_survives_a_leader_change_and_ends_when_all_nodes_have_ren
         assert len(info.rotation.behind) == 4
 
         first, *others = hosts.hosts
-        assert all(told_to_renew(leader, host) for host in hosts.hosts)
+        assert all(must_renew(leader, host) for host in hosts.hosts)
         await hosts.renew(first)
         # valid for a peer that trusts only the old root
         verify_certificate(first.certificate, old.root_pem, SystemClock().now())
-        assert not told_to_renew(leader, first)
+        assert not must_renew(leader, first)
 
-        await hosts.hand_over()
+        await hosts.transfer_leadership()
         for host in others:
             assert authority(first.manager).rotation is not None
             await hosts.renew(host)
@@ -53,7 +53,7 @@ def test_root_rotation_survives_a_leader_change_and_ends_when_all_nodes_have_ren
         assert manager.issuer.role_of(old_token.secret) is None
         for host in hosts.hosts:
             verify_certificate(host.certificate, manager.issuer.roots, SystemClock().now())
-            assert not told_to_renew(manager, host)
+            assert not must_renew(manager, host)
         assert (await hosts.ask_to_join(worker, Role.WORKER)).roots == authority(manager).root_pem
 
     play(story)

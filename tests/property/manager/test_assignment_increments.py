@@ -16,7 +16,17 @@ from stackd.engine.state.model import Network
 from stackd.engine.state.taskstate import DESIRED, TaskState
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, TaskSpec
-from tests.support.builders.manager import NODE, Desk, a_secret, a_service, a_spec, a_spec_row, a_task, a_task_status, opened
+from tests.support.builders.manager import (
+    NODE,
+    DispatcherHarness,
+    a_secret,
+    a_service,
+    a_spec,
+    a_spec_row,
+    a_task,
+    a_task_status,
+    unseal,
+)
 
 CONTENTS = (b"a", b"b", b"c")
 NETWORKS = ("shop_a", "shop_b", "shop_c")
@@ -63,45 +73,45 @@ def _essence(assignment: Assignment) -> tuple[SpecDigest, TaskState]:
     return assignment.spec_digest, assignment.desired
 
 
-def churn(desk: Desk, chance: random.Random) -> str:
+def churn(harness: DispatcherHarness, rng: random.Random) -> str:
     """Make one random change to a task and return the task's ID."""
-    task_id = chance.choice(TASKS)
-    row = desk.store.view.tasks.get(task_id)
-    kind = chance.random()
+    task_id = rng.choice(TASKS)
+    row = harness.store.view.tasks.get(task_id)
+    kind = rng.random()
     if row is None or kind < 0.4:
-        node = chance.choice([NODE, NODE, "n2"]) if row is None else row.node_id
-        spec = chance.choice(SPECS)
-        desk.write(a_task(task_id, spec=spec, node=node, desired=chance.choice(sorted(DESIRED))))
+        node = rng.choice([NODE, NODE, "n2"]) if row is None else row.node_id
+        spec = rng.choice(SPECS)
+        harness.write(a_task(task_id, spec=spec, node=node, desired=rng.choice(sorted(DESIRED))))
     elif kind < 0.8:
-        desk.write(a_task_status(task_id, chance.choice(OBSERVED)))
+        harness.write(a_task_status(task_id, rng.choice(OBSERVED)))
     else:
-        desk.write(delete=[row, a_task_status(task_id)])
+        harness.write(delete=[row, a_task_status(task_id)])
     return task_id
 
 
 @settings(max_examples=150, deadline=None)
 @given(seed=st.integers(0, 2**32), steps=st.lists(st.integers(1, 6), min_size=1, max_size=12))
 def test_assignment_increments_add_up_to_a_fresh_complete_set(seed: int, steps: list[int]) -> None:
-    chance = random.Random(seed)
-    desk = Desk(a_service(), *map(a_spec_row, SPECS), *map(a_secret, CONTENTS), *map(a_network, NETWORKS))
+    rng = random.Random(seed)
+    harness = DispatcherHarness(a_service(), *map(a_spec_row, SPECS), *map(a_secret, CONTENTS), *map(a_network, NETWORKS))
     for _ in range(5):
-        churn(desk, chance)
-    told, replica = NodeAssignments(desk.store.view, NODE, opened), Replica()
-    replica.apply(told.complete())
+        churn(harness, rng)
+    assignments, replica = NodeAssignments(harness.store.view, NODE, unseal), Replica()
+    replica.apply(assignments.complete())
     for count in steps:
-        replica.apply(told.changes({TaskId(churn(desk, chance)) for _ in range(count)}))
+        replica.apply(assignments.changes({TaskId(churn(harness, rng)) for _ in range(count)}))
         fresh = Replica()
-        fresh.apply(NodeAssignments(desk.store.view, NODE, opened).complete())
+        fresh.apply(NodeAssignments(harness.store.view, NODE, unseal).complete())
         assert vars(replica) == vars(fresh)
-        _check_supplies(desk, replica)
+        _check_supplies(harness, replica)
 
 
-def _check_supplies(desk: Desk, replica: Replica) -> None:
+def _check_supplies(harness: DispatcherHarness, replica: Replica) -> None:
     """Assert that the node has exactly the files and networks that its live tasks use."""
     used = [
         replica.specs[digest]
         for task_id, (digest, desired) in replica.tasks.items()
-        if desired <= TaskState.COMPLETE and desk.store.view.status_of(task_id).state <= TaskState.RUNNING
+        if desired <= TaskState.COMPLETE and harness.store.view.status_of(task_id).state <= TaskState.RUNNING
     ]
     assert set(replica.files) == {ref.digest for spec in used for ref in spec.container.secrets}
     assert set(replica.networks) == {one.network for spec in used for one in spec.networks} - {"host"}

@@ -17,7 +17,7 @@ from stackd.engine.state.store import Changes, Store, Transaction
 from stackd.engine.state.taskstate import DESIRED, TaskState
 from stackd.engine.state.values import Attachment, NodeDescription, NodeState
 from stackd.engine.state.view import TABLE_OF
-from stackd.manager.networks.node_updates import Directory, NodeNews
+from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.net.desired_state import merge_update
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool, ServiceSettings, TaskSpec
@@ -60,17 +60,17 @@ class State:
         network = Network(name=name, id=NetworkId(name), spec=spec, created_at=NOW, updated_at=NOW)
         return network, NetworkStatus(id=NetworkId(name), name=name, pools=(pool,), vni=4096)
 
-    def happen(self, dice: random.Random) -> Changes:
+    def random_change(self, rng: random.Random) -> Changes:
         """Apply one random change."""
-        match dice.randrange(11):
+        match rng.randrange(11):
             case 9 | 10:
-                return self.guest(dice)
+                return self.guest(rng)
             case 8:
-                return self.write(self.node(dice.choice([NODE, NodeId("n2")]), dice))
+                return self.write(self.node(rng.choice([NODE, NodeId("n2")]), rng))
             case 0:
-                return self.write(*self.network(dice.choice(NETWORKS), internal=dice.random() < 0.5))
+                return self.write(*self.network(rng.choice(NETWORKS), internal=rng.random() < 0.5))
             case 1 | 2:
-                name, spec = dice.choice(SERVICES), dice.choice(SPECS)
+                name, spec = rng.choice(SERVICES), rng.choice(SPECS)
                 service = Service(
                     id=ServiceId(name),
                     stack="shop",
@@ -78,55 +78,55 @@ class State:
                     spec=spec_digest(spec),
                     settings=ServiceSettings(),
                     created_at=NOW,
-                    updated_at=Instant(dice.randrange(5)),
-                    removing=dice.random() < 0.2,
+                    updated_at=Instant(rng.randrange(5)),
+                    removing=rng.random() < 0.2,
                 )
-                virtual = attachments(100 + SERVICES.index(name), spec) if dice.random() < 0.8 else ()
+                virtual = attachments(100 + SERVICES.index(name), spec) if rng.random() < 0.8 else ()
                 return self.write(service, Endpoint(service_id=service.id, virtual=virtual))
             case 3:
-                service = self.store.view.services.get(dice.choice(SERVICES))
+                service = self.store.view.services.get(rng.choice(SERVICES))
                 return self.write(delete=(service, Endpoint(service_id=service.id))) if service else self.write()
             case 4 | 5:
-                return self.write(self.task(dice))
+                return self.write(self.task(rng))
             case _:
-                return self.write(TaskStatus(id=TaskId(dice.choice(TASKS)), state=dice.choice(OBSERVED), at=NOW))
+                return self.write(TaskStatus(id=TaskId(rng.choice(TASKS)), state=rng.choice(OBSERVED), at=NOW))
 
     @staticmethod
-    def node(id: NodeId, dice: random.Random) -> NodeStatus:
+    def node(id: NodeId, rng: random.Random) -> NodeStatus:
         """Return a random node status: with or without multi-host networking, ready or down."""
-        words = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE)[: dice.choice([1, 2, 2, 2])]
+        words = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE)[: rng.choice([1, 2, 2, 2])]
         return NodeStatus(
             id=id,
-            state=dice.choice([NodeState.READY, NodeState.READY, NodeState.DOWN]),
+            state=rng.choice([NodeState.READY, NodeState.READY, NodeState.DOWN]),
             at=NOW,
             address=f"192.0.2.{len(id)}",
             description=NodeDescription(hostname=id, features=words),
         )
 
-    def guest(self, dice: random.Random) -> Changes:
+    def guest(self, rng: random.Random) -> Changes:
         """Add, stop or remove an attached container."""
         known = self.store.view.guests.get("g1")
-        if known is not None and dice.random() < 0.4:
+        if known is not None and rng.random() < 0.4:
             return self.write(delete=(known,))
-        node = known.node_id if known else dice.choice([NODE, NodeId("n2")])
-        held = known.attachments if known else attachments(50, dice.choice(SPECS[1:]))
+        node = known.node_id if known else rng.choice([NODE, NodeId("n2")])
+        held = known.attachments if known else attachments(50, rng.choice(SPECS[1:]))
         guest = AttachedContainer(
-            id=TaskId("g1"), name="shell", node_id=node, created_at=NOW, attachments=held, runs=dice.random() < 0.5
+            id=TaskId("g1"), name="shell", node_id=node, created_at=NOW, attachments=held, runs=rng.random() < 0.5
         )
         return self.write(guest)
 
-    def task(self, dice: random.Random) -> Task:
+    def task(self, rng: random.Random) -> Task:
         """Return a new task, or an existing task with a new desired state and the same node and addresses."""
-        name = dice.choice(TASKS)
-        known, spec = self.store.view.tasks.get(name), dice.choice(SPECS)
+        name = rng.choice(TASKS)
+        known, spec = self.store.view.tasks.get(name), rng.choice(SPECS)
         return Task(
             id=TaskId(name),
-            service_id=known.service_id if known else ServiceId(dice.choice(SERVICES)),
+            service_id=known.service_id if known else ServiceId(rng.choice(SERVICES)),
             slot=1,
             spec=spec_digest(spec),
-            desired=dice.choice(sorted(DESIRED)),
+            desired=rng.choice(sorted(DESIRED)),
             created_at=NOW,
-            node_id=known.node_id if known else dice.choice([NODE, NODE, NodeId("n2")]),
+            node_id=known.node_id if known else rng.choice([NODE, NODE, NodeId("n2")]),
             attachments=known.attachments if known else attachments(2 + TASKS.index(name), spec),
         )
 
@@ -134,21 +134,23 @@ class State:
 @settings(max_examples=150, deadline=None)
 @given(seed=st.integers(0, 2**32), steps=st.lists(st.integers(1, 6), min_size=1, max_size=12))
 def test_incremental_network_updates_add_up_to_a_fresh_snapshot(seed: int, steps: list[int]) -> None:
-    dice, state = random.Random(seed), State()
+    rng, state = random.Random(seed), State()
     for _ in range(12):
-        state.happen(dice)
-    directory = Directory(state.store.view)
-    news = NodeNews(state.store.view, NODE, directory)
-    known = merge_update({}, news.complete())
+        state.random_change(rng)
+    directory = NetworkDirectory(state.store.view)
+    updates = NodeNetworkUpdates(state.store.view, NODE, directory)
+    known = merge_update({}, updates.complete())
     for count in steps:
         touched: set[TaskId] = set()
         for _ in range(count):
-            changes = state.happen(dice)
-            news.mark(directory.notice(changes))
+            changes = state.random_change(rng)
+            updates.mark(directory.notice(changes))
             touched |= {row.id for row in changes.puts if isinstance(row, Task | TaskStatus | AttachedContainer)}
             touched |= {TaskId(key) for table, key in changes.deletes if table == "guests"}
-        message = news.changes(touched)
+        message = updates.changes(touched)
         if message is not None:
             known = merge_update(known, message)
-        assert known == merge_update({}, NodeNews(state.store.view, NODE, Directory(state.store.view)).complete())
-    assert news.changes(TASKS) is None
+        assert known == merge_update(
+            {}, NodeNetworkUpdates(state.store.view, NODE, NetworkDirectory(state.store.view)).complete()
+        )
+    assert updates.changes(TASKS) is None

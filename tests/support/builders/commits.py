@@ -16,7 +16,7 @@ from stackd.engine.state.values import SYSTEM, SkippedCommit, SourceKind
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.sources.deployer import Proposals
+from stackd.manager.sources.deployer import SourceDeployer
 from stackd.simulation.loop import VirtualClock
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.load import LoadedStack
@@ -32,7 +32,7 @@ class Repository:
         self.manager = manager
         self.commit = SourceSnapshot(label="")
         self.settings = NO_SETTINGS
-        self.trouble: StackdError | None = None
+        self.error: StackdError | None = None
         self.between: tuple[SkippedCommit, ...] = ()
 
     async def follow(self) -> None:
@@ -43,7 +43,7 @@ class Repository:
         stacks = [a_stack(name, _service(image, privileged=privileged)) for name, image in images.items()]
         loaded = tuple(LoadedStack(one, SourceMap(), (), f"{one.name}.yaml", ()) for one in stacks)
         self.commit = self._made(label, stacks=loaded, settings=self.settings)
-        await self.look()
+        await self.poll()
         if settle:
             await self.manager.until(self.converged)
 
@@ -51,7 +51,7 @@ class Repository:
         """Push a commit that has a spec error."""
         self.commit = self._made(label, problems=(problem,))
         with pytest.raises(SpecErrors):
-            await self.look()
+            await self.poll()
 
     def _made(self, label: str, **content: Any) -> SourceSnapshot:
         async def overtaken(_known: str) -> tuple[SkippedCommit, ...]:
@@ -62,8 +62,8 @@ class Repository:
     def converged(self) -> bool:
         return all(row.finished_at for row in self.manager.view.revisions.values())
 
-    async def look(self) -> None:
-        proposals = Proposals(self.manager.writer, self.manager.key)
+    async def poll(self) -> None:
+        proposals = SourceDeployer(self.manager.writer, self.manager.key)
         await SourceRunner("main", self, proposals, VirtualClock()).sync_now()
 
     def images(self) -> dict[str, str]:
@@ -72,8 +72,8 @@ class Repository:
         return {name: row.spec.container.image for name, row in rows.items()}
 
     async def snapshot(self) -> SourceSnapshot:
-        if self.trouble is not None:
-            raise self.trouble
+        if self.error is not None:
+            raise self.error
         return self.commit
 
 

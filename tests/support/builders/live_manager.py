@@ -29,14 +29,14 @@ from stackd.engine.state.store import Changes, Store
 from stackd.engine.state.taskstate import Step, TaskState, next_step
 from stackd.engine.state.values import NodeDescription, Owner, Principal, PrincipalKind
 from stackd.engine.state.view import View
-from stackd.manager.auth.authorization import Access
+from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.control.build import Control
-from stackd.manager.control.handlers import Identity
+from stackd.manager.control.handlers import ManagerIdentity
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.image_tags import Tags
+from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.staging import deploy, prepare
-from stackd.manager.dispatcher.exec_streams import Commands
-from stackd.manager.dispatcher.volume_streams import VolumeWorks
+from stackd.manager.dispatcher.exec_streams import ExecStreams
+from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.simulation.loop import VirtualClock, run
 from stackd.spec.stack import CONTAINER, Resources, StackSpec
@@ -50,7 +50,7 @@ ANN = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="ann"))
 OPERATION_SECONDS = 0.2
 """Time that the fake node takes for each task operation."""
 
-_LEADS_TO = {
+_NEXT_STATE = {
     Step.ACCEPT: TaskState.PREPARING,
     Step.PREPARE: TaskState.READY,
     Step.START: TaskState.RUNNING,
@@ -68,13 +68,13 @@ class MemorySources:
     def __init__(self) -> None:
         self.synced: list[tuple[str, bool]] = []
         self.stopped = False
-        self.looks: dict[str, Instant] = {}
+        self.polls: dict[str, Instant] = {}
 
     async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool, insist: bool) -> None:
         self.synced.append((source, approve_prune))
 
-    def last_looks(self) -> dict[str, Instant]:
-        return dict(self.looks)
+    def last_polls(self) -> dict[str, Instant]:
+        return dict(self.polls)
 
     async def stop_sources(self) -> None:
         self.stopped = True
@@ -84,7 +84,7 @@ def a_log_line(at: int, text: bytes, stream: str = "stdout") -> LogLine:
     return LogLine(at=Instant(at), stream=stream, line=text)
 
 
-class MemoryLogs:
+class FakeAgentSession:
     """Fake agent session that serves logs by task ID, one line per block.
 
     An exception among the lines is raised at that point. With `endless`, streams stay open after their last line. `open` counts
@@ -95,7 +95,7 @@ class MemoryLogs:
         self.lines: dict[str, Sequence[LogLine | Exception]] = {}
         self.endless = False
         self.open = 0
-        self.commands: Commands | None = None
+        self.commands: ExecStreams | None = None
         """The node's exec sessions."""
         self.volumes: Any = None
         """Fake backup agent, whose `works` attribute supplies the session's volume operations."""
@@ -110,14 +110,14 @@ class MemoryLogs:
         return self
 
     @property
-    def tails(self) -> MemoryLogs:
+    def logs(self) -> FakeAgentSession:
         return self
 
     @property
-    def volume_works(self) -> VolumeWorks:
+    def volume_operations(self) -> VolumeOperations:
         if self.volumes is None:
             raise Unavailable("manager.node.silent", "the node is not connected")
-        works: VolumeWorks = self.volumes.works
+        works: VolumeOperations = self.volumes.works
         return works
 
     async def read(self, task_id: str, *, follow: bool, tail: int, since: Instant) -> AsyncGenerator[Sequence[LogLine], None]:
@@ -134,7 +134,7 @@ class MemoryLogs:
             self.open -= 1
 
 
-class Torrent:
+class EndlessLogs:
     """Fake agent session with endless logs in blocks of `lines` lines. `taken` counts the blocks that were read."""
 
     def __init__(self, lines: int = 1) -> None:
@@ -146,7 +146,7 @@ class Torrent:
         return self
 
     @property
-    def tails(self) -> Torrent:
+    def logs(self) -> EndlessLogs:
         return self
 
     async def read(self, task_id: str, *, follow: bool, tail: int, since: Instant) -> AsyncGenerator[Sequence[LogLine], None]:
@@ -172,7 +172,7 @@ class LiveManager:
         self.consensus = MemoryConsensus(self.log, delay_seconds=delay_seconds, snapshot_entries=snapshot_entries)
         self.key = RootKey(bytes(KEY_BYTES))
         self.sources = MemorySources()
-        self.logs = MemoryLogs()
+        self.logs = FakeAgentSession()
         self.node_works = True
         self.stops = 0
         self.registry: dict[str, str] = {}
@@ -189,18 +189,18 @@ class LiveManager:
         self.writer = Writer(store, self.consensus, VirtualClock(), random.Random(7))
         self.writer.listen(self._work)
         control = Control(
-            identity=Identity(node_id=NODE, version="1.2.3", data_dir="/var/lib/stackd", pid=42),
+            identity=ManagerIdentity(node_id=NODE, version="1.2.3", data_dir="/var/lib/stackd", pid=42),
             writer=self.writer,
-            keeper=self.key,
+            sealer=self.key,
             sources=self.sources,
             session_of=self.logs.session,
             node_idle=self._idle,
             stop=self._stop,
             off_loop=asyncio.to_thread if self._threads else _at_once,
-            tags=Tags(lambda: self.view, self._ask),
+            tags=TagResolver(lambda: self.view, self._ask),
         )
         self.handlers = control.handlers
-        self.calls = RpcRouter(self.handlers, access=Access(lambda: self.view))
+        self.calls = RpcRouter(self.handlers, access=Authorizer(lambda: self.view))
         async with asyncio.TaskGroup() as group:
             self._group = group
             life = group.create_task(self.writer.run())
@@ -244,7 +244,7 @@ class LiveManager:
         status = self.view.statuses.get(task_id)
         if not self.node_works or task is None or status is None or status.state < TaskState.ASSIGNED:
             return
-        if state := _LEADS_TO.get(next_step(status.state, task.desired)):
+        if state := _NEXT_STATE.get(next_step(status.state, task.desired)):
             report = msgspec.structs.replace(status, state=state, message="done")
             self._group.create_task(self._report(ReportTasks(node_id=NODE, statuses=(report,))))
 

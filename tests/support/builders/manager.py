@@ -36,7 +36,7 @@ def a_secret(data: bytes) -> Blob:
     return Blob(digest=blob_digest(data), data=data[::-1], sealed=True)
 
 
-def opened(sealed: bytes, _digest: BlobDigest) -> bytes:
+def unseal(sealed: bytes, _digest: BlobDigest) -> bytes:
     """Unseal a blob made by `a_secret`."""
     return sealed[::-1]
 
@@ -81,7 +81,7 @@ def a_hello(node: str = NODE) -> Hello:
     return Hello(node_id=NodeId(node), description=NodeDescription(hostname=node), version="1")
 
 
-class Desk:
+class DispatcherHarness:
     """A store and a dispatcher, with a fake writer that records all inputs and stores task statuses and registrations."""
 
     def __init__(self, *rows: Row) -> None:
@@ -92,7 +92,7 @@ class Desk:
         self.removes_at_once = False
         self.dispatcher: Dispatcher | None = None
         self.write(*rows)
-        self.dispatcher = Dispatcher(self.store.view, self.submit, opened)
+        self.dispatcher = Dispatcher(self.store.view, self.submit, unseal)
 
     async def submit(self, command: Input) -> Reply:
         if self.failure is not None:

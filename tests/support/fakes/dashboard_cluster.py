@@ -21,8 +21,8 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.values import UserRole
 from stackd.http.server import serve_tcp
 from stackd.manager import views as present
-from stackd.manager.control.dashboard import PictureDesk
-from stackd.manager.control.why import WhyDesk
+from stackd.manager.control.dashboard import DashboardHandlers
+from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.watermark import Watermark
 from stackd.web.server import LOOPBACK, Site
 from stackd.web.sessions import Place, SignIn
@@ -116,8 +116,8 @@ class Stage:
 
     async def _run(self) -> None:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
-        pictures = PictureDesk(self, NodeId("node1"), self._status)  # type: ignore[arg-type]  # only needs a changing view
-        calls = RpcRouter(handlers_of(self, pictures, WhyDesk(lambda: self.view)))
+        pictures = DashboardHandlers(self, NodeId("node1"), self._status)  # type: ignore[arg-type]  # only needs a changing view
+        calls = RpcRouter(handlers_of(self, pictures, WhyHandlers(lambda: self.view)))
         self._reach = _AsSomebody(calls)
         async with serve_tcp(LOOPBACK, self.port, Site(self._signin)) as self.port:
             self._ready.set()

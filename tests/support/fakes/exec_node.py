@@ -17,7 +17,7 @@ from stackd.agent.executor.process.exec import Visit
 from stackd.api.agent.messages import CommandInput, CommandOutput, CommandRequest, LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.time import Instant
-from stackd.manager.dispatcher.exec_streams import Commands
+from stackd.manager.dispatcher.exec_streams import ExecStreams
 
 
 class PlainTasks:
@@ -33,7 +33,7 @@ class PlainTasks:
         self.ended = asyncio.Event()
         worker: Any = SimpleNamespace(controller=self)
         stream: Any = SimpleNamespace(send=self._send)
-        self.session = Commands(self._request)
+        self.session = ExecStreams(self._request)
         self.agent = AgentCommands(lambda _task: worker, stream, group)
         self.running = 0
 
@@ -45,11 +45,11 @@ class PlainTasks:
 
     async def _send(self, message: CommandOutput) -> None:
         self.running -= message.is_over
-        self.session.take_in(message)
+        self.session.on_message(message)
 
     def lose(self) -> None:
         """Simulate a lost session: the manager fails its exec sessions, and the node cancels them."""
-        self.session.break_off()
+        self.session.fail_all()
         for task in asyncio.all_tasks():
             if task.get_name().startswith("command in "):
                 task.cancel()

@@ -23,7 +23,7 @@ from stackd.engine.state.model import Node
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, NodeCertificate, NodeDescription, Principal, PrincipalKind, Role
 from stackd.manager.auth.issuer import new_authority
-from stackd.manager.manager import Foundation, Manager
+from stackd.manager.manager import Manager, ManagerDeps
 from stackd.raft.frame import RaftIdentity
 from stackd.raft.member import ClusterMember
 from stackd.raft.membership import Membership, decode_membership
@@ -103,14 +103,14 @@ class Host:
             certificate=NodeCertificate(role=shown.node.role, issuer=shown.issuer_key, until=shown.not_after),
         )
 
-    async def start(self, cluster: Hosts, initial: Membership) -> None:
+    async def start(self, cluster: ManagerCluster, initial: Membership) -> None:
         disk, identity = MemoryDisk(), RaftIdentity(CLUSTER, self.node_id)
         WriteAheadLog.create(disk, SEALER, identity)
         settings = Settings()
         peers = cluster.network.join(self.node_id, feature_level=settings.feature_level)
         self.member = ClusterMember(disk, SEALER, identity, peers=peers, initial=initial, settings=settings)
         await self.member.start()
-        foundation = Foundation(
+        deps = ManagerDeps(
             node_id=self.node_id,
             cluster_id=CLUSTER,
             store=Store(),
@@ -118,7 +118,7 @@ class Host:
             cluster_key=cluster.key,
             key_file=self.key_file,
         )
-        self.manager = Manager(foundation, self.clock, random.Random(self.number))
+        self.manager = Manager(deps, self.clock, random.Random(self.number))
         self._life = cluster.group.create_task(self.manager.run())
 
     async def stop(self) -> None:
@@ -129,7 +129,7 @@ class Host:
             await member.close()
 
 
-class Hosts:
+class ManagerCluster:
     """The test cluster. All requests go directly to the leader, so forwarding is not exercised."""
 
     def __init__(self, group: asyncio.TaskGroup) -> None:
@@ -138,7 +138,7 @@ class Hosts:
         self.key = RootKey.generate()
         self.hosts: list[Host] = []
 
-    async def found(self) -> Host:
+    async def bootstrap(self) -> Host:
         """Bootstrap the cluster with its first manager."""
         host = self._new_host()
         host.node_id = NodeId("first")
@@ -161,7 +161,7 @@ class Hosts:
         host.node_id, host.certificate = NodeId(answer.node_id), answer.certificate
         await self.register(host)
         if role is Role.MANAGER:
-            await self.enter(host)
+            await self.add_manager(host)
         return host
 
     async def ask_to_join(self, host: Host, role: Role) -> JoinResponse:
@@ -171,10 +171,10 @@ class Hosts:
         assert isinstance(answer, JoinResponse)
         return answer
 
-    async def enter(self, host: Host) -> None:
+    async def add_manager(self, host: Host) -> None:
         """Add a node that has a manager certificate to Raft, and start its manager."""
         cluster = (await self.leader()).manager.cluster
-        answer = await self.again(
+        answer = await self.retry(
             lambda: cluster.become_manager(BecomeManagerRequest(address=host.address), as_node(host.node_id))
         )
         assert answer.cluster_key == self.key.material
@@ -190,7 +190,7 @@ class Hosts:
         await self.register(host)
 
     async def register(self, host: Host) -> None:
-        await self.again(lambda: self._register(host))
+        await self.retry(lambda: self._register(host))
 
     async def _register(self, host: Host) -> None:
         await (await self.leader()).manager.writer.submit(host.registration())
@@ -217,7 +217,7 @@ class Hosts:
         await self.until(lambda: len(leading()) == 1)
         return leading()[0]
 
-    async def hand_over(self) -> Host:
+    async def transfer_leadership(self) -> Host:
         """Transfer leadership, and return the new leader once the old one has stepped down."""
         former = await self.leader()
         assert former.member is not None
@@ -230,7 +230,7 @@ class Hosts:
             while not is_so():
                 await asyncio.sleep(0.01)
 
-    async def again(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def retry(self, ask: Callable[[], Awaitable[T]]) -> T:
         """Call `ask` until it stops raising retryable errors, and return its result."""
         async with asyncio.timeout(WAIT_SECONDS):
             while True:
@@ -247,9 +247,9 @@ class Hosts:
 
 
 @asynccontextmanager
-async def some_hosts() -> AsyncIterator[Hosts]:
+async def some_hosts() -> AsyncIterator[ManagerCluster]:
     async with asyncio.TaskGroup() as group:
-        hosts = Hosts(group)
+        hosts = ManagerCluster(group)
         try:
             yield hosts
         finally:
@@ -257,7 +257,7 @@ async def some_hosts() -> AsyncIterator[Hosts]:
                 await host.stop()
 
 
-def play(story: Callable[[Hosts], Awaitable[None]]) -> None:
+def play(story: Callable[[ManagerCluster], Awaitable[None]]) -> None:
     async def main() -> None:
         async with asyncio.timeout(100), some_hosts() as hosts:
             await story(hosts)

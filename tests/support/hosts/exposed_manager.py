@@ -40,7 +40,7 @@ from stackd.raft.peers import Connected
 from stackd.raft.peers import Hello as RaftHello
 from stackd.raft.transport import TlsPeers
 from stackd.security.tls import mutual_context, unverified_context
-from tests.support.fakes.manager_cluster import CLUSTER, Host, Hosts, play
+from tests.support.fakes.manager_cluster import CLUSTER, Host, ManagerCluster, play
 
 METHOD = {method.name: method for method in CLUSTER_METHODS}
 WAIT_SECONDS = 20.0
@@ -103,7 +103,7 @@ class RaftPort:
 class Attacked:
     """The manager under attack. All its ports are on the loopback interface."""
 
-    hosts: Hosts
+    hosts: ManagerCluster
     host: Host
     port: int
     join_port: int
@@ -170,9 +170,9 @@ async def outcome(channel: grpc.aio.Channel, method: Method, request: msgspec.St
 
 
 @asynccontextmanager
-async def attacked(hosts: Hosts) -> AsyncIterator[Attacked]:
+async def attacked(hosts: ManagerCluster) -> AsyncIterator[Attacked]:
     """Start a cluster's first manager with its listeners, and a worker that has a session with it."""
-    host, honest, log = await hosts.found(), Honest(), LogLines()
+    host, honest, log = await hosts.bootstrap(), Honest(), LogLines()
     worker = await hosts.join(Role.WORKER)
     manager = host.manager
     shown = TlsMaterial(host.certificate, host.key.pem(), manager.issuer.roots)
@@ -181,7 +181,7 @@ async def attacked(hosts: Hosts) -> AsyncIterator[Attacked]:
         stream = ServerStream(context)
         try:
             peer = peer_of(context)
-            await manager.role.serve(stream, address=peer.address, peer=manager.access.agent(peer))
+            await manager.role.serve(stream, address=peer.address, peer=manager.access.authorize_agent(peer))
         except StackdError as error:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, error.code)
         finally:
@@ -224,7 +224,7 @@ async def drained(reader: asyncio.StreamReader) -> None:
 def attack(story: Callable[[Attacked], Awaitable[None]]) -> None:
     """Run an attack scenario, then check that the manager still works."""
 
-    async def main(hosts: Hosts) -> None:
+    async def main(hosts: ManagerCluster) -> None:
         async with attacked(hosts) as manager:
             await story(manager)
             await manager.unharmed()

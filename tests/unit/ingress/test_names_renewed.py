@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from stackd.base.time import DAY, SECOND, Instant
 from stackd.ingress.acme import AcmeClient, AcmeError, ari_certificate_id, new_key
-from stackd.manager.ingress.acme_orders import renewal_of
+from stackd.manager.ingress.acme_orders import renewal_time
 from stackd.security import names
 
 BEGIN = datetime(2026, 1, 1, tzinfo=UTC)
@@ -77,4 +77,4 @@ def test_acme_client_requests_the_renewal_window_by_certificate_identifier(autho
 @pytest.mark.parametrize(("days", "after"), [(90, 60), (45, 30), (6, 3)])
 def test_renewal_time_without_a_suggested_window_depends_on_the_certificate_lifetime(days: int, after: int) -> None:
     begin = Instant(1_000 * DAY)
-    assert renewal_of(begin, Instant(begin + days * DAY)) == begin + after * DAY
+    assert renewal_time(begin, Instant(begin + days * DAY)) == begin + after * DAY

@@ -22,7 +22,7 @@ from stackd.ingress.acme_challenges import (
 )
 from stackd.ingress.dns_check import _parse_records, host_resolvers
 from stackd.ingress.reachability import DnsNotReady, check_reachable
-from stackd.manager.ingress.acme_orders import _lately
+from stackd.manager.ingress.acme_orders import _failures_last_hour
 from stackd.net.dns.message import wire_name
 
 HOOKED = Acme(email="a@b", challenge="tls-alpn-01", hook="/bin/hook")
@@ -116,4 +116,4 @@ def test_reachability_check_fails_unless_the_name_resolves_to_an_ingress_node() 
 
 def test_acme_failure_count_includes_only_attempts_of_the_last_hour() -> None:
     """Retries follow after 1, 10 and 100 minutes, and then daily."""
-    assert [_lately(attempts) for attempts in range(1, 7)] == [1, 2, 3, 1, 1, 1]
+    assert [_failures_last_hour(attempts) for attempts in range(1, 7)] == [1, 2, 3, 1, 1, 1]

@@ -16,10 +16,10 @@ from stackd.engine.state.store import Store
 from stackd.engine.state.values import NodeState
 from stackd.manager.core.controller import RETRY_SECONDS, Controller
 from stackd.manager.core.writer import Writer
-from stackd.manager.leader import NOT_LEADING, LeaderRole
+from stackd.manager.leader import NOT_LEADER, LeaderRole
 from stackd.raft.ensemble import Ensemble, EnsembleTiming
 from stackd.simulation.loop import EPOCH, VirtualClock, run
-from tests.support.builders.manager import NODE, a_hello, opened
+from tests.support.builders.manager import NODE, a_hello, unseal
 
 
 @dataclass
@@ -48,7 +48,7 @@ def scenario(story: Callable[[Manager], Awaitable[None]], *controllers: Controll
         await here.start()
         await there.start()
         writer = Writer(Store(), here, VirtualClock(), random.Random(1))
-        role = LeaderRole(writer, here, opened, lambda: here.known_leader, controllers=controllers)
+        role = LeaderRole(writer, here, unseal, lambda: here.known_leader, controllers=controllers)
         async with asyncio.TaskGroup() as group:
             parts = [group.create_task(writer.run()), group.create_task(role.run())]
             ensemble.depose("here")
@@ -77,7 +77,7 @@ def test_follower_redirects_agents_to_the_leader() -> None:
         await asyncio.sleep(0.1)
         assert manager.role.dispatcher is None
         _, first = await manager.hello()
-        assert first == Goodbye(reason=NOT_LEADING, leader="there")
+        assert first == Goodbye(reason=NOT_LEADER, leader="there")
 
     scenario(story)
 
@@ -87,7 +87,7 @@ def test_losing_leadership_ends_agent_sessions_without_marking_nodes_disconnecte
         agent, _ = await manager.hello()
         await agent.receive()
         manager.ensemble.depose("there")
-        assert await agent.receive() == Goodbye(reason=NOT_LEADING, leader="there")
+        assert await agent.receive() == Goodbye(reason=NOT_LEADER, leader="there")
         status = manager.writer.view.node_statuses.get(NODE)
         assert status is not None
         assert status.state is NodeState.READY
@@ -103,7 +103,7 @@ def test_agent_that_sends_hello_during_a_leader_change_gets_no_session() -> None
         manager.ensemble.depose("there")
         await asyncio.sleep(0.1)
         await agent.send(a_hello(NODE))
-        assert await agent.receive() == Goodbye(reason=NOT_LEADING, leader="there")
+        assert await agent.receive() == Goodbye(reason=NOT_LEADER, leader="there")
 
     scenario(story)
 
@@ -145,35 +145,35 @@ def test_controllers_run_only_while_the_manager_is_the_leader() -> None:
 
 
 def test_controller_retries_a_failed_pass_and_reruns_when_a_watched_row_changes() -> None:
-    looks: list[float] = []
+    passes: list[float] = []
 
-    async def look() -> None:
-        looks.append(asyncio.get_running_loop().time())
-        if len(looks) == 1:
+    async def reconcile() -> None:
+        passes.append(asyncio.get_running_loop().time())
+        if len(passes) == 1:
             raise Unavailable("raft.member.change_pending", "not now")
 
     async def story(manager: Manager) -> None:
         await asyncio.sleep(0.1)
-        assert len(looks) == 1
+        assert len(passes) == 1
         await asyncio.sleep(2 * RETRY_SECONDS)
-        assert len(looks) == 2
+        assert len(passes) == 2
         await manager.hello()  # creates a node record
         await asyncio.sleep(0.1)
-        assert len(looks) == 3
+        assert len(passes) == 3
         await asyncio.sleep(10)
-        assert len(looks) == 3
+        assert len(passes) == 3
 
-    scenario(story, Controller("nodes", look, (Node,)))
+    scenario(story, Controller("nodes", reconcile, (Node,)))
 
 
 def test_controller_with_an_interval_reconciles_periodically() -> None:
-    looks: list[float] = []
+    passes: list[float] = []
 
-    async def look() -> None:
-        looks.append(asyncio.get_running_loop().time())
+    async def reconcile() -> None:
+        passes.append(asyncio.get_running_loop().time())
 
     async def story(manager: Manager) -> None:
         await asyncio.sleep(3.5)
-        assert len(looks) == 4
+        assert len(passes) == 4
 
-    scenario(story, Controller("members", look, (), 1.0))
+    scenario(story, Controller("members", reconcile, (), 1.0))

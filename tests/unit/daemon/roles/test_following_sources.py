@@ -12,7 +12,7 @@ from stackd.base.errors import NotFound, Refused
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Duration
 from stackd.daemon.options import UpOptions
-from stackd.daemon.roles.sources import Following
+from stackd.daemon.roles.sources import SourceController
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveSource, SuspendSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, NotificationSettings, SourceKind
@@ -26,7 +26,7 @@ HOUR = Duration(3600 * SECOND)
 
 
 def follow(
-    tmp_path: Path, story: Callable[[LiveManager, Following, Repository], Awaitable[None]], level: int = FEATURE_LEVEL
+    tmp_path: Path, story: Callable[[LiveManager, SourceController, Repository], Awaitable[None]], level: int = FEATURE_LEVEL
 ) -> None:
     """Run a test against a source controller, in real time because git is a subprocess."""
 
@@ -36,11 +36,11 @@ def follow(
         options = UpOptions(data_dir=tmp_path / "data")
         async with LiveManager(threads=True).running() as manager, asyncio.timeout(60):
             await manager.submit(RaiseLevel(level=level))
-            following = Following(options, NODE, manager.key, VirtualClock())
-            following.attach(manager.writer)
-            running = asyncio.create_task(following.run())
-            await story(manager, following, repository)
-            await following.stop_sources()
+            controller = SourceController(options, NODE, manager.key, VirtualClock())
+            controller.attach(manager.writer)
+            running = asyncio.create_task(controller.run())
+            await story(manager, controller, repository)
+            await controller.stop_sources()
             await running
 
     asyncio.run(main())
@@ -51,38 +51,38 @@ def put(repository: Repository, name: str, path: str) -> PutSource:
     return PutSource(source=source, principal=SYSTEM)
 
 
-async def sync(following: Following, source: str = "") -> None:
-    await following.sync_now(source, approve_prune=False, adopt=False, insist=True)
+async def sync(controller: SourceController, source: str = "") -> None:
+    await controller.sync_now(source, approve_prune=False, adopt=False, insist=True)
 
 
 def test_adding_or_removing_a_source_does_not_disturb_other_sources(tmp_path: Path) -> None:
-    async def story(manager: LiveManager, following: Following, repository: Repository) -> None:
+    async def story(manager: LiveManager, controller: SourceController, repository: Repository) -> None:
         await manager.submit(put(repository, "one", "a"))
-        await sync(following, "one")
+        await sync(controller, "one")
         assert list(manager.view.stacks) == ["shop"]
-        looked = following.last_looks()["one"]
+        looked = controller.last_polls()["one"]
         await manager.submit(put(repository, "two", "b"))
         await manager.until(lambda: len(manager.view.stacks) == 2)
-        assert following.last_looks()["one"] == looked, "another source is no reason to look again"
+        assert controller.last_polls()["one"] == looked, "another source is no reason to look again"
         assert {path.name for path in (tmp_path / "data" / "git").iterdir()} == {"one", "two"}
 
         await manager.submit(RemoveSource(name="two", principal=SYSTEM))
         with pytest.raises(NotFound):
-            await sync(following, "two")
+            await sync(controller, "two")
         assert {path.name for path in (tmp_path / "data" / "git").iterdir()} == {"one"}, "nothing is left of it"
 
     follow(tmp_path, story)
 
 
 def test_suspended_source_is_polled_again_when_the_suspension_expires(tmp_path: Path) -> None:
-    async def story(manager: LiveManager, following: Following, repository: Repository) -> None:
+    async def story(manager: LiveManager, controller: SourceController, repository: Repository) -> None:
         await manager.submit(put(repository, "one", "a"))
-        await sync(following, "one")
+        await sync(controller, "one")
         await manager.submit(SuspendSource(name="one", principal=SYSTEM, span_ns=HOUR))
         repository.commit({"a/wiki.yaml": a_stack_file()})
         with pytest.raises(Refused, match="suspended"):
-            await sync(following, "one")
-        await sync(following)
+            await sync(controller, "one")
+        await sync(controller)
         assert list(manager.view.stacks) == ["shop"]
         await manager.submit(SuspendSource(name="one", principal=SYSTEM, span_ns=Duration(SECOND)))
         await manager.until(lambda: len(manager.view.stacks) == 2)
@@ -92,10 +92,10 @@ def test_suspended_source_is_polled_again_when_the_suspension_expires(tmp_path: 
 
 
 def test_source_settings_are_stored_once_the_feature_level_allows_it(tmp_path: Path) -> None:
-    async def story(manager: LiveManager, following: Following, repository: Repository) -> None:
+    async def story(manager: LiveManager, controller: SourceController, repository: Repository) -> None:
         repository.commit({"a/.stackd.yaml": "notify: [chat]"})
         await manager.submit(put(repository, "one", "a"))
-        await sync(following, "one")
+        await sync(controller, "one")
         assert manager.view.source_statuses["one"].outlets == NotificationSettings()
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         await manager.until(lambda: manager.view.source_statuses["one"].outlets != NotificationSettings())

@@ -20,10 +20,10 @@ from stackd.daemon.listeners.dashboard import DashboardListener
 from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.main import local_caller
 from stackd.daemon.roles.base import NOT_A_MANAGER, NonManagerHandlers
-from stackd.manager.cluster.handlers import ClusterControl
-from stackd.manager.images.content_replicator import Contents
-from stackd.manager.images.push import PushDesk
-from stackd.manager.networks.attached_containers import GuestDesk
+from stackd.manager.cluster.handlers import ClusterHandlers
+from stackd.manager.images.content_replicator import ContentReplicator
+from stackd.manager.images.push import ImagePushHandlers
+from stackd.manager.networks.attached_containers import AttachedContainerHandlers
 from tests.support.builders.live_manager import LiveManager, play
 
 CALLER = local_caller(0)
@@ -72,7 +72,14 @@ def test_every_rpc_method_has_exactly_one_handler() -> None:
         play(handlers),
         *(
             handlers_of(object.__new__(kind))
-            for kind in (ClusterControl, Contents, GuestDesk, NodeHandlers, DashboardListener, PushDesk)
+            for kind in (
+                ClusterHandlers,
+                ContentReplicator,
+                AttachedContainerHandlers,
+                NodeHandlers,
+                DashboardListener,
+                ImagePushHandlers,
+            )
         ),
     ]
     assert sorted(one.full_name for part in ours for one in part) == sorted(

@@ -16,12 +16,12 @@ from stackd.base.time import SECOND, Duration, Instant
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.initial_source import InitialSourceRegistration, source_from_options
-from stackd.daemon.roles.sources import SeenFrom, followed_sources, origin_of, runner_of
+from stackd.daemon.roles.sources import HostLabelledOrigin, active_sources, create_origin, create_runner
 from stackd.engine.admit.inputs import Applied, PutSource, RaiseLevel, ReportSource, UpdateCluster
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.sources.deployer import Proposals
+from stackd.manager.sources.deployer import SourceDeployer
 from stackd.security.keys import KEY_BYTES, RootKey
 from tests.support.builders.live_manager import LiveManager, play
 from tests.support.builders.sources import Repository, a_snapshot, a_stack_file
@@ -84,7 +84,7 @@ def test_command_line_source_replaces_the_stored_source_only_once(tmp_path: Path
 def test_directory_source_is_polled_only_by_the_manager_that_added_it(tmp_path: Path) -> None:
     async def story(manager: LiveManager) -> None:
         other = Source(name=MAIN, kind=SourceKind.DIRECTORY, location=str(tmp_path), node=NodeId("another"))
-        runner = runner_of(other, options(tmp_path), manager.writer, manager.key, SystemClock(), ME)
+        runner = create_runner(other, options(tmp_path), manager.writer, manager.key, SystemClock(), ME)
         with pytest.raises(StackdError) as refused:
             await runner.sync_now()
         assert refused.value.code == "source.elsewhere"
@@ -107,10 +107,10 @@ def test_git_source_reads_only_the_allowed_environment_variables(
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         await manager.submit(UpdateCluster(principal=SYSTEM, disallow=("host",), allow=allow))
         await manager.submit(PutSource(source=git(str(repository.path)), principal=SYSTEM))
-        (source,) = followed_sources(manager.view)
+        (source,) = active_sources(manager.view)
         return source
 
-    origin = origin_of(play(story), options(tmp_path), RootKey(bytes(KEY_BYTES)))
+    origin = create_origin(play(story), options(tmp_path), RootKey(bytes(KEY_BYTES)))
     snapshot = asyncio.run(origin.snapshot())
     (service,) = snapshot.stacks[0].spec.services
     assert service.task.container.hostname == f"x{shown}"
@@ -133,14 +133,14 @@ class Unreachable:
 @pytest.mark.parametrize(("place", "prefix"), [("box2", "on box2: "), ("", "")])
 def test_source_error_names_the_host_when_there_are_several_managers(place: str, prefix: str) -> None:
     with pytest.raises(StackdError) as caught:
-        asyncio.run(SeenFrom(lambda: place, Unreachable()).snapshot())
+        asyncio.run(HostLabelledOrigin(lambda: place, Unreachable()).snapshot())
     error = caught.value
     assert (error.message, error.hint, error.retry) == (f"{prefix}git fetch: permission denied", "add the key", Retry.LATER)
 
 
 def test_source_snapshot_is_deployed_as_a_revision() -> None:
     async def story(manager: LiveManager) -> None:
-        proposals = Proposals(manager.writer, manager.key)
+        proposals = SourceDeployer(manager.writer, manager.key)
         reply, _ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)
         assert isinstance(reply, Applied)
         assert sorted(proposals.owned_stacks("main")) == ["blog", "shop"]
@@ -156,7 +156,7 @@ def test_source_snapshot_is_deployed_as_a_revision() -> None:
 
 def test_stack_removed_from_a_source_is_pruned() -> None:
     async def story(manager: LiveManager) -> None:
-        proposals = Proposals(manager.writer, manager.key)
+        proposals = SourceDeployer(manager.writer, manager.key)
         await proposals.deploy("main", a_snapshot("shop", "blog"), (), NOW)
         await proposals.deploy("main", a_snapshot("shop", label="two"), ("blog",), NOW)
         assert list(proposals.owned_stacks("main")) == ["shop"]
@@ -168,7 +168,7 @@ def test_stack_removed_from_a_source_is_pruned() -> None:
 
 def test_failed_source_poll_is_stored_in_the_source_status() -> None:
     async def story(manager: LiveManager) -> None:
-        proposals = Proposals(manager.writer, manager.key)
+        proposals = SourceDeployer(manager.writer, manager.key)
         await proposals.report(ReportSource(name="main", seen="abc", error="gone", error_code="source.git.failed"))
         status = manager.view.source_statuses.get("main")
         assert status is not None

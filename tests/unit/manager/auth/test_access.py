@@ -20,7 +20,7 @@ from stackd.engine.state.model import CertificateAuthority, Node, Row, User
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
 from stackd.engine.state.view import TABLE_OF
-from stackd.manager.auth.authorization import STREAMS_PER_PERSON, Access
+from stackd.manager.auth.authorization import MAX_STREAMS_PER_USER, Authorizer
 from stackd.security.identity import CertificateInfo, Identity, NodeIdentity, UserIdentity
 
 METHOD = {method.full_name: method for method in (*METHODS, *CLUSTER_METHODS, *CONTENT_METHODS)}
@@ -29,13 +29,13 @@ WORKER = Node(id=NodeId("w1"), created_at=Instant(0))
 MANAGER = Node(id=NodeId("m1"), created_at=Instant(0), role=Role.MANAGER)
 ANN = User(name="ann", role=UserRole.DEPLOYER, created_at=Instant(0))
 
-PEOPLE = (("vic", UserRole.VIEWER), ("ada", UserRole.ADMIN))
+USERS = (("vic", UserRole.VIEWER), ("ada", UserRole.ADMIN))
 
 
 class State:
     def __init__(self) -> None:
         self.store = Store()
-        self.access = Access(lambda: self.store.view)
+        self.access = Authorizer(lambda: self.store.view)
         authority = CertificateAuthority(
             cluster="c1", root_pem=b"", issuer="k", sealed_key=b"", sealed_secrets=b"", created_at=Instant(0)
         )
@@ -133,7 +133,7 @@ def test_each_role_may_call_only_its_rpcs_and_refusals_are_logged(
     who: str, door: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     state, (peer, allowed) = State(), CALLERS[who]
-    state.write(*(User(name=name, role=role, created_at=Instant(0)) for name, role in PEOPLE))
+    state.write(*(User(name=name, role=role, created_at=Instant(0)) for name, role in USERS))
     named = None
     if door == "another manager":
         peer, named = node("m1", Role.MANAGER), named_by(peer)
@@ -236,10 +236,10 @@ def test_demoted_manager_may_not_forward_calls() -> None:
 
 def test_agent_stream_is_authorized_as_the_node_in_its_certificate() -> None:
     state = State()
-    assert state.access.agent(node("w1", Role.WORKER)) == "w1"
+    assert state.access.authorize_agent(node("w1", Role.WORKER)) == "w1"
     for peer in (node("stranger", Role.WORKER), user("ann", UserRole.ADMIN)):
         with pytest.raises(Refused):
-            state.access.agent(peer)
+            state.access.authorize_agent(peer)
 
 
 async def _stream(state: State, caller: Caller, method: AnyMethod) -> str:
@@ -285,14 +285,14 @@ def test_limit_of_64_streams_per_user_does_not_affect_other_users_or_nodes(caplo
         state.write(User(name="bob", role=UserRole.VIEWER, created_at=Instant(0)))
         ann, bob = user("ann", UserRole.DEPLOYER), user("bob", UserRole.VIEWER)
         async with AsyncExitStack() as open_streams:
-            for _ in range(STREAMS_PER_PERSON):
+            for _ in range(MAX_STREAMS_PER_USER):
                 await open_streams.enter_async_context(state.access.scope(state.caller(ann, EVENTS), EVENTS))
             with pytest.raises(Refused) as refused:
                 await open_streams.enter_async_context(state.access.scope(state.caller(ann, EVENTS), EVENTS))
             assert refused.value.code == "api.streams.too_many"
             assert state.allows(ann, STATUS)
             await open_streams.enter_async_context(state.access.scope(state.caller(bob, EVENTS), EVENTS))
-            assert state.access.agent(node("w1", Role.WORKER)) == "w1"
+            assert state.access.authorize_agent(node("w1", Role.WORKER)) == "w1"
         async with state.access.scope(state.caller(ann, EVENTS), EVENTS):
             pass
 

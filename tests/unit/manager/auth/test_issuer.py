@@ -18,9 +18,9 @@ from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.store import Store, encode_transaction
 from stackd.engine.state.values import SYSTEM, Availability, Role, UserRole
 from stackd.engine.step import step
-from stackd.manager.auth.issuer import Issuer, new_authority, role_now, roots_of
-from stackd.manager.cluster.join import Joiners
-from stackd.manager.core.peers import Managers
+from stackd.manager.auth.issuer import Issuer, effective_role, new_authority, roots_of
+from stackd.manager.cluster.join import JoinHandlers
+from stackd.manager.core.peers import ManagerPeers
 from stackd.security.authority import CertificateAuthority as Signer
 from stackd.security.authority import RootCertificate
 from stackd.security.identity import NodeIdentity, NodeKey, UserIdentity, read_certificate, verify_certificate
@@ -33,7 +33,7 @@ FOUNDED = Instant(NOW - 300 * DAY)
 NODE = NodeId("n1")
 
 
-class StillClock:
+class FixedClock:
     def now(self) -> Instant:
         return NOW
 
@@ -46,16 +46,16 @@ class Members:
     known_addresses: dict[str, str] = field(default_factory=lambda: {"m1": "10.0.0.1:2378", "m2": "10.0.0.2:2378"})
 
 
-class Desk:
+class IssuerHarness:
     """An issuer and join handlers on a store, with a writer that has no log."""
 
     def __init__(self) -> None:
         self.store = Store()
         self.entropy = random.Random(1)
         self.members = Members()
-        self.issuer = Issuer(lambda: self.store.view.authority, SEALER, StillClock())
-        managers = Managers(NodeId("m1"), self.members)  # type: ignore[arg-type]  # only two attributes are read
-        self.joiners = Joiners(lambda: self.store.view, self.submit, self.issuer, managers)
+        self.issuer = Issuer(lambda: self.store.view.authority, SEALER, FixedClock())
+        managers = ManagerPeers(NodeId("m1"), self.members)  # type: ignore[arg-type]  # only two attributes are read
+        self.joiners = JoinHandlers(lambda: self.store.view, self.submit, self.issuer, managers)
         asyncio.run(self.submit(FullPass()))
         asyncio.run(self.submit(CreateAuthority(authority=new_authority(SEALER, "c1", FOUNDED), principal=SYSTEM)))
 
@@ -80,17 +80,17 @@ class Desk:
 
 
 @pytest.fixture
-def desk() -> Desk:
-    return Desk()
+def desk() -> IssuerHarness:
+    return IssuerHarness()
 
 
 def rotating(issuer: Issuer) -> Issuer:
     """Return an issuer for the same CA with a root rotation in progress."""
     row = msgspec.structs.replace(issuer.row, rotation=issuer.rotation_to(b"", b""))
-    return Issuer(lambda: row, SEALER, StillClock())
+    return Issuer(lambda: row, SEALER, FixedClock())
 
 
-def test_node_certificate_has_the_node_role_cluster_and_configured_lifetime(desk: Desk) -> None:
+def test_node_certificate_has_the_node_role_cluster_and_configured_lifetime(desk: IssuerHarness) -> None:
     key = NodeKey.create()
     presented = verify_certificate(desk.issuer.issue_node(key.request(), NODE, Role.WORKER), desk.issuer.roots, NOW)
     assert presented.identity == NodeIdentity(NODE, Role.WORKER, "c1")
@@ -98,7 +98,7 @@ def test_node_certificate_has_the_node_role_cluster_and_configured_lifetime(desk
     assert presented.not_after == NOW + 90 * DAY
 
 
-def test_user_certificate_names_the_user_and_is_not_a_node_certificate(desk: Desk) -> None:
+def test_user_certificate_names_the_user_and_is_not_a_node_certificate(desk: IssuerHarness) -> None:
     certificate = desk.issuer.issue_user(NodeKey.create().request(), "ann", UserRole.DEPLOYER, HOUR)
     presented = verify_certificate(certificate, desk.issuer.roots, NOW)
     assert presented.identity == UserIdentity("ann", UserRole.DEPLOYER, "c1")
@@ -106,13 +106,13 @@ def test_user_certificate_names_the_user_and_is_not_a_node_certificate(desk: Des
         _ = presented.node
 
 
-def test_root_key_and_join_secrets_are_not_stored_in_plaintext(desk: Desk) -> None:
+def test_root_key_and_join_secrets_are_not_stored_in_plaintext(desk: IssuerHarness) -> None:
     stored = msgspec.msgpack.encode(desk.row)
     assert b"PRIVATE KEY" not in stored
     assert not any(desk.issuer.token(role).secret.encode() in stored for role in Role)
 
 
-def test_join_token_grants_its_role_and_pins_the_root(desk: Desk) -> None:
+def test_join_token_grants_its_role_and_pins_the_root(desk: IssuerHarness) -> None:
     for role in Role:
         token = desk.issuer.token(role)
         assert JoinToken.parse(str(token)) == token
@@ -121,16 +121,16 @@ def test_join_token_grants_its_role_and_pins_the_root(desk: Desk) -> None:
     assert desk.issuer.role_of("0" * 25) is None
 
 
-def test_rotating_one_join_token_keeps_the_other_valid(desk: Desk) -> None:
+def test_rotating_one_join_token_keeps_the_other_valid(desk: IssuerHarness) -> None:
     worker, manager = desk.issuer.token(Role.WORKER), desk.issuer.token(Role.MANAGER)
     changed = msgspec.structs.replace(desk.row, sealed_secrets=desk.issuer.with_new_token(Role.WORKER))
-    after = Issuer(lambda: changed, SEALER, StillClock())
+    after = Issuer(lambda: changed, SEALER, FixedClock())
     assert after.role_of(worker.secret) is None
     assert after.role_of(manager.secret) is Role.MANAGER
     assert after.token(Role.WORKER).digest == worker.digest
 
 
-def test_certificate_issued_during_root_rotation_is_valid_under_both_roots(desk: Desk) -> None:
+def test_certificate_issued_during_root_rotation_is_valid_under_both_roots(desk: IssuerHarness) -> None:
     after, key = rotating(desk.issuer), NodeKey.create()
     certificate = after.issue_node(key.request(), NODE, Role.WORKER)
     rotation = after.row.rotation
@@ -141,10 +141,10 @@ def test_certificate_issued_during_root_rotation_is_valid_under_both_roots(desk:
     assert after.token(Role.WORKER).digest == RootCertificate(desk.row.root_pem).digest
 
 
-def test_user_supplied_root_signs_certificates(desk: Desk) -> None:
+def test_user_supplied_root_signs_certificates(desk: IssuerHarness) -> None:
     brought = Signer.create(NOW)
     row = new_authority(SEALER, "c1", NOW, root=brought.root.pem, key=brought.key_pem())
-    issuer = Issuer(lambda: row, SEALER, StillClock())
+    issuer = Issuer(lambda: row, SEALER, FixedClock())
     certificate = issuer.issue_node(NodeKey.create().request(), NODE, Role.WORKER)
     assert verify_certificate(certificate, brought.root.pem, NOW).issuer_key == brought.root.public_key_id
     with pytest.raises(Refused) as caught:
@@ -152,23 +152,23 @@ def test_user_supplied_root_signs_certificates(desk: Desk) -> None:
     assert caught.value.code == "cluster.root.same"
 
 
-def test_issuer_refuses_to_sign_without_the_root_key(desk: Desk) -> None:
+def test_issuer_refuses_to_sign_without_the_root_key(desk: IssuerHarness) -> None:
     row = msgspec.structs.replace(desk.row, sealed_key=b"")
     with pytest.raises(Refused) as caught:
-        Issuer(lambda: row, SEALER, StillClock()).issue_node(NodeKey.create().request(), NODE, Role.WORKER)
+        Issuer(lambda: row, SEALER, FixedClock()).issue_node(NodeKey.create().request(), NODE, Role.WORKER)
     assert caught.value.code == "cluster.root.no_key"
 
 
 def test_issuer_refuses_join_tokens_before_the_cluster_has_a_ca() -> None:
     with pytest.raises(Refused) as caught:
-        Issuer(lambda: None, SEALER, StillClock()).token(Role.WORKER)
+        Issuer(lambda: None, SEALER, FixedClock()).token(Role.WORKER)
     assert caught.value.code == "cluster.authority.missing"
 
 
 # Joining.
 
 
-def test_joining_node_gets_the_role_of_its_token(desk: Desk) -> None:
+def test_joining_node_gets_the_role_of_its_token(desk: IssuerHarness) -> None:
     key = NodeKey.create()
     answer = desk.joined(key, Role.WORKER, availability="drain")
     node = desk.store.view.nodes.get(answer.node_id)
@@ -180,7 +180,7 @@ def test_joining_node_gets_the_role_of_its_token(desk: Desk) -> None:
     assert (answer.cluster, answer.peer) == ("c1", "10.0.0.9")
 
 
-def test_retried_join_with_the_same_key_gives_the_same_node(desk: Desk) -> None:
+def test_retried_join_with_the_same_key_gives_the_same_node(desk: IssuerHarness) -> None:
     key = NodeKey.create()
     first, second = desk.joined(key, Role.WORKER), desk.joined(key, Role.WORKER)
     assert first.node_id == second.node_id
@@ -188,20 +188,20 @@ def test_retried_join_with_the_same_key_gives_the_same_node(desk: Desk) -> None:
     assert desk.joined(NodeKey.create(), Role.WORKER).node_id != first.node_id
 
 
-def test_rejoining_node_keeps_its_stored_role_regardless_of_the_token(desk: Desk) -> None:
+def test_rejoining_node_keeps_its_stored_role_regardless_of_the_token(desk: IssuerHarness) -> None:
     key = NodeKey.create()
     desk.joined(key, Role.WORKER)
     assert read_certificate(desk.joined(key, Role.MANAGER).certificate).node.role is Role.WORKER
 
 
-def test_join_with_a_wrong_token_is_refused(desk: Desk) -> None:
+def test_join_with_a_wrong_token_is_refused(desk: IssuerHarness) -> None:
     with pytest.raises(Refused) as caught:
         desk.join(NodeKey.create(), "0" * 25)
     assert caught.value.code == "cluster.token.wrong"
     assert len(desk.store.view.nodes) == 0
 
 
-def test_invalid_join_request_leaves_no_node_behind(desk: Desk) -> None:
+def test_invalid_join_request_leaves_no_node_behind(desk: IssuerHarness) -> None:
     secret = desk.issuer.token(Role.WORKER).secret
     for request, code in (
         (JoinRequest(secret=secret, request=b"garbage"), "security.request.bad"),
@@ -213,34 +213,34 @@ def test_invalid_join_request_leaves_no_node_behind(desk: Desk) -> None:
     assert len(desk.store.view.nodes) == 0
 
 
-def test_follower_redirects_join_requests_to_the_leader(desk: Desk) -> None:
+def test_follower_redirects_join_requests_to_the_leader(desk: IssuerHarness) -> None:
     desk.members.known_leader = "m2"
     assert desk.join(NodeKey.create(), "whatever") == Redirect(address="10.0.0.2:2379")
 
 
-def test_join_is_unavailable_without_a_leader(desk: Desk) -> None:
+def test_join_is_unavailable_without_a_leader(desk: IssuerHarness) -> None:
     desk.members.known_leader = ""
     with pytest.raises(Unavailable) as caught:
         desk.join(NodeKey.create(), "whatever")
     assert caught.value.code == "manager.no_leader"
 
 
-def test_join_handler_returns_all_trusted_roots(desk: Desk) -> None:
+def test_join_handler_returns_all_trusted_roots(desk: IssuerHarness) -> None:
     assert desk.joiners.roots() == roots_of(desk.row)
 
 
-def test_next_certificate_of_a_promoted_node_has_the_manager_role(desk: Desk) -> None:
+def test_next_certificate_of_a_promoted_node_has_the_manager_role(desk: IssuerHarness) -> None:
     answer = desk.joined(NodeKey.create(), Role.WORKER)
     node_id = NodeId(answer.node_id)
     asyncio.run(desk.submit(UpdateNode(id=node_id, role=Role.MANAGER, principal=SYSTEM)))
-    assert role_now(desk.store.view, node_id) is Role.MANAGER
-    assert role_now(desk.store.view, NodeId("stranger")) is None
+    assert effective_role(desk.store.view, node_id) is Role.MANAGER
+    assert effective_role(desk.store.view, NodeId("stranger")) is None
 
 
 # Renewal of expired certificates.
 
 
-def expired(desk: Desk, key: NodeKey, node_id: str) -> RenewalRequest:
+def expired(desk: IssuerHarness, key: NodeKey, node_id: str) -> RenewalRequest:
     """Return the renewal request of a node whose certificate expired long ago."""
     identity = NodeIdentity(NodeId(node_id), Role.WORKER, "c1")
     signer = Signer.load(
@@ -250,7 +250,7 @@ def expired(desk: Desk, key: NodeKey, node_id: str) -> RenewalRequest:
     return RenewalRequest(certificate=certificate, request=key.request())
 
 
-def test_cluster_member_can_renew_an_expired_certificate(desk: Desk) -> None:
+def test_cluster_member_can_renew_an_expired_certificate(desk: IssuerHarness) -> None:
     key = NodeKey.create()
     node_id = desk.joined(key, Role.WORKER).node_id
     answer = asyncio.run(desk.joiners.renew(expired(desk, key, node_id)))
@@ -258,7 +258,7 @@ def test_cluster_member_can_renew_an_expired_certificate(desk: Desk) -> None:
     assert verify_certificate(answer.certificate, answer.roots, NOW).node.node_id == node_id
 
 
-def test_expired_certificate_is_not_renewed_without_its_key_or_for_a_removed_node(desk: Desk) -> None:
+def test_expired_certificate_is_not_renewed_without_its_key_or_for_a_removed_node(desk: IssuerHarness) -> None:
     key, thief = NodeKey.create(), NodeKey.create()
     node_id = desk.joined(key, Role.WORKER).node_id
     stolen = msgspec.structs.replace(expired(desk, key, node_id), request=thief.request())
@@ -268,7 +268,7 @@ def test_expired_certificate_is_not_renewed_without_its_key_or_for_a_removed_nod
         assert caught.value.code == "api.access.denied"
 
 
-def test_certificate_from_another_ca_is_not_renewed(desk: Desk) -> None:
+def test_certificate_from_another_ca_is_not_renewed(desk: IssuerHarness) -> None:
     key = NodeKey.create()
     node_id = NodeId(desk.joined(key, Role.WORKER).node_id)
     foreign = Signer.create(NOW).issue(key.request(), NodeIdentity(node_id, Role.WORKER, "c1"), NOW)

@@ -6,7 +6,7 @@ import pytest
 
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
-from stackd.manager.cluster.role_manager import check_dismissal
+from stackd.manager.cluster.role_manager import check_demotion
 from stackd.raft.consensus import Member
 
 
@@ -27,22 +27,22 @@ def members(reachable: int, away: int, learners: int = 0) -> list[Member]:
 
 @pytest.mark.parametrize(("reachable", "away"), [(1, 0), (2, 0), (2, 1), (3, 2), (4, 0)])
 def test_demotion_is_allowed_if_a_majority_of_the_remaining_managers_is_reachable(reachable: int, away: int) -> None:
-    check_dismissal(members(reachable, away), NodeId("node1"), "east")
+    check_demotion(members(reachable, away), NodeId("node1"), "east")
 
 
 @pytest.mark.parametrize(("reachable", "away"), [(0, 1), (1, 1), (0, 2), (2, 2), (1, 3)])
 def test_demotion_is_refused_if_half_of_the_remaining_managers_are_unreachable(reachable: int, away: int) -> None:
     with pytest.raises(Refused) as refusal:
-        check_dismissal(members(reachable, away), NodeId("node1"), "east")
+        check_demotion(members(reachable, away), NodeId("node1"), "east")
     assert refusal.value.code == "node.demote.quorum"
     assert f"only {reachable} of the {reachable + away}" in refusal.value.message
 
 
 def test_demotion_of_the_only_voter_is_refused() -> None:
     with pytest.raises(Refused) as refusal:
-        check_dismissal(members(0, 0, learners=2), NodeId("node1"), "east")
+        check_demotion(members(0, 0, learners=2), NodeId("node1"), "east")
     assert refusal.value.code == "node.demote.last"
 
 
 def test_demotion_of_a_learner_is_always_allowed() -> None:
-    check_dismissal(members(0, 2, learners=1), NodeId("node4"), "west")
+    check_demotion(members(0, 2, learners=1), NodeId("node4"), "west")

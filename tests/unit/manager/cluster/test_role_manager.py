@@ -8,12 +8,12 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import Input, Reply
 from stackd.manager.cluster.role_manager import RoleManager
-from stackd.manager.core.peers import Managers
+from stackd.manager.core.peers import ManagerPeers
 from stackd.raft.consensus import Member
 from tests.support.builders.engine import ToyCluster
 
 
-class Agreed:
+class FakeConsensus:
     """Fake single-member Raft cluster with a settable feature level."""
 
     known_leader = "manager1"
@@ -29,14 +29,14 @@ class Agreed:
 
 
 def test_role_manager_raises_the_stored_feature_level_to_that_of_raft() -> None:
-    cluster, consensus = ToyCluster(level=1), Agreed()
+    cluster, consensus = ToyCluster(level=1), FakeConsensus()
 
     async def submit(command: Input) -> Reply:
         return cluster.submit(command)
 
-    roles = RoleManager(lambda: cluster.view, submit, consensus, Managers(NodeId("manager1"), consensus))
-    asyncio.run(roles.look())
+    roles = RoleManager(lambda: cluster.view, submit, consensus, ManagerPeers(NodeId("manager1"), consensus))
+    asyncio.run(roles.reconcile())
     assert cluster.view.cluster.feature_level == 1
     consensus.level = FEATURE_LEVEL
-    asyncio.run(roles.look())
+    asyncio.run(roles.reconcile())
     assert cluster.view.cluster.feature_level == FEATURE_LEVEL

@@ -17,9 +17,9 @@ SHOP = StackSpec(
 )
 
 
-async def asked(live: LiveManager, method: str, path: str, told: Any = None, **query: str) -> tuple[int, Any]:
+async def docker_request(live: LiveManager, method: str, path: str, payload: Any = None, **query: str) -> tuple[int, Any]:
     call = READ_DOCKER if method == "GET" else WRITE_DOCKER
-    body = json.dumps(told).encode() if told is not None else b""
+    body = json.dumps(payload).encode() if payload is not None else b""
     request = DockerRequest(method=method, path=tuple(path.split("/")), query=query, body=body)
     try:
         answer = await live.calls.call(call, request, ANN)
@@ -30,10 +30,12 @@ async def asked(live: LiveManager, method: str, path: str, told: Any = None, **q
 
 async def updated(live: LiveManager, name: str, **container: Any) -> tuple[int, Any]:
     """Update a service as `docker service update` does, by sending back its whole spec with container fields changed."""
-    _, service = await asked(live, "GET", f"services/{name}", insertDefaults="true")
+    _, service = await docker_request(live, "GET", f"services/{name}", insertDefaults="true")
     spec = service["Spec"]
     spec["TaskTemplate"]["ContainerSpec"] |= container
-    return await asked(live, "POST", f"services/{service['ID']}/update", spec, version=str(service["Version"]["Index"]))
+    return await docker_request(
+        live, "POST", f"services/{service['ID']}/update", spec, version=str(service["Version"]["Index"])
+    )
 
 
 def test_docker_service_update_changes_only_modified_fields_and_ignores_a_no_op() -> None:
@@ -53,12 +55,12 @@ def test_docker_service_update_changes_only_modified_fields_and_ignores_a_no_op(
 def test_docker_service_update_accepts_rollback_none_from_docker_cli_29() -> None:
     async def story(live: LiveManager) -> None:
         await live.apply(SHOP)
-        _, told = await asked(live, "GET", "services/shop_web")
-        told["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = "a:2"
-        update = ("POST", "services/shop_web/update", told["Spec"])
-        version = str(told["Version"]["Index"])
-        assert (await asked(live, *update, version=version, rollback="next"))[0] == 400
-        assert (await asked(live, *update, version=version, rollback="none"))[0] == 200
+        _, payload = await docker_request(live, "GET", "services/shop_web")
+        payload["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = "a:2"
+        update = ("POST", "services/shop_web/update", payload["Spec"])
+        version = str(payload["Version"]["Index"])
+        assert (await docker_request(live, *update, version=version, rollback="next"))[0] == 400
+        assert (await docker_request(live, *update, version=version, rollback="none"))[0] == 200
         assert live.view.specs[live.service().spec].spec.container.image == "a:2"
 
     play(story)
@@ -66,16 +68,20 @@ def test_docker_service_update_accepts_rollback_none_from_docker_cli_29() -> Non
 
 def test_docker_api_creates_and_removes_a_service_without_a_stack() -> None:
     async def story(live: LiveManager) -> None:
-        told = {"Name": "hello", "TaskTemplate": {"ContainerSpec": {"Image": "a:1"}}, "Mode": {"Replicated": {"Replicas": 2}}}
-        status, made = await asked(live, "POST", "services/create", told)
+        payload = {
+            "Name": "hello",
+            "TaskTemplate": {"ContainerSpec": {"Image": "a:1"}},
+            "Mode": {"Replicated": {"Replicas": 2}},
+        }
+        status, made = await docker_request(live, "POST", "services/create", payload)
         assert (status, live.service("hello").id) == (201, made["ID"])
-        assert (await asked(live, "POST", "services/create", told))[0] == 409
+        assert (await docker_request(live, "POST", "services/create", payload))[0] == 409
         await live.until(lambda: live.running_tasks("hello") == 2)
         assert check_state(live.view) == []
-        stale = await asked(live, "POST", "services/hello/update", told, version="1")
+        stale = await docker_request(live, "POST", "services/hello/update", payload, version="1")
         assert stale == (500, {"message": "rpc error: code = Unknown desc = update out of sequence"})
-        assert await asked(live, "DELETE", "services/hello") == (200, None)
-        assert await asked(live, "GET", "services") == (200, [])
+        assert await docker_request(live, "DELETE", "services/hello") == (200, None)
+        assert await docker_request(live, "GET", "services") == (200, [])
         await live.until(lambda: not live.view.services)
 
     play(story)
@@ -84,10 +90,10 @@ def test_docker_api_creates_and_removes_a_service_without_a_stack() -> None:
 def test_docker_api_reports_max_concurrent_as_a_jobs_desired_tasks() -> None:
     async def story(live: LiveManager) -> None:
         mode = {"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": 5}}
-        told = {"Name": "work", "TaskTemplate": {"ContainerSpec": {"Image": "a:1"}}, "Mode": mode}
-        assert (await asked(live, "POST", "services/create", told))[0] == 201
+        payload = {"Name": "work", "TaskTemplate": {"ContainerSpec": {"Image": "a:1"}}, "Mode": mode}
+        assert (await docker_request(live, "POST", "services/create", payload))[0] == 201
         await live.until(lambda: live.running_tasks("work") == 2)
-        _, (listed,) = await asked(live, "GET", "services", status="true")
+        _, (listed,) = await docker_request(live, "GET", "services", status="true")
         assert listed["ServiceStatus"] == {"RunningTasks": 2, "DesiredTasks": 2, "CompletedTasks": 0}
 
     play(story)
@@ -97,11 +103,11 @@ def test_docker_api_keeps_the_clients_force_update_counter() -> None:
     async def story(live: LiveManager) -> None:
         await live.apply(SHOP)
         for wanted in (1, 7):
-            _, told = await asked(live, "GET", "services/shop_web")
-            told["Spec"]["TaskTemplate"]["ForceUpdate"] = wanted
-            version = str(told["Version"]["Index"])
-            assert (await asked(live, "POST", "services/shop_web/update", told["Spec"], version=version))[0] == 200
-            _, after = await asked(live, "GET", "services/shop_web")
+            _, payload = await docker_request(live, "GET", "services/shop_web")
+            payload["Spec"]["TaskTemplate"]["ForceUpdate"] = wanted
+            version = str(payload["Version"]["Index"])
+            assert (await docker_request(live, "POST", "services/shop_web/update", payload["Spec"], version=version))[0] == 200
+            _, after = await docker_request(live, "GET", "services/shop_web")
             assert after["Spec"]["TaskTemplate"]["ForceUpdate"] == wanted
 
     play(story)
@@ -110,17 +116,17 @@ def test_docker_api_keeps_the_clients_force_update_counter() -> None:
 def test_docker_api_refuses_changes_to_a_sources_stack_and_names_the_file() -> None:
     async def story(live: LiveManager) -> None:
         await live.deploy_from_source(SHOP)
-        status, said = await updated(live, "shop_web", Image="a:2")
+        status, response = await updated(live, "shop_web", Image="a:2")
         assert status == 403
-        assert said["message"].endswith("edit shop.yaml there")
+        assert response["message"].endswith("edit shop.yaml there")
         spec = {"Name": "shop_more", "Labels": {"com.docker.stack.namespace": "shop"}}
-        for path, told in (
+        for path, payload in (
             ("services/create", {**spec, "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}),
             ("networks/create", {**spec, "Driver": "overlay"}),
             ("configs/create", {**spec, "Data": "eA=="}),
         ):
-            assert (await asked(live, "POST", path, told))[0] == 403
-        assert (await asked(live, "DELETE", "services/shop_web"))[0] == 403
+            assert (await docker_request(live, "POST", path, payload))[0] == 403
+        assert (await docker_request(live, "DELETE", "services/shop_web"))[0] == 403
 
     play(story)
 
@@ -136,7 +142,7 @@ def test_docker_events_describe_service_and_task_changes() -> None:
         await live.settle()
         await updated(live, "shop_web", Image="a:2")
         service = live.service().id
-        await asked(live, "DELETE", "services/shop_web")
+        await docker_request(live, "DELETE", "services/shop_web")
         found = await events(live, type=["service"])
         assert [event["Action"] for event in found] == ["create", "update", "remove"]
         assert {event["Actor"]["ID"] for event in found} == {service}

@@ -14,8 +14,8 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.taskstate import TaskState
 from stackd.manager.control.follow_logs import QUEUE_LIMIT, follow_logs
 from stackd.simulation.loop import run
-from tests.support.builders.live_manager import MemoryLogs, Torrent, a_log_line
-from tests.support.builders.manager import Desk, a_task, a_task_status
+from tests.support.builders.live_manager import EndlessLogs, FakeAgentSession, a_log_line
+from tests.support.builders.manager import DispatcherHarness, a_task, a_task_status
 
 AWAY = Unavailable("manager.logs.unavailable", "the connection to the node was lost")
 
@@ -24,8 +24,8 @@ class Service:
     """A fake service whose tasks a test starts and stops. `shown` collects the lines that a log follower receives."""
 
     def __init__(self) -> None:
-        self.desk = Desk()
-        self.logs = MemoryLogs()
+        self.desk = DispatcherHarness()
+        self.logs = FakeAgentSession()
         self.logs.endless = True
         self.exists = True
         self.shown: list[str] = []
@@ -136,7 +136,7 @@ def test_follow_logs_resumes_where_it_stopped_when_the_node_reconnects() -> None
 
 def test_follow_logs_applies_backpressure_for_a_slow_reader() -> None:
     async def main() -> None:
-        service, torrent = Service(), Torrent()
+        service, torrent = Service(), EndlessLogs()
         service.set("t1", TaskState.RUNNING)
         request = LogsRequest(name="x", follow=True)
         blocks = follow_logs(service.desk.store.view, torrent.session, service.find, lambda: asyncio.sleep(1), request)

@@ -13,7 +13,7 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.store import Store
 from stackd.manager.control.logs import merge_logs
 from stackd.simulation.loop import run
-from tests.support.builders.live_manager import MemoryLogs, Torrent, a_log_line, first
+from tests.support.builders.live_manager import EndlessLogs, FakeAgentSession, a_log_line, first
 from tests.support.builders.manager import a_task
 
 VIEW = Store().view
@@ -25,30 +25,30 @@ def lines(*times: int) -> list[LogLine | Exception]:
     return [a_log_line(at, str(at).encode()) for at in times]
 
 
-def a_source(**content: list[LogLine | Exception]) -> MemoryLogs:
-    source = MemoryLogs()
+def a_source(**content: list[LogLine | Exception]) -> FakeAgentSession:
+    source = FakeAgentSession()
     source.lines = dict(content)
     return source
 
 
-async def read(source: MemoryLogs, tasks: Sequence[Task] = TASKS) -> list[LogLineView]:
+async def read(source: FakeAgentSession, tasks: Sequence[Task] = TASKS) -> list[LogLineView]:
     merged = merge_logs(VIEW, source.session, tasks, LogsRequest(name="shop_web"))
     return [line async for block in merged for line in block]
 
 
-def said(found: Sequence[LogLineView]) -> list[str]:
+def texts(found: Sequence[LogLineView]) -> list[str]:
     return [line.line or line.warning for line in found]
 
 
 def test_merge_logs_orders_lines_by_time() -> None:
     source = a_source(t1=lines(1, 4, 5), t2=lines(2, 3, 6))
-    assert said(run(read(source))) == ["1", "2", "3", "4", "5", "6"]
+    assert texts(run(read(source))) == ["1", "2", "3", "4", "5", "6"]
     assert source.open == 0
 
 
 def test_merge_logs_keeps_blocks_within_the_message_limit() -> None:
     async def story() -> list[int]:
-        source = Torrent(lines=LOG_WINDOW)
+        source = EndlessLogs(lines=LOG_WINDOW)
         merged = merge_logs(VIEW, source.session, TASKS, LogsRequest(name="x"))
         return [len(block) for block in await first(merged, 3)]
 
@@ -61,24 +61,24 @@ def test_merge_logs_of_no_tasks_is_empty() -> None:
 
 def test_merge_logs_warns_once_about_a_disconnected_node() -> None:
     found = run(read(a_source(t1=[AWAY], t2=lines(1, 2), t3=[AWAY]), [*TASKS, a_task("t3")]))
-    assert said(found) == ["node n1 is not connected", "1", "2"]
+    assert texts(found) == ["node n1 is not connected", "1", "2"]
 
 
 def test_merge_logs_keeps_the_lines_before_a_stream_failure() -> None:
     found = run(read(a_source(t1=[*lines(1), AWAY], t2=lines(5))))
-    assert said(found) == ["1", "node n1 is not connected", "5"]
+    assert texts(found) == ["1", "node n1 is not connected", "5"]
 
 
 def test_merge_logs_warns_about_an_unresponsive_node_after_a_timeout() -> None:
     source = a_source(t1=lines(1), t2=lines(2))
     source.endless = True
-    assert said(run(read(source))) == ["1", "the node has not responded for 5 s", "2"]
+    assert texts(run(read(source))) == ["1", "the node has not responded for 5 s", "2"]
     assert source.open == 0
 
 
 def test_merge_logs_shows_other_tasks_after_an_internal_error_in_one_log() -> None:
     found = run(read(a_source(t1=[ZeroDivisionError("division by zero")], t2=lines(1))))
-    assert said(found) == ["internal error: ZeroDivisionError: division by zero", "1"]
+    assert texts(found) == ["internal error: ZeroDivisionError: division by zero", "1"]
 
 
 def test_merge_logs_replaces_invalid_utf8() -> None:
@@ -103,7 +103,7 @@ def test_cancelling_merge_logs_closes_all_streams() -> None:
 
 def test_merge_logs_applies_backpressure_for_a_slow_reader() -> None:
     async def story() -> int:
-        source = Torrent()
+        source = EndlessLogs()
         merged = merge_logs(VIEW, source.session, TASKS, LogsRequest(name="x"))
         await anext(merged)
         await asyncio.sleep(10)

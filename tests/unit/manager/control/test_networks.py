@@ -15,8 +15,8 @@ from stackd.base.records import encode
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.values import SYSTEM, NodeDescription, NodeState
-from stackd.manager.control import networks as networkdesk
-from stackd.manager.control.networks import NetworkDesk
+from stackd.manager.control import networks as network_handlers
+from stackd.manager.control.networks import NetworkHandlers
 from stackd.manager.dispatcher.session import AgentSession
 from stackd.net.desired_state import DesiredNetwork, DesiredNetworks, NetworkObservation
 from tests.support.builders.manager import NOW
@@ -24,13 +24,13 @@ from tests.support.builders.manager import NOW
 FRONT = NetworkId("front")
 
 
-class Nodes:
+class FakeSession:
     """Fake agent session whose node should have one network but reports none."""
 
     def desired_networks(self) -> DesiredNetworks:
         return {FRONT: DesiredNetwork(id=FRONT, name="shop_front")}
 
-    async def ask_networks(self) -> tuple[NetworkObservation, ...]:
+    async def query_networks(self) -> tuple[NetworkObservation, ...]:
         return ()
 
 
@@ -45,11 +45,11 @@ class Nodes:
 def test_missing_network_is_a_fault_unless_docker_engine_manages_it(
     executor: str, words: tuple[str, ...], faults: list[tuple[str, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(networkdesk, "RECHECK_SECONDS", 0)
+    monkeypatch.setattr(network_handlers, "RECHECK_SECONDS", 0)
     store = Store()
     description = NodeDescription(hostname="node1", executors=(executor,), features=words)
     node = NodeStatus(id=NodeId("n1"), state=NodeState.READY, at=NOW, address="192.0.2.1", description=description)
     store.apply(1, encode(Transaction(now=NOW, puts=(node,))))
-    desk = NetworkDesk(lambda: store.view, lambda _node: cast(AgentSession, Nodes()))
-    found = asyncio.run(desk.network_nodes(NameRequest(name=""), Caller(principal=SYSTEM))).items
+    handlers = NetworkHandlers(lambda: store.view, lambda _node: cast(AgentSession, FakeSession()))
+    found = asyncio.run(handlers.network_nodes(NameRequest(name=""), Caller(principal=SYSTEM))).items
     assert [one.faults for one in found] == faults

@@ -16,7 +16,7 @@ from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.live_manager import ANN, LiveManager, play
 
 
-class Page:
+class DashboardClient:
     """Fake dashboard client that applies the deltas it receives."""
 
     def __init__(self, news: AsyncIterator[Any]) -> None:
@@ -24,7 +24,7 @@ class Page:
         self.told = 0
         self._news = news
 
-    async def hear(self) -> dict[str, Any]:
+    async def receive(self) -> dict[str, Any]:
         message = json.loads((await anext(self._news)).news)
         self.told += 1
         if message.get("whole"):
@@ -40,7 +40,7 @@ class Page:
         return message
 
 
-async def told_elsewhere(manager: LiveManager) -> dict[str, dict[str, Any]]:
+async def rpc_results(manager: LiveManager) -> dict[str, dict[str, Any]]:
     def records(views: Any, key: str) -> dict[str, Any]:
         return {str(record[key]): record for record in json.loads(msgspec.json.encode(views))}
 
@@ -54,33 +54,33 @@ async def told_elsewhere(manager: LiveManager) -> dict[str, dict[str, Any]]:
     }
 
 
-async def caught_up(manager: LiveManager, page: Page) -> None:
+async def caught_up(manager: LiveManager, client: DashboardClient) -> None:
     """Read deltas until the client's tables match the results of the other RPCs."""
     until = asyncio.get_running_loop().time() + 60
     while wrong := {
-        name: (page.tables.get(name, {}), rows)
-        for name, rows in (await told_elsewhere(manager)).items()
-        if page.tables.get(name, {}) != rows
+        name: (client.tables.get(name, {}), rows)
+        for name, rows in (await rpc_results(manager)).items()
+        if client.tables.get(name, {}) != rows
     }:
         assert asyncio.get_running_loop().time() < until, wrong
-        await page.hear()
+        await client.receive()
 
 
 def test_dashboard_deltas_add_up_to_the_results_of_the_list_rpcs() -> None:
     async def story(manager: LiveManager) -> None:
-        page = Page(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN))
-        await caught_up(manager, page)
+        client = DashboardClient(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN))
+        await caught_up(manager, client)
         await manager.apply(a_stack("shop", a_service(replicas=3), a_service("db")))
-        await caught_up(manager, page)
+        await caught_up(manager, client)
         await manager.settle()
-        await caught_up(manager, page)
+        await caught_up(manager, client)
         await manager.calls.call(SCALE_SERVICE, ScaleRequest(name="shop_web", replicas=1), ANN)
         await manager.settle()
-        await caught_up(manager, page)
+        await caught_up(manager, client)
         await manager.apply(a_stack("shop", a_service(image="img:v2")))
         await manager.settle()
-        await caught_up(manager, page)
-        assert "shop_db" not in page.tables["services"]
+        await caught_up(manager, client)
+        assert "shop_db" not in client.tables["services"]
 
     play(story)
 
@@ -89,21 +89,21 @@ def test_dashboard_refreshes_tasks_when_their_service_or_node_changes() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=20)))
         await manager.settle()
-        page = Page(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN))
-        await caught_up(manager, page)
+        client = DashboardClient(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN))
+        await caught_up(manager, client)
         known = manager.registration()
         description = msgspec.structs.replace(known.description, hostname="renamed")
         await manager.submit(msgspec.structs.replace(known, description=description))
-        await page.hear()
-        assert {task["node"] for task in page.tables["tasks"].values()} == {"renamed"}
+        await client.receive()
+        assert {task["node"] for task in client.tables["tasks"].values()} == {"renamed"}
         await manager.apply(a_stack("shop", a_service(replicas=20, image="img:v2")))
-        await page.hear()
-        assert not any(task["current"] for task in page.tables["tasks"].values() if task["image"] != "img:v2")
+        await client.receive()
+        assert not any(task["current"] for task in client.tables["tasks"].values() if task["image"] != "img:v2")
         await manager.settle()
-        await caught_up(manager, page)
+        await caught_up(manager, client)
         await manager.calls.call(SCALE_SERVICE, ScaleRequest(name="shop_web", replicas=19), ANN)
         await manager.settle()
-        await caught_up(manager, page)
+        await caught_up(manager, client)
 
     play(story)
 
@@ -112,16 +112,16 @@ def test_ten_dashboard_viewers_share_one_refresh() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(replicas=3)))
         await manager.settle()
-        pages = [Page(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN)) for _ in range(10)]
-        first = await asyncio.gather(*(page.hear() for page in pages))
+        clients = [DashboardClient(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN)) for _ in range(10)]
+        first = await asyncio.gather(*(client.receive() for client in clients))
         assert all(message == first[0] for message in first)
         assert first[0]["whole"]
         await manager.apply(a_stack("shop", a_service(replicas=3, image="img:v2")))
         await manager.settle()
         began = asyncio.get_running_loop().time()
-        await asyncio.gather(*(caught_up(manager, page) for page in pages))
+        await asyncio.gather(*(caught_up(manager, client) for client in clients))
         assert asyncio.get_running_loop().time() - began < 2, "they don't queue up for a look of their own"
-        assert pages[0].tables == pages[9].tables
+        assert clients[0].tables == clients[9].tables
 
     play(story)
 
@@ -129,10 +129,10 @@ def test_ten_dashboard_viewers_share_one_refresh() -> None:
 def test_idle_dashboard_stream_sends_keepalives() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.settle()
-        page = Page(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN))
-        await page.hear()
+        client = DashboardClient(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN))
+        await client.receive()
         began = asyncio.get_running_loop().time()
-        assert await page.hear() == {}
+        assert await client.receive() == {}
         assert asyncio.get_running_loop().time() - began <= 16
 
     play(story)

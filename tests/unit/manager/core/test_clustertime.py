@@ -9,7 +9,7 @@ from itertools import pairwise
 import pytest
 
 from stackd.base.time import HOUR, MINUTE, SECOND, Duration, Instant
-from stackd.manager.core.cluster_time import NEAR, ClusterTime, is_fencing
+from stackd.manager.core.cluster_time import TOLERANCE, ClusterTime, is_fencing
 from stackd.simulation.loop import VirtualClock, run
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 
@@ -25,7 +25,7 @@ class Manager:
         self.latest = Instant(0)
         self.fenced = False
 
-    def tell(self) -> Instant:
+    def stamp(self) -> Instant:
         """Return the timestamp for a new entry."""
         self.latest = self.time.now(self.latest, lambda _now: self.fenced)
         return self.latest
@@ -33,7 +33,7 @@ class Manager:
     def follow(self, leader: Manager) -> None:
         """Apply the leader's latest entry."""
         self.latest = leader.latest
-        self.time.heard(self.latest)
+        self.time.observe(self.latest)
 
     @property
     def seconds_behind(self) -> float:
@@ -50,19 +50,19 @@ def play(story: Callable[[], Awaitable[None]]) -> None:
 
 async def passed(manager: Manager, seconds: float, looks: int = 1) -> float:
     """Return the cluster time that passes in `seconds` of real time, read in `looks` steps."""
-    before = manager.tell()
+    before = manager.stamp()
     for _ in range(looks):
         await asyncio.sleep(seconds / looks)
-        manager.tell()
+        manager.stamp()
     return round((manager.latest - before) / SECOND, 3)
 
 
 def test_cluster_time_equals_a_correct_wall_clock() -> None:
     async def story() -> None:
         manager = Manager()
-        assert manager.tell() == manager.clock.now()
+        assert manager.stamp() == manager.clock.now()
         await asyncio.sleep(100)
-        assert manager.tell() == manager.clock.now()
+        assert manager.stamp() == manager.clock.now()
 
     play(story)
 
@@ -72,11 +72,11 @@ def test_cluster_time_equals_a_correct_wall_clock() -> None:
 def test_cluster_time_slews_at_half_or_one_and_a_half_speed_after_a_clock_jump(jump: int, expected: float, looks: int) -> None:
     async def story() -> None:
         manager = Manager()
-        manager.tell()
+        manager.stamp()
         manager.clock.drift = Duration(jump)
         assert await passed(manager, 10.0, looks) == expected
         await asyncio.sleep(3 * abs(jump) / SECOND)
-        manager.tell()
+        manager.stamp()
         assert manager.seconds_behind == 0
 
     play(story)
@@ -85,8 +85,8 @@ def test_cluster_time_slews_at_half_or_one_and_a_half_speed_after_a_clock_jump(j
 def test_cluster_time_ignores_a_wall_clock_that_is_slightly_ahead() -> None:
     async def story() -> None:
         manager = Manager()
-        manager.tell()
-        manager.clock.drift = NEAR
+        manager.stamp()
+        manager.clock.drift = TOLERANCE
         assert await passed(manager, 10.0) == 10.0
 
     play(story)
@@ -95,13 +95,13 @@ def test_cluster_time_ignores_a_wall_clock_that_is_slightly_ahead() -> None:
 def test_cluster_time_is_strictly_increasing() -> None:
     async def story() -> None:
         manager = Manager()
-        told = [manager.tell()]
+        stamps = [manager.stamp()]
         for drift in (-20, 300, -300, 7):
             manager.clock.drift = Duration(drift * SECOND)
             for _ in range(50):
                 await asyncio.sleep(0.1)
-                told.append(manager.tell())
-        assert all(one < other for one, other in pairwise(told))
+                stamps.append(manager.stamp())
+        assert all(one < other for one, other in pairwise(stamps))
 
     play(story)
 
@@ -110,11 +110,11 @@ def test_new_leader_continues_from_the_previous_leaders_cluster_time() -> None:
     async def story() -> None:
         first, second = Manager(), Manager()
         second.clock.drift = Duration(HOUR)
-        first.tell()
+        first.stamp()
         second.follow(first)
-        told = second.latest
+        stamps = second.latest
         await asyncio.sleep(10)
-        assert (second.tell() - told) / SECOND == 15.0
+        assert (second.stamp() - stamps) / SECOND == 15.0
 
     play(story)
 
@@ -122,10 +122,10 @@ def test_new_leader_continues_from_the_previous_leaders_cluster_time() -> None:
 def test_idle_follower_advances_cluster_time_by_its_own_clock() -> None:
     async def story() -> None:
         first, second = Manager(), Manager()
-        first.tell()
+        first.stamp()
         second.follow(first)
         await asyncio.sleep(3 * 24 * 3600)
-        second.tell()
+        second.stamp()
         assert second.seconds_behind == 0
 
     play(story)
@@ -135,7 +135,7 @@ def test_cluster_time_jumps_to_the_wall_clock_only_once_after_a_long_shutdown() 
     async def story() -> None:
         manager = Manager()
         manager.latest = Instant(manager.clock.now() - WEEK)
-        assert manager.tell() == manager.clock.now()
+        assert manager.stamp() == manager.clock.now()
         manager.clock.drift = Duration(WEEK)
         assert await passed(manager, 10.0) == 15.0
 
@@ -156,7 +156,7 @@ def test_manager_started_with_a_clock_behind_the_log_slews_after_a_later_jump() 
 def test_cluster_time_never_runs_fast_while_a_fence_is_pending() -> None:
     async def story() -> None:
         manager = Manager()
-        manager.tell()
+        manager.stamp()
         manager.clock.drift = Duration(HOUR)
         manager.fenced = True
         assert await passed(manager, 10.0, looks=7) == 10.0
@@ -173,7 +173,7 @@ def test_restarted_cluster_waits_for_fences_before_jumping_to_the_wall_clock() -
         manager.fenced = True
         assert await passed(manager, 10.0) == 10.0
         manager.fenced = False
-        assert manager.tell() == manager.clock.now()
+        assert manager.stamp() == manager.clock.now()
 
     play(story)
 
@@ -181,14 +181,14 @@ def test_restarted_cluster_waits_for_fences_before_jumping_to_the_wall_clock() -
 def test_seconds_until_returns_the_earliest_possible_arrival_of_a_deadline() -> None:
     async def story() -> None:
         manager = Manager()
-        due = Instant(manager.tell() + 30 * SECOND)
+        due = Instant(manager.stamp() + 30 * SECOND)
         assert manager.time.seconds_until(due) == 30.0
         manager.clock.drift = Duration(HOUR)
         await asyncio.sleep(10)
-        manager.tell()
+        manager.stamp()
         assert manager.time.seconds_until(due) == 10.0
         await asyncio.sleep(10)
-        assert manager.tell() == due
+        assert manager.stamp() == due
         assert manager.time.seconds_until(due) == 0.0
 
     play(story)

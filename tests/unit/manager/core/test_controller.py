@@ -12,11 +12,11 @@ from unittest.mock import Mock
 
 from stackd.base.ids import NodeId
 from stackd.daemon.options import UpOptions
-from stackd.daemon.roles.sources import Following
+from stackd.daemon.roles.sources import SourceController
 from stackd.engine.state.store import Store
 from stackd.manager.core.controller import Controller
-from stackd.manager.deploy.image_tags import Tags
-from stackd.manager.manager import Foundation, Manager
+from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.manager import Manager, ManagerDeps
 from stackd.raft.consensus import Cluster, Member
 from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.simulation.loop import VirtualClock, run
@@ -65,7 +65,7 @@ def test_manager_survives_an_exception_in_each_controller_and_runs_the_controlle
         node_id, key, clock, meter = NodeId("node1"), RootKey(bytes(KEY_BYTES)), VirtualClock(), Mock()
         consensus = SingleMember(MemoryLog())
         await consensus.start()
-        deps = Foundation(
+        deps = ManagerDeps(
             node_id=node_id,
             cluster_id="c1",
             store=Store(),
@@ -73,8 +73,8 @@ def test_manager_survives_an_exception_in_each_controller_and_runs_the_controlle
             cluster_key=key,
             key_file=MemoryKeyFile(),
         )
-        sources = Following(UpOptions(data_dir=tmp_path), node_id, key, clock)
-        tags = Tags(lambda: manager.writer.view)
+        sources = SourceController(UpOptions(data_dir=tmp_path), node_id, key, clock)
+        tags = TagResolver(lambda: manager.writer.view)
         manager = Manager(deps, clock, random.Random(1), controllers=(sources.controller, tags.controller), meter=meter)
         sources.attach(manager.writer)
         await sources.stop_sources()  # polling sources needs threads, which virtual time lacks

@@ -9,8 +9,8 @@ from stackd.base.ids import NodeId
 from stackd.engine.state.model import Node, Row
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import NodeDescription, NodeState
-from stackd.manager.core.lookup import node_of
-from tests.support.builders.manager import NOW, Desk
+from stackd.manager.core.lookup import find_node
+from tests.support.builders.manager import NOW, DispatcherHarness
 
 
 def a_node(node_id: str, hostname: str) -> tuple[Row, Row]:
@@ -19,31 +19,31 @@ def a_node(node_id: str, hostname: str) -> tuple[Row, Row]:
     return Node(id=NodeId(node_id), created_at=NOW), status
 
 
-def desk() -> Desk:
+def desk() -> DispatcherHarness:
     nodes = (a_node("abcd1", "box"), a_node("abcd2", "twin"), a_node("abce3", "twin"), a_node("twin", "other"))
-    return Desk(*(row for rows in nodes for row in rows), Node(id=NodeId("silent"), created_at=NOW))
+    return DispatcherHarness(*(row for rows in nodes for row in rows), Node(id=NodeId("silent"), created_at=NOW))
 
 
 @pytest.mark.parametrize(
     ("name", "found"), [("box", "abcd1"), ("abcd2", "abcd2"), ("abce", "abce3"), ("silent", "silent"), ("twin", "twin")]
 )
 def test_node_is_found_by_id_hostname_or_id_prefix(name: str, found: str) -> None:
-    assert node_of(desk().store.view, name).id == found
+    assert find_node(desk().store.view, name).id == found
 
 
 @pytest.mark.parametrize("name", ["", "ab", "stranger"])
 def test_unknown_node_name_raises_not_found(name: str) -> None:
     with pytest.raises(NotFound):
-        node_of(desk().store.view, name)
+        find_node(desk().store.view, name)
 
 
 def test_hostname_shared_by_several_nodes_is_ambiguous() -> None:
     rows = (*a_node("n1", "twin"), *a_node("n2", "twin"))
     with pytest.raises(Refused) as caught:
-        node_of(Desk(*rows).store.view, "twin")
+        find_node(DispatcherHarness(*rows).store.view, "twin")
     assert caught.value.code == "node.ambiguous"
 
 
 def test_id_prefix_shared_by_several_nodes_is_ambiguous() -> None:
     with pytest.raises(Refused):
-        node_of(desk().store.view, "abcd")
+        find_node(desk().store.view, "abcd")

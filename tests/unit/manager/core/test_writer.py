@@ -28,7 +28,7 @@ from stackd.engine.state.store import Changes, View
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.step import Decision
-from stackd.manager.core.inbox import BATCH_BYTES, BATCH_LIMIT, INBOX_LIMIT, Inbox, Pending
+from stackd.manager.core.inbox import BATCH_BYTES, BATCH_LIMIT, INBOX_LIMIT, Inbox, Submission
 from stackd.manager.core.timers import Timers
 from stackd.raft.consensus import NotLeader, OutcomeUnknown, SnapshotView
 from stackd.raft.entry import MAX_ENTRY_BYTES, StorageFailed
@@ -40,7 +40,7 @@ from tests.support.builders.live_manager import NODE, LiveManager, play
 from tests.support.raft.memory_consensus import MemoryConsensus, MemoryLog
 
 
-def look(number: int) -> ReportSource:
+def a_source_report(number: int) -> ReportSource:
     return ReportSource(name=f"source{number}", seen="x")
 
 
@@ -79,10 +79,10 @@ def test_writer_batches_inputs_that_arrive_during_a_commit() -> None:
     async def story(manager: LiveManager) -> None:
         before = entries(manager)
         async with asyncio.TaskGroup() as group:
-            group.create_task(manager.submit(look(0)))
+            group.create_task(manager.submit(a_source_report(0)))
             await asyncio.sleep(0.05)
             for number in range(1, 50):
-                group.create_task(manager.submit(look(number)))
+                group.create_task(manager.submit(a_source_report(number)))
         assert entries(manager) == before + 2
         assert len(manager.view.source_statuses) == 50
 
@@ -92,7 +92,7 @@ def test_writer_batches_inputs_that_arrive_during_a_commit() -> None:
 def test_writer_returns_replies_in_input_order() -> None:
     async def story(manager: LiveManager) -> None:
         unknown = ReportNode(id=NodeId("nobody"), state=NodeState.DOWN)
-        first, second, third = await manager.submit(look(1), unknown, look(1))
+        first, second, third = await manager.submit(a_source_report(1), unknown, a_source_report(1))
         assert first == Applied(changed=True)
         assert isinstance(second, Rejected)
         assert third == Applied(changed=False)
@@ -102,9 +102,9 @@ def test_writer_returns_replies_in_input_order() -> None:
 
 def test_writer_appends_no_entry_for_a_no_op_command() -> None:
     async def story(manager: LiveManager) -> None:
-        await manager.submit(look(1))
+        await manager.submit(a_source_report(1))
         before = manager.log.last_index
-        assert await manager.submit(look(1)) == (Applied(changed=False),)
+        assert await manager.submit(a_source_report(1)) == (Applied(changed=False),)
         assert manager.log.last_index == before
 
     play(story)
@@ -115,7 +115,7 @@ def test_full_log_fails_commands_and_retries_reports_later() -> None:
         await manager.apply(a_stack("shop", a_service()))
         manager.log.full = True
         async with asyncio.TaskGroup() as group:
-            report = group.create_task(manager.writer.submit(look(1)))
+            report = group.create_task(manager.writer.submit(a_source_report(1)))
             await asyncio.sleep(0.1)
             with pytest.raises(StorageFailed):
                 await manager.writer.submit(ScaleService(name="shop_web", replicas=3, principal=SYSTEM))
@@ -134,7 +134,7 @@ def test_commands_fail_instead_of_queueing_behind_reports_when_the_log_is_full()
     async def story(manager: LiveManager) -> None:
         manager.log.full = True
         async with asyncio.TaskGroup() as group:
-            report = group.create_task(manager.writer.submit(look(1)))
+            report = group.create_task(manager.writer.submit(a_source_report(1)))
             await asyncio.sleep(0.1)
             async with asyncio.timeout(5):
                 with pytest.raises(StorageFailed):
@@ -185,9 +185,9 @@ def test_writer_rejects_only_the_oversized_input_of_a_batch() -> None:
     async def story(manager: LiveManager) -> None:
         too_large = content(MAX_ENTRY_BYTES, 1)
         async with asyncio.TaskGroup() as group:
-            reports = [group.create_task(manager.writer.submit(look(number))) for number in range(3)]
+            reports = [group.create_task(manager.writer.submit(a_source_report(number))) for number in range(3)]
             with pytest.raises(StackdError) as refused:
-                await manager.submit(look(9), too_large)
+                await manager.submit(a_source_report(9), too_large)
         assert refused.value.code == "raft.entry.too_large"
         assert [report.result() for report in reports] == [Applied(changed=True)] * 3
 
@@ -199,15 +199,15 @@ def test_engine_exception_fails_only_the_offending_input() -> None:
         decide = manager.writer._decide_on
 
         def failing(view: View, inputs: Sequence[Input], now: Instant, entropy: Entropy) -> Decision:
-            if look(9) in inputs:
+            if a_source_report(9) in inputs:
                 raise RuntimeError("planted")
             return decide(view, inputs, now, entropy)
 
         manager.writer._decide_on = failing
         async with asyncio.TaskGroup() as group:
-            reports = [group.create_task(manager.writer.submit(look(number))) for number in range(3)]
+            reports = [group.create_task(manager.writer.submit(a_source_report(number))) for number in range(3)]
             with pytest.raises(StackdError) as refused:
-                await manager.writer.submit(look(9))
+                await manager.writer.submit(a_source_report(9))
         assert refused.value.code == "engine.fault"
         assert [report.result() for report in reports] == [Applied(changed=True)] * 3
 
@@ -231,18 +231,18 @@ def test_new_leader_starts_with_a_full_pass() -> None:
 
 def test_losing_leadership_fails_pending_and_new_submissions() -> None:
     async def story(manager: LiveManager) -> None:
-        under_way = asyncio.ensure_future(manager.writer.submit(look(1)))
+        under_way = asyncio.ensure_future(manager.writer.submit(a_source_report(1)))
         await asyncio.sleep(0.01)
-        waiting = asyncio.ensure_future(manager.writer.submit(look(2)))
+        waiting = asyncio.ensure_future(manager.writer.submit(a_source_report(2)))
         await asyncio.sleep(0.01)
         manager.consensus.step_down()
         results = await asyncio.gather(under_way, waiting, return_exceptions=True)
         assert [type(result) for result in results] == [OutcomeUnknown, NotLeader]
         with pytest.raises(NotLeader):
-            await manager.submit(look(3))
+            await manager.submit(a_source_report(3))
         manager.consensus.lead()
         await manager.writer.wait_ready()
-        assert await manager.submit(look(3)) == (Applied(changed=True),)
+        assert await manager.submit(a_source_report(3)) == (Applied(changed=True),)
 
     play(story, LiveManager(delay_seconds=0.1))
 
@@ -265,12 +265,12 @@ def test_stopping_the_writer_fails_all_pending_submissions() -> None:
     async def main() -> None:
         manager = LiveManager(delay_seconds=5.0)
         async with manager.running(node=False):
-            waiting = [asyncio.ensure_future(manager.writer.submit(look(number))) for number in range(3)]
+            waiting = [asyncio.ensure_future(manager.writer.submit(a_source_report(number))) for number in range(3)]
             await asyncio.sleep(0.1)
         results = await asyncio.gather(*waiting, return_exceptions=True)
         assert all(isinstance(result, OutcomeUnknown) for result in results)
         with pytest.raises(NotLeader):
-            await manager.writer.submit(look(4))
+            await manager.writer.submit(a_source_report(4))
 
     run(main())
 
@@ -295,7 +295,7 @@ def test_restarted_writer_recovers_from_its_snapshot_and_log() -> None:
 def test_failed_snapshot_keeps_the_log_and_the_writer_running() -> None:
     async def story(manager: LiveManager) -> None:
         for number in range(10):
-            assert await manager.submit(look(number)) == (Applied(changed=True),)
+            assert await manager.submit(a_source_report(number)) == (Applied(changed=True),)
         assert manager.log.snapshot is None
         assert len(manager.view.source_statuses) == 10
 
@@ -306,13 +306,13 @@ def test_failed_snapshot_keeps_the_log_and_the_writer_running() -> None:
 
 def test_installed_snapshot_replaces_the_state_and_notifies_listeners() -> None:
     async def story(manager: LiveManager) -> None:
-        await manager.submit(look(1))
-        ahead, told = manager.writer.store.fork(), list[Changes]()
+        await manager.submit(a_source_report(1))
+        ahead, seen = manager.writer.store.fork(), list[Changes]()
         ahead.apply(ahead.index + 100, b"")
-        manager.writer.listen(told.append)
+        manager.writer.listen(seen.append)
         manager.consensus.install(ahead.index, b"".join(ahead.freeze().chunks()))
         await manager.until(lambda: manager.view.index == ahead.index)
-        assert [changes.index for changes in told] == [ahead.index]
+        assert [changes.index for changes in seen] == [ahead.index]
         assert len(manager.view.source_statuses) == 1
 
     play(story, LiveManager())
@@ -338,7 +338,7 @@ def test_listener_exception_stops_the_writer_and_fails_pending_submissions() -> 
         try:
             async with manager.running(node=False):
                 manager.writer.listen(fail_at_once)
-                waiting = asyncio.ensure_future(manager.writer.submit(look(1)))
+                waiting = asyncio.ensure_future(manager.writer.submit(a_source_report(1)))
                 await asyncio.sleep(10)
         except* ZeroDivisionError:
             pass
@@ -353,15 +353,15 @@ def test_listener_exception_stops_the_writer_and_fails_pending_submissions() -> 
 
 def test_inbox_batch_is_limited_by_count_and_size_but_has_at_least_one_submission() -> None:
     inbox = Inbox()
-    large = Pending((content(BATCH_BYTES, 1),))
-    for pending in (large, large, *(Pending((look(1),)) for _ in range(BATCH_LIMIT + 1))):
+    large = Submission((content(BATCH_BYTES, 1),))
+    for pending in (large, large, *(Submission((a_source_report(1),)) for _ in range(BATCH_LIMIT + 1))):
         inbox.put(pending)
     assert [len(inbox.take_batch()) for _ in range(5)] == [1, 1, BATCH_LIMIT, 1, 0]
 
 
 def test_inbox_returns_requeued_submissions_first_and_in_order() -> None:
     inbox = Inbox()
-    first, second, third = (Pending((look(number),)) for number in range(3))
+    first, second, third = (Submission((a_source_report(number),)) for number in range(3))
     inbox.put(third)
     inbox.put_back([first, second])
     assert [id(one) for one in inbox.take_batch()] == [id(first), id(second), id(third)]
@@ -369,8 +369,8 @@ def test_inbox_returns_requeued_submissions_first_and_in_order() -> None:
 
 def test_status_reports_are_observations_and_commands_are_not() -> None:
     report = ReportTasks(node_id=NODE, statuses=())
-    assert Pending((report, look(1))).is_observation
-    assert not Pending((report, ScaleService(name="a", replicas=1, principal=SYSTEM))).is_observation
+    assert Submission((report, a_source_report(1))).is_observation
+    assert not Submission((report, ScaleService(name="a", replicas=1, principal=SYSTEM))).is_observation
 
 
 def test_timers_keep_the_earlier_of_two_deadlines_for_a_service() -> None:

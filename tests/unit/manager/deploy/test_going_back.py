@@ -20,7 +20,7 @@ from stackd.base.errors import NotFound, Refused, Unavailable
 from stackd.engine.admit.inputs import PutSource, PutUser, UpdateCluster
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
-from stackd.manager.deploy.revisions import RevisionDesk
+from stackd.manager.deploy.revisions import RevisionHandlers
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, LiveManager, play
 
@@ -37,7 +37,7 @@ def test_rollback_restores_all_stacks_and_holds_the_source_until_a_newer_commit(
         assert done.gone == ("wiki_web",)
         assert repository.images() == {"shop_web": "v1", "blog_web": "v1"}
 
-        await repository.look()  # as a new leader without poll history
+        await repository.poll()  # as a new leader without poll history
         assert repository.images() == {"shop_web": "v1", "blog_web": "v1"}
         status = await manager.calls.call(STATUS, Empty(), ANN)
         (source,) = status.sources
@@ -67,7 +67,7 @@ def test_second_rollback_goes_further_back_and_resume_deploys_the_current_commit
         with pytest.raises(NotFound, match="no earlier converged revision"):
             await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(), ANN)
         await manager.calls.call(RESUME_SOURCE, ResumeSourceRequest(name="main"), ANN)
-        await repository.look()
+        await repository.poll()
         assert repository.images() == {"shop_web": "v3"}
 
         await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(revision="commit1"), ANN)
@@ -119,7 +119,7 @@ def test_rollback_changes_nothing_if_the_revisions_mounted_files_are_gone() -> N
         await repository.push("aaaa1111", shop="v1")
         await repository.push("bbbb2222", shop="v2")
         with pytest.raises(Unavailable):
-            await RevisionDesk(manager.writer, gone).go_back(RollbackRevisionRequest(), ANN)
+            await RevisionHandlers(manager.writer, gone).roll_back(RollbackRevisionRequest(), ANN)
         assert repository.images() == {"shop_web": "v2"}
 
     play(story)
@@ -133,8 +133,8 @@ def test_revision_diff_lists_changes_across_all_stacks() -> None:
         await repository.push("bbbb2222", shop="v2", wiki="v1")
         for request in (DiffRequest(before=""), DiffRequest(before="aaaa"), DiffRequest(before="aaaa1", after="bbbb")):
             found = await manager.calls.call(DIFF, request, ANN)
-            told = [(one.service, one.action, one.field, one.before, one.after) for one in found.changes]
-            assert told == [
+            changes = [(one.service, one.action, one.field, one.before, one.after) for one in found.changes]
+            assert changes == [
                 ("blog_web", "remove", "", "", ""),
                 ("shop_web", "update", "image", "v1", "v2"),
                 ("wiki_web", "create", "", "", ""),
@@ -156,12 +156,12 @@ def test_source_that_requires_approval_holds_each_commit_until_approved() -> Non
         signers = "ann@example.com ssh-ed25519 AAAAC3Nza\n"
         manual = PutSourceRequest(name="main", git="https://git.test/ops.git", needs_approval=True, signers=signers)
         await manager.calls.call(PUT_SOURCE, manual, ANN)
-        await repository.look()
+        await repository.poll()
         assert not (await manager.calls.call(SOURCES, Empty(), ANN)).items[0].awaits, "what runs has needed none"
 
         await repository.push("bbbb2222", shop="v2")
         await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
-        await repository.look()
+        await repository.poll()
         assert repository.images() == {"shop_web": "v1"}, "a manager that is started again lets nothing through"
         assert manager.view.sources.get("main").signers == signers
         (source,) = (await manager.calls.call(SOURCES, Empty(), ANN)).items
@@ -170,7 +170,7 @@ def test_source_that_requires_approval_holds_each_commit_until_approved() -> Non
             await manager.calls.call(APPROVE_SOURCE, ApproveSourceRequest(name="main", commit="cccc"), ANN)
 
         await manager.calls.call(APPROVE_SOURCE, ApproveSourceRequest(name="main", commit="bbbb2222"), ANN)
-        await repository.look()
+        await repository.poll()
         assert repository.images() == {"shop_web": "v2"}
         assert (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items[0].approved_by == "local-user:ann"
 

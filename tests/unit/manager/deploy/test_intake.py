@@ -14,7 +14,7 @@ from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.values import SYSTEM, Owner
 from stackd.engine.state.view import View
-from stackd.manager.deploy.staging import STAGE_ATTEMPTS, STAGE_BYTES, Prepared, deploy, prepare, staging
+from stackd.manager.deploy.staging import STAGE_ATTEMPTS, STAGE_BYTES, PreparedStacks, deploy, prepare, staging_inputs
 from stackd.raft.entry import MAX_ENTRY_BYTES
 from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.simulation.loop import run
@@ -27,11 +27,11 @@ SECRET = b"correct horse battery staple"
 EMPTY = Store().view
 
 
-def prepared(*stacks: StackSpec) -> Prepared:
+def prepared(*stacks: StackSpec) -> PreparedStacks:
     return prepare([(stack, Owner(file=f"{stack.name}.yaml")) for stack in stacks], KEY)
 
 
-def revision(content: Prepared) -> DeployRevision:
+def revision(content: PreparedStacks) -> DeployRevision:
     return DeployRevision(label="one", source="", stacks=content.manifests, principal=SYSTEM)
 
 
@@ -114,7 +114,7 @@ def test_identical_specs_are_staged_once() -> None:
 def test_staging_pieces_stay_below_the_size_limit_and_cover_all_content() -> None:
     configs = [a_stack(f"s{n}", a_service(config=bytes([n]) * 100_000), config=bytes([n]) * 100_000) for n in range(12)]
     content = prepared(*configs, large_stack(2000))
-    pieces = list(staging(content, EMPTY))
+    pieces = list(staging_inputs(content, EMPTY))
     assert all(len(encode(piece)) <= STAGE_BYTES for piece in pieces)
     assert sum(len(piece.specs) for piece in pieces) == len(content.specs)
     assert sum(len(piece.blobs) for piece in pieces) == 12
@@ -159,8 +159,8 @@ def test_small_stack_is_deployed_in_one_entry() -> None:
 def test_stored_content_is_not_staged_again() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(secretive())
-        assert list(staging(prepared(secretive()), manager.view)) == []
-        (piece,) = staging(prepared(secretive(), a_stack("blog", a_service("blog", "blog:v1"))), manager.view)
+        assert list(staging_inputs(prepared(secretive()), manager.view)) == []
+        (piece,) = staging_inputs(prepared(secretive(), a_stack("blog", a_service("blog", "blog:v1"))), manager.view)
         assert ([row.spec.container.image for row in piece.specs], piece.blobs) == (["blog:v1"], ())
 
     play(story)
@@ -206,7 +206,7 @@ def test_deploy_fails_after_staged_content_is_lost_on_every_attempt() -> None:
 def test_deploy_returns_the_rejection_of_its_staged_content() -> None:
     async def story(manager: LiveManager) -> None:
         content = prepared(a_stack("shop", a_service(config=b"right"), config=b"right"))
-        forged = Prepared(
+        forged = PreparedStacks(
             manifests=content.manifests,
             specs=content.specs,
             blobs=tuple(Blob(digest=blob.digest, data=b"wrong") for blob in content.blobs),
@@ -224,4 +224,4 @@ def test_staging_recognizes_a_stored_spec_by_its_digest() -> None:
     content = prepared(a_stack("shop", a_service()))
     rows: tuple[SpecRow, ...] = content.specs
     store.apply(1, encode(Transaction(now=store.view.now, puts=rows)))
-    assert list(staging(content, store.view)) == []
+    assert list(staging_inputs(content, store.view)) == []

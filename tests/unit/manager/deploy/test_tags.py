@@ -11,7 +11,7 @@ from stackd.api.control.service import STATUS, UPDATE, UpdateRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
-from stackd.manager.deploy.image_tags import Tags, with_digest
+from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.stack import CONTAINER, ContainerSpec, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.live_manager import ANN, LiveManager, play
 
@@ -65,9 +65,9 @@ def test_newer_image_is_reported_and_pinned_by_an_update() -> None:
         await ready(manager)
         await manager.apply(shop())
         manager.registry["nginx:1"] = NEW
-        tags = Tags(lambda: manager.view, manager._ask)
+        tags = TagResolver(lambda: manager.view, manager._ask)
         assert tags.newer() == {}
-        await tags.look()
+        await tags.check_for_updates()
         assert tags.newer() == {"nginx:1": ("shop_web",)}
         await manager.calls.call(UPDATE, UpdateRequest(name="shop_web", image="nginx:1"), ANN)
         assert (digest(manager), tags.newer()) == (NEW, {})

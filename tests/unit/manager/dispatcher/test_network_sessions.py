@@ -18,7 +18,7 @@ from stackd.net.desired_state import NodeNetworks, merge_update
 from stackd.simulation.loop import run
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
-from tests.support.builders.manager import NODE, NOW, Desk, a_service, a_spec, a_spec_row, a_task, a_task_status
+from tests.support.builders.manager import NODE, NOW, DispatcherHarness, a_service, a_spec, a_spec_row, a_task, a_task_status
 
 FRONT = NetworkId("front")
 SPEC = msgspec.structs.replace(a_spec(), networks=(NetworkAttachment(network="shop_front", aliases=("web",)),))
@@ -37,15 +37,15 @@ def a_member(task_id: str, address: str, **more: Any) -> Any:
     )
 
 
-def heard(*features: str) -> list[Any]:
+def messages_sent(*features: str) -> list[Any]:
     """Return the messages sent to an agent with these features while a task is assigned, runs and is stopped."""
     messages: list[Any] = []
 
     async def scenario() -> None:
-        desk = Desk(*ROWS, a_member("t1", "10.0.0.3"), a_task_status("t1"))
-        assert desk.dispatcher is not None
+        harness = DispatcherHarness(*ROWS, a_member("t1", "10.0.0.3"), a_task_status("t1"))
+        assert harness.dispatcher is not None
         ours, theirs = memory_pair()
-        session = asyncio.create_task(desk.dispatcher.serve(theirs))
+        session = asyncio.create_task(harness.dispatcher.serve(theirs))
         await ours.send(Hello(node_id=NODE, description=NodeDescription(hostname="n", features=features), version="1"))
 
         async def listen() -> None:
@@ -54,11 +54,11 @@ def heard(*features: str) -> list[Any]:
 
         listening = asyncio.create_task(listen())
         await asyncio.sleep(1)
-        desk.write(a_member("t2", "10.0.0.4"), a_task_status("t2"))
+        harness.write(a_member("t2", "10.0.0.4"), a_task_status("t2"))
         await asyncio.sleep(1)
-        desk.write(a_task_status("t2", TaskState.RUNNING))
+        harness.write(a_task_status("t2", TaskState.RUNNING))
         await asyncio.sleep(1)
-        desk.write(a_member("t2", "10.0.0.4", desired=TaskState.SHUTDOWN))
+        harness.write(a_member("t2", "10.0.0.4", desired=TaskState.SHUTDOWN))
         await asyncio.sleep(1)
         listening.cancel()
         session.cancel()
@@ -69,7 +69,7 @@ def heard(*features: str) -> list[Any]:
 
 
 def test_agent_receives_a_network_before_tasks_on_it() -> None:
-    messages = heard(CLUSTER_NETWORKS_FEATURE)
+    messages = messages_sent(CLUSTER_NETWORKS_FEATURE)
     assert [type(one) for one in messages] == [Welcome, *(3 * [NodeNetworks, Assignments])]
     known, after = [], {}
     for message in messages:
@@ -87,4 +87,4 @@ def test_agent_receives_a_network_before_tasks_on_it() -> None:
 
 
 def test_older_agent_receives_no_network_messages() -> None:
-    assert {type(one) for one in heard()} == {Welcome, Assignments}
+    assert {type(one) for one in messages_sent()} == {Welcome, Assignments}

@@ -11,9 +11,9 @@ from stackd.api.rpc.stream import memory_pair
 from stackd.base.time import HOUR, SECOND, Instant
 from stackd.engine.admit.inputs import RegisterNode
 from stackd.engine.state.values import NodeCondition
-from stackd.manager.dispatcher.session import remark_on
+from stackd.manager.dispatcher.session import node_warning
 from stackd.simulation.loop import run
-from tests.support.builders.manager import Desk, a_hello
+from tests.support.builders.manager import DispatcherHarness, a_hello
 
 NOON = Instant(1_800_000_000 * SECOND)
 
@@ -28,37 +28,37 @@ NOON = Instant(1_800_000_000 * SECOND)
     ],
 )
 def test_large_clock_skew_produces_a_node_warning(off: int, said: str) -> None:
-    assert remark_on(Heartbeat(at=Instant(NOON + off)), lambda: NOON) == said
+    assert node_warning(Heartbeat(at=Instant(NOON + off)), lambda: NOON) == said
 
 
 def test_heartbeat_without_a_timestamp_produces_no_clock_warning() -> None:
-    assert remark_on(Heartbeat(remark="a stranger"), lambda: NOON) == "a stranger"
+    assert node_warning(Heartbeat(remark="a stranger"), lambda: NOON) == "a stranger"
 
 
 def test_node_fault_is_submitted_once_and_a_persistent_fault_on_every_heartbeat() -> None:
     async def main() -> None:
-        desk = Desk()
+        harness = DispatcherHarness()
         agent, manager = memory_pair()
 
-        def told() -> list[tuple[str, bool]]:
-            found = [one.trouble for one in desk.inputs if isinstance(one, RegisterNode) and one.trouble]
+        def reported() -> list[tuple[str, bool]]:
+            found = [one.trouble for one in harness.inputs if isinstance(one, RegisterNode) and one.trouble]
             return [(one.reason, one.lasting) for one in found]
 
         async def say(trouble: NodeCondition | None) -> None:
             await agent.send(Heartbeat(trouble=trouble))
             await asyncio.sleep(0.1)
 
-        serving = asyncio.create_task(desk.dispatcher.serve(manager))
+        serving = asyncio.create_task(harness.dispatcher.serve(manager))
         await agent.send(a_hello())
         await asyncio.sleep(0.1)
         for _ in range(2):
             await say(NodeCondition(reason="away"))
-        assert told() == [("away", False)]
+        assert reported() == [("away", False)]
         for _ in range(2):
             await say(NodeCondition(reason="away", lasting=True))
-        assert told() == [("away", False), ("away", True), ("away", True)]
+        assert reported() == [("away", False), ("away", True), ("away", True)]
         await say(None)
-        assert desk.inputs[-1].trouble is None
+        assert harness.inputs[-1].trouble is None
         serving.cancel()
 
     run(main())

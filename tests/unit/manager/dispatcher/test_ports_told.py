@@ -7,17 +7,17 @@ import pytest
 
 from stackd.api.agent.messages import Assignment
 from stackd.base.ids import NodeId
-from stackd.manager import views as present
+from stackd.manager import views
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.spec.stack import Port, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec, settings
-from tests.support.builders.manager import opened
+from tests.support.builders.manager import unseal
 
 WEB = Port(target=80)
 
 
-def told(cluster: ToyCluster) -> list[Assignment]:
-    return [task for one in NodeAssignments(cluster.view, NodeId("node1"), opened).complete() for task in one.tasks]
+def assignments_of(cluster: ToyCluster) -> list[Assignment]:
+    return [task for one in NodeAssignments(cluster.view, NodeId("node1"), unseal).complete() for task in one.tasks]
 
 
 @pytest.mark.parametrize(("order", "numbers"), [(UpdateOrder.STOP_FIRST, {30_000}), (UpdateOrder.START_FIRST, {0, 30_000})])
@@ -27,7 +27,7 @@ def test_start_first_replacement_task_is_not_assigned_the_services_port(order: U
     cluster.run(a_spec("v1", ports=(WEB,)), wanted)
     cluster.settle()
     cluster.run(a_spec("v2", ports=(WEB,)), wanted)
-    assert {sum(port.published for port in task.ports) for task in told(cluster)} == numbers
+    assert {sum(port.published for port in task.ports) for task in assignments_of(cluster)} == numbers
 
 
 def test_service_view_shows_the_ports_that_its_tasks_received() -> None:
@@ -37,5 +37,5 @@ def test_service_view_shows_the_ports_that_its_tasks_received() -> None:
     for task, number in zip(cluster.tasks(), (32_767, 30_000), strict=True):
         given = (msgspec.structs.replace(WEB, published=number),)
         cluster.put(msgspec.structs.replace(cluster.view.status_of(task.id), ports=given))
-        assert [port.published for port in present.task_view(cluster.view, task).ports] == [number]
-    assert [port.published for port in present.service_view(cluster.view, cluster.service()).ports] == [30_000, 32_767, 8443]
+        assert [port.published for port in views.task_view(cluster.view, task).ports] == [number]
+    assert [port.published for port in views.service_view(cluster.view, cluster.service()).ports] == [30_000, 32_767, 8443]

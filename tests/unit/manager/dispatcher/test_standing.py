@@ -14,7 +14,7 @@ from stackd.engine.admit.inputs import RegisterNode
 from stackd.engine.state.model import CertificateAuthority, Node, Row
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import ManagerStatus, NodeCertificate, NodeDescription, NodeState, Role, RootRotation
-from tests.support.builders.manager import NODE, NOW, Desk
+from tests.support.builders.manager import NODE, NOW, DispatcherHarness
 
 AUTHORITY = CertificateAuthority(
     cluster="c1", root_pem=b"old;", issuer="k1", sealed_key=b"", sealed_secrets=b"", created_at=NOW
@@ -42,11 +42,11 @@ def a_node(role: Role = Role.WORKER) -> Node:
     return Node(id=NODE, created_at=NOW, role=role)
 
 
-async def opened(desk: Desk, group: asyncio.TaskGroup, hello: Hello | None = None) -> tuple[Any, Welcome]:
+async def opened(harness: DispatcherHarness, group: asyncio.TaskGroup, hello: Hello | None = None) -> tuple[Any, Welcome]:
     """Open a session and return the agent's stream and the Welcome, after reading the first assignments."""
     agent, manager = memory_pair()
-    assert desk.dispatcher is not None
-    group.create_task(desk.dispatcher.serve(manager))
+    assert harness.dispatcher is not None
+    group.create_task(harness.dispatcher.serve(manager))
     await agent.send(hello or Hello(node_id=NODE, description=NodeDescription(hostname="box"), version="1"))
     welcome = await agent.receive()
     assert isinstance(welcome, Welcome)
@@ -54,20 +54,22 @@ async def opened(desk: Desk, group: asyncio.TaskGroup, hello: Hello | None = Non
     return agent, welcome
 
 
-def session(story: Callable[[Desk, Any, Welcome], Awaitable[None]], *rows: Row, hello: Hello | None = None) -> None:
+def session(
+    story: Callable[[DispatcherHarness, Any, Welcome], Awaitable[None]], *rows: Row, hello: Hello | None = None
+) -> None:
     async def main() -> None:
-        desk = Desk(*rows)
+        harness = DispatcherHarness(*rows)
         async with asyncio.timeout(10), asyncio.TaskGroup() as group:
-            agent, welcome = await opened(desk, group, hello)
-            await story(desk, agent, welcome)
-            assert desk.dispatcher is not None
-            await desk.dispatcher.stop()
+            agent, welcome = await opened(harness, group, hello)
+            await story(harness, agent, welcome)
+            assert harness.dispatcher is not None
+            await harness.dispatcher.stop()
 
     asyncio.run(main())
 
 
 def test_welcome_lists_the_managers_leader_first_and_the_trusted_roots() -> None:
-    async def story(_desk: Desk, _agent: Any, welcome: Welcome) -> None:
+    async def story(_desk: DispatcherHarness, _agent: Any, welcome: Welcome) -> None:
         assert welcome.standing == NodeConfig(managers=("z:2377", "a:2377"), roots=b"old;")
 
     managers = (
@@ -79,18 +81,18 @@ def test_welcome_lists_the_managers_leader_first_and_the_trusted_roots() -> None
 
 
 def test_standalone_node_gets_an_empty_node_config() -> None:
-    async def story(_desk: Desk, _agent: Any, welcome: Welcome) -> None:
+    async def story(_desk: DispatcherHarness, _agent: Any, welcome: Welcome) -> None:
         assert welcome.standing == NodeConfig()
 
     session(story, a_node(), status())
 
 
 def test_node_is_asked_to_renew_its_certificate_immediately_when_its_role_changes() -> None:
-    async def story(desk: Desk, agent: Any, welcome: Welcome) -> None:
+    async def story(harness: DispatcherHarness, agent: Any, welcome: Welcome) -> None:
         assert welcome.standing.renew_within_ns is None
-        desk.write(a_node(Role.MANAGER))
+        harness.write(a_node(Role.MANAGER))
         assert (await agent.receive()).renew_within_ns == 0
-        desk.write(status(shown=certificate(Role.MANAGER)))
+        harness.write(status(shown=certificate(Role.MANAGER)))
         assert (await agent.receive()).renew_within_ns is None
 
     session(story, AUTHORITY, a_node(), status(shown=certificate()))
@@ -99,21 +101,21 @@ def test_node_is_asked_to_renew_its_certificate_immediately_when_its_role_change
 def test_demoted_manager_is_asked_to_renew_after_its_removal_from_raft() -> None:
     manager = status(shown=certificate(Role.MANAGER), manager=ManagerStatus(address="a:2377"))
 
-    async def story(desk: Desk, agent: Any, welcome: Welcome) -> None:
-        desk.write(a_node(Role.WORKER))  # does not change the node's config yet
-        desk.write(status(shown=certificate(Role.MANAGER)))
+    async def story(harness: DispatcherHarness, agent: Any, welcome: Welcome) -> None:
+        harness.write(a_node(Role.WORKER))  # does not change the node's config yet
+        harness.write(status(shown=certificate(Role.MANAGER)))
         assert await agent.receive() == NodeConfig(roots=b"old;", renew_within_ns=0)  # type: ignore[arg-type]
 
     session(story, AUTHORITY, a_node(Role.MANAGER), manager)
 
 
 def test_root_rotation_sends_both_roots_and_staggers_renewals() -> None:
-    async def story(desk: Desk, agent: Any, welcome: Welcome) -> None:
-        desk.write(ROTATING)
-        told = await agent.receive()
-        assert told.roots == b"old;new;"
-        assert 0 < told.renew_within_ns <= SECOND
-        desk.write(status(shown=certificate(issuer="k2")))
+    async def story(harness: DispatcherHarness, agent: Any, welcome: Welcome) -> None:
+        harness.write(ROTATING)
+        received = await agent.receive()
+        assert received.roots == b"old;new;"
+        assert 0 < received.renew_within_ns <= SECOND
+        harness.write(status(shown=certificate(issuer="k2")))
         assert (await agent.receive()).renew_within_ns is None
 
     session(story, AUTHORITY, a_node(), status(shown=certificate()))
@@ -122,26 +124,26 @@ def test_root_rotation_sends_both_roots_and_staggers_renewals() -> None:
 def test_nodes_certificate_info_is_registered_on_hello_and_when_it_changes() -> None:
     hello = Hello(node_id=NODE, description=NodeDescription(hostname="box"), version="1", certificate=certificate())
 
-    async def story(desk: Desk, agent: Any, welcome: Welcome) -> None:
+    async def story(harness: DispatcherHarness, agent: Any, welcome: Welcome) -> None:
         await agent.send(Heartbeat(number=1, certificate=certificate(issuer="k2")))
         await agent.receive()  # the renewal shows that the heartbeat was processed
-        while len(desk.inputs) < 2:
+        while len(harness.inputs) < 2:
             await asyncio.sleep(0)
-        told = [one.certificate for one in desk.inputs if isinstance(one, RegisterNode)]
-        assert told == [certificate(), certificate(issuer="k2")]
-        assert all(one.description.hostname == "box" for one in desk.inputs if isinstance(one, RegisterNode))
+        received = [one.certificate for one in harness.inputs if isinstance(one, RegisterNode)]
+        assert received == [certificate(), certificate(issuer="k2")]
+        assert all(one.description.hostname == "box" for one in harness.inputs if isinstance(one, RegisterNode))
 
     session(story, AUTHORITY, a_node(), status(), hello=hello)
 
 
 def test_agent_whose_hello_does_not_match_its_certificate_is_rejected() -> None:
     async def main() -> None:
-        desk = Desk(a_node())
+        harness = DispatcherHarness(a_node())
         agent, manager = memory_pair()
-        assert desk.dispatcher is not None
+        assert harness.dispatcher is not None
         await agent.send(Hello(node_id=NODE, description=NodeDescription(hostname="box"), version="1"))
-        await desk.dispatcher.serve(manager, peer=NodeId("other"))
+        await harness.dispatcher.serve(manager, peer=NodeId("other"))
         assert isinstance(await agent.receive(), Goodbye)
-        assert desk.inputs == []
+        assert harness.inputs == []
 
     asyncio.run(main())

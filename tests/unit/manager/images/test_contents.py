@@ -18,7 +18,7 @@ from stackd.content.store import ContentStore
 from stackd.engine.state.model import SpecRow
 from stackd.engine.state.store import Changes
 from stackd.manager.images import content_replicator as contents
-from stackd.manager.images.content_replicator import Contents
+from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
 
 DATA = b"0123456789" * 10
@@ -36,7 +36,7 @@ class Managers:
         self.stores = {f"m{n}": ContentStore(root / f"m{n}") for n in range(number)}
         self.all = {name: self._manager(name) for name in self.stores}
 
-    def _manager(self, me: str) -> Contents:
+    def _manager(self, me: str) -> ContentReplicator:
         async def fetch(digest: str, offset: int) -> AsyncGenerator[ContentChunk]:
             for name, store in self.stores.items():
                 if name not in {me, *self.away} and store.has(digest):
@@ -57,7 +57,7 @@ class Managers:
         writer = SimpleNamespace(view=SimpleNamespace(specs=self.specs, cluster=None), listen=self.listeners.append)
         around: Any = SimpleNamespace(me=me, address_of=lambda node: node)
         consensus: Any = SimpleNamespace(members=members)
-        return Contents(ContentFetcher(self.stores[me], fetch), writer, consensus, around, hold)  # type: ignore[arg-type]
+        return ContentReplicator(ContentFetcher(self.stores[me], fetch), writer, consensus, around, hold)  # type: ignore[arg-type]
 
     def holders(self) -> list[str]:
         return [name for name, store in self.stores.items() if store.has(NAME)]
@@ -74,10 +74,10 @@ def test_content_replication_needs_a_majority_of_managers(tmp_path: Path, number
         managers.stores["m0"].add(lambda file: file.write(DATA))
         if not stored:
             with pytest.raises(Unavailable) as caught:
-                await managers.all["m0"].secure({NAME})
+                await managers.all["m0"].replicate({NAME})
             assert caught.value.code == "content.majority"
             return
-        await managers.all["m0"].secure({NAME})
+        await managers.all["m0"].replicate({NAME})
         assert len(managers.holders()) > number // 2
 
     asyncio.run(story())
@@ -114,7 +114,7 @@ def test_content_is_uploaded_in_pieces_and_fetched_from_an_offset(tmp_path: Path
         arrived = 0
         while arrived < len(DATA):
             request = SendContentRequest(digest=NAME, size_bytes=100, offset=arrived, data=DATA[arrived : arrived + 40])
-            arrived = (await manager.take(request, CALLER)).arrived_bytes
+            arrived = (await manager.receive(request, CALLER)).arrived_bytes
         pieces = [one async for one in manager.fetch(FetchContentRequest(digest=NAME, offset=70), CALLER)]
         assert b"".join(one.data for one in pieces) == DATA[70:]
         with pytest.raises(StackdError) as caught:

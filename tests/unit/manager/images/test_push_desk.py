@@ -21,9 +21,9 @@ from stackd.content.store import ContentStore
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.images.content_replicator import needed_contents
-from stackd.manager.images.push import PushDesk
+from stackd.manager.images.push import ImagePushHandlers
 from tests.support.builders.live_manager import ANN, LiveManager
-from tests.support.builders.manager import opened
+from tests.support.builders.manager import unseal
 from tests.support.images.archives import an_archive, docker_archive, image_config, tar_of
 
 FILES = tar_of({"a": b"1"})
@@ -42,8 +42,8 @@ def test_pushed_image_is_recorded_only_after_its_archive_is_replicated(tmp_path:
                 secured.extend(digests)
 
             contents: Any = SimpleNamespace(store=store, secure=secure)
-            desk = PushDesk(contents, manager.writer)
-            session = NodeAssignments(manager.view, NodeId("node9"), opened)
+            desk = ImagePushHandlers(contents, manager.writer)
+            session = NodeAssignments(manager.view, NodeId("node9"), unseal)
             session.complete()
 
             first = store.add(lambda file: file.write(docker_archive(FILES, name="shop/web:1", Env=["A=1"]))).digest

@@ -16,11 +16,11 @@ from stackd.engine.admit.inputs import RaiseLevel
 from stackd.engine.state.values import SealedLogin
 from stackd.images.logins import RegistryLogin
 from stackd.manager.dispatcher.assignments import NodeAssignments
-from stackd.manager.images.registry_logins import login_for, opened_login
+from stackd.manager.images.registry_logins import login_for, unseal_login
 from stackd.spec.stack import ContainerSpec
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, play
-from tests.support.builders.manager import opened
+from tests.support.builders.manager import unseal
 
 HUB = LoginRequest(login=RegistryLogin(registry="https://index.docker.io/v1/", user="ann", password="s3cret"), check=False)
 
@@ -37,11 +37,11 @@ def test_registry_login_is_sealed_and_its_password_is_never_returned() -> None:
         (kept,) = manager.view.cluster.logins
         for written in (encode(manager.view.cluster), msgspec.json.encode(shown), repr(kept).encode(), repr(HUB).encode()):
             assert b"s3cret" not in written
-        assert opened_login(kept, manager.key.open_blob).password == "s3cret"
+        assert unseal_login(kept, manager.key.open_blob).password == "s3cret"
         assert login_for(manager.view, "library/nginx:1", manager.key.open_blob).user == "ann"
         assert login_for(manager.view, "elsewhere.test/nginx:1", manager.key.open_blob) is None
         with pytest.raises(StackdError):
-            opened_login(msgspec.structs.replace(kept, registry="elsewhere.test"), manager.key.open_blob)
+            unseal_login(msgspec.structs.replace(kept, registry="elsewhere.test"), manager.key.open_blob)
 
         again = LoginRequest(login=RegistryLogin(registry="docker.io", token="t0k3n"), check=False)
         await manager.calls.call(LOG_IN, again, ANN)
@@ -100,7 +100,7 @@ def test_node_receives_only_the_registry_logins_that_its_tasks_need() -> None:
     cluster.run(a_spec("shop.test/web:1"), settings(1))
     cluster.settle()
     (task,) = cluster.tasks()
-    sessions = {name: NodeAssignments(cluster.view, NodeId(name), opened) for name in ("node1", "node2")}
+    sessions = {name: NodeAssignments(cluster.view, NodeId(name), unseal) for name in ("node1", "node2")}
     told = {name: [one.logins for one in session.complete()] for name, session in sessions.items()}
     other = "node2" if task.node_id == "node1" else "node1"
     assert [one.registry for one in told[task.node_id][0]] == ["shop.test"]
@@ -125,5 +125,5 @@ def test_node_that_runs_a_task_without_an_image_gets_no_registry_login(executor:
     spec = msgspec.structs.replace(a_spec(), container=ContainerSpec(image="shop.test/web:1"), executor=executor)
     cluster.run(spec, settings(1))
     cluster.settle()
-    (message,) = NodeAssignments(cluster.view, NodeId("node1"), opened).complete()
+    (message,) = NodeAssignments(cluster.view, NodeId("node1"), unseal).complete()
     assert (message.logins and [one.registry for one in message.logins]) == told

@@ -13,18 +13,18 @@ from stackd.engine.state.model import ENTRY_LABEL, Blob, Certificate, Certificat
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import NO_INGRESS, NodeIngress, merge_ingress_update
-from stackd.manager.ingress.routes import ALL, Sites
+from stackd.manager.ingress.routes import ALL, RouteTable
 from stackd.manager.views.ingress import name_problems, name_views
 from stackd.security import names
 from stackd.spec.stack import Port, Route, ServiceSettings
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, settings
-from tests.support.builders.manager import NOW, opened
+from tests.support.builders.manager import NOW, unseal
 from tests.support.builders.network import FRONT, a_spec_on
 
 NODE1, NODE2 = NodeId("node1"), NodeId("node2")
 
 
-class Told:
+class RouteHarness:
     """A two-node cluster with multi-host networking, and the routes that its ingress nodes have received."""
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class Told:
             words = (*described.features, CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, INGRESS_FEATURE)
             described = msgspec.structs.replace(described, features=words)
             self.cluster.submit(RegisterNode(id=NodeId(f"node{number}"), description=described, address=f"192.0.2.{number}"))
-        self.sites = Sites(self.cluster.view, opened)
+        self.sites = RouteTable(self.cluster.view, unseal)
         self.seen = len(self.cluster.history)
         self.known: dict[NodeId, NodeIngress] = {NODE1: NO_INGRESS, NODE2: NO_INGRESS}
 
@@ -56,108 +56,108 @@ class Told:
             changed |= self.sites.notice(changes)
         self.seen = len(self.cluster.history)
         for one in self.known:
-            for message in self.sites.told(one, changed or ()) if changed else ():
+            for message in self.sites.messages(one, changed or ()) if changed else ():
                 self.known[one] = merge_ingress_update(self.known[one], message)
             complete = NO_INGRESS
-            for message in self.sites.told(one, (ALL,)):
+            for message in self.sites.messages(one, (ALL,)):
                 complete = merge_ingress_update(complete, message)
             assert self.known[one] == complete, "news and the whole are the same"
         return {server.task for site in self.known[node].sites if site.host == host for server in site.servers}
 
 
 def test_ingress_route_has_the_running_tasks_of_all_nodes_and_follows_updates() -> None:
-    told = Told()
-    told.deploy()
-    told.cluster.settle()
-    assert told.servers(NODE1) == set()
-    told.entry(NODE1)
-    assert told.servers(NODE1) == {task.id for task in told.cluster.running()}
-    assert len(told.servers(NODE1)) == 2
-    assert told.servers(NODE2) == set()
-    told.deploy("v2")
+    harness = RouteHarness()
+    harness.deploy()
+    harness.cluster.settle()
+    assert harness.servers(NODE1) == set()
+    harness.entry(NODE1)
+    assert harness.servers(NODE1) == {task.id for task in harness.cluster.running()}
+    assert len(harness.servers(NODE1)) == 2
+    assert harness.servers(NODE2) == set()
+    harness.deploy("v2")
     for _ in range(60):
-        told.cluster.round()
-        live = {task.id for task in told.cluster.running() if task in told.cluster.live()}
-        assert told.servers(NODE1) == live
-    told.cluster.crash(2)
-    assert told.servers(NODE1) <= {task.id for task in told.view.tasks_of_node(NODE1)}
+        harness.cluster.round()
+        live = {task.id for task in harness.cluster.running() if task in harness.cluster.live()}
+        assert harness.servers(NODE1) == live
+    harness.cluster.crash(2)
+    assert harness.servers(NODE1) <= {task.id for task in harness.view.tasks_of_node(NODE1)}
 
 
 def test_certificates_are_sent_only_to_ingress_nodes_for_routed_host_names() -> None:
-    told = Told()
-    told.deploy()
-    told.entry(NODE1)
-    told.servers(NODE1)
+    harness = RouteHarness()
+    harness.deploy()
+    harness.entry(NODE1)
+    harness.servers(NODE1)
     certificate = Certificate(host="app.test", chain=b"chain", sealed_key=b"yek", issued_at=NOW, renew_at=NOW, until=NOW)
-    told.cluster.submit(PutCertificates(certificates=(certificate,)))
-    told.servers(NODE1)
-    assert [chain.pem for chain in told.known[NODE1].chains] == [b"keychain"]
-    assert told.known[NODE2].chains == ()
-    told.deploy("v1", Route(host="b.test", port=80))
-    told.servers(NODE1)
-    assert told.known[NODE1].chains == ()
+    harness.cluster.submit(PutCertificates(certificates=(certificate,)))
+    harness.servers(NODE1)
+    assert [chain.pem for chain in harness.known[NODE1].chains] == [b"keychain"]
+    assert harness.known[NODE2].chains == ()
+    harness.deploy("v1", Route(host="b.test", port=80))
+    harness.servers(NODE1)
+    assert harness.known[NODE1].chains == ()
 
 
 def test_custom_certificate_comes_from_a_secret_and_an_invalid_one_is_not_sent() -> None:
-    told = Told()
+    harness = RouteHarness()
     root, key = names.new_root("c", NOW)
     pair = b"".join(names.issue(root, key, "app.test", NOW))
     for name, data in (("good", pair), ("bad", b"nothing")):
         blob = Blob(digest=BlobDigest(name), data=data[::-1], sealed=True)
-        told.cluster.put(blob, Secret(name=name, id=name, digest=blob.digest, created_at=NOW, updated_at=NOW))
-    told.entry(NODE1)
+        harness.cluster.put(blob, Secret(name=name, id=name, digest=blob.digest, created_at=NOW, updated_at=NOW))
+    harness.entry(NODE1)
     for name, sent in (("good", [pair]), ("bad", []), ("missing", [])):
-        told.deploy("v1", Route(host="app.test", port=80, tls=name))
-        told.servers(NODE1)
-        assert [chain.pem for chain in told.known[NODE1].chains] == sent
+        harness.deploy("v1", Route(host="app.test", port=80, tls=name))
+        harness.servers(NODE1)
+        assert [chain.pem for chain in harness.known[NODE1].chains] == sent
 
 
 def test_route_view_explains_why_a_route_is_not_served() -> None:
-    told = Told()
-    told.deploy("v1", Route(host="app.test", port=80), Route(host="app.example.com", port=80))
-    assert [problem.next for problem in name_problems(told.view)] != []
-    told.entry(NODE1)
-    assert list(name_problems(told.view)) == []
-    assert [one.message for one in name_views(told.view)] == ["shop_web has no running task"] * 2
-    told.cluster.settle()
-    public, own = name_views(told.view)
+    harness = RouteHarness()
+    harness.deploy("v1", Route(host="app.test", port=80), Route(host="app.example.com", port=80))
+    assert [problem.next for problem in name_problems(harness.view)] != []
+    harness.entry(NODE1)
+    assert list(name_problems(harness.view)) == []
+    assert [one.message for one in name_views(harness.view)] == ["shop_web has no running task"] * 2
+    harness.cluster.settle()
+    public, own = name_views(harness.view)
     assert public.served
     assert "HTTP only" in public.message
     assert (own.name, own.port, own.https) == ("app.test", 80, False)
 
 
 def test_route_view_shows_certificate_errors_and_the_old_certificates_expiry() -> None:
-    told = Told()
-    told.entry(NODE1)
-    told.deploy("v1", Route(host="*.example.com", port=80), Route(host="app.example.com", port=80))
-    told.cluster.settle()
-    told.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com"), principal=TEST_USER))
-    star, app = name_views(told.view)
+    harness = RouteHarness()
+    harness.entry(NODE1)
+    harness.deploy("v1", Route(host="*.example.com", port=80), Route(host="app.example.com", port=80))
+    harness.cluster.settle()
+    harness.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com"), principal=TEST_USER))
+    star, app = name_views(harness.view)
     assert "--acme-hook PROGRAM" in star.message
     assert app.message == "the certificate is being ordered"
 
     refused = CertificateOrder(
         host="app.example.com", trouble='the authority refused: "no"', attempts=1, next_try=Instant(90 * MINUTE)
     )
-    told.cluster.submit(PutCertificates(orders=(refused,)))
-    assert name_views(told.view)[1].message == 'the authority refused: "no". Next try 1970-01-01 01:30 UTC'
+    harness.cluster.submit(PutCertificates(orders=(refused,)))
+    assert name_views(harness.view)[1].message == 'the authority refused: "no". Next try 1970-01-01 01:30 UTC'
     old = Certificate(host="app.example.com", chain=b"", sealed_key=b"", issued_at=NOW, renew_at=NOW, until=Instant(9 * DAY))
-    told.cluster.submit(PutCertificates(certificates=(old,)))
-    app = name_views(told.view)[1]
+    harness.cluster.submit(PutCertificates(certificates=(old,)))
+    app = name_views(harness.view)[1]
     assert app.https
     assert app.message.startswith('certificate renewal failed: the authority refused: "no".')
     assert app.message.endswith("The current certificate is valid until 1970-01-10")
 
-    told.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com", hook="/bin/dns"), principal=TEST_USER))
-    assert told.view.name_orders["app.example.com"].next_try == 0, "what was wrong may be right now"
-    assert name_views(told.view)[0].message == "the certificate is being ordered"
+    harness.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com", hook="/bin/dns"), principal=TEST_USER))
+    assert harness.view.name_orders["app.example.com"].next_try == 0, "what was wrong may be right now"
+    assert name_views(harness.view)[0].message == "the certificate is being ordered"
 
 
 def test_service_that_publishes_an_ingress_port_is_reported_as_a_problem() -> None:
-    told = Told()
-    told.entry(NODE1)
+    harness = RouteHarness()
+    harness.entry(NODE1)
     spec = a_spec_on("shop_front", ports=(Port(target=8000, published=80),))
-    told.cluster.deploy(("web", spec, settings()), objects={"networks": (FRONT,)})
-    assert [problem.what for problem in name_problems(told.view)] == ["shop_web publishes port 80"]
-    told.entry(NODE1, "8080:8443")
-    assert list(name_problems(told.view)) == []
+    harness.cluster.deploy(("web", spec, settings()), objects={"networks": (FRONT,)})
+    assert [problem.what for problem in name_problems(harness.view)] == ["shop_web publishes port 80"]
+    harness.entry(NODE1, "8080:8443")
+    assert list(name_problems(harness.view)) == []

@@ -11,16 +11,16 @@ from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.taskstate import TaskState
-from stackd.manager.networks.acks import Audience, Confirmations, served_by_others
+from stackd.manager.networks.acks import AckTracker, NodeAcks, served_by_others
 from stackd.spec.stack import Port
 from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
 
 ONE, TWO = NodeId("n1"), NodeId("n2")
 
 
-def a_node(*, noted: int = 0, confirmed: bool = True) -> Confirmations:
+def a_node(*, noted: int = 0, confirmed: bool = True) -> NodeAcks:
     """Return the progress of a node that has acknowledged its snapshot and may have a change at index `noted`."""
-    node = Confirmations()
+    node = NodeAcks()
     node.confirm(node.send())
     if noted:
         node.note(noted)
@@ -31,7 +31,7 @@ def a_node(*, noted: int = 0, confirmed: bool = True) -> Confirmations:
 
 
 def test_node_is_settled_once_it_acknowledges_its_latest_update() -> None:
-    node = Confirmations()
+    node = NodeAcks()
     assert node.settled == -1
     node.confirm(node.send())
     assert node.settled == math.inf
@@ -46,48 +46,48 @@ def test_node_is_settled_once_it_acknowledges_its_latest_update() -> None:
 
 
 def test_ack_tracker_waits_for_a_disconnected_node_until_it_catches_up() -> None:
-    audience, first = Audience(), a_node()
-    assert audience.settled({ONE: first, TWO: a_node()}) == math.inf
-    audience.leave(TWO)
-    assert audience.settled({ONE: first}) == -1
-    second = Confirmations()
-    audience.come(TWO)
-    assert audience.settled({ONE: first, TWO: second}) == -1
+    tracker, first = AckTracker(), a_node()
+    assert tracker.settled({ONE: first, TWO: a_node()}) == math.inf
+    tracker.disconnected(TWO)
+    assert tracker.settled({ONE: first}) == -1
+    second = NodeAcks()
+    tracker.connected(TWO)
+    assert tracker.settled({ONE: first, TWO: second}) == -1
     second.confirm(second.send())
-    assert audience.settled({ONE: first, TWO: second}) == math.inf
+    assert tracker.settled({ONE: first, TWO: second}) == math.inf
 
 
 def test_ack_tracker_does_not_wait_for_a_down_node() -> None:
-    audience = Audience()
-    audience.leave(TWO)
-    audience.drop(TWO)
-    assert audience.settled({ONE: a_node()}) == math.inf
+    tracker = AckTracker()
+    tracker.disconnected(TWO)
+    tracker.drop(TWO)
+    assert tracker.settled({ONE: a_node()}) == math.inf
 
 
 def test_ack_tracker_skips_a_timed_out_node_until_it_catches_up() -> None:
-    audience, first, second = Audience(), a_node(noted=7), a_node(noted=7, confirmed=False)
+    tracker, first, second = AckTracker(), a_node(noted=7), a_node(noted=7, confirmed=False)
     present = {ONE: first, TWO: second}
-    assert audience.settled(present) == 0
-    assert audience.give_up(present, 7) == {TWO}
-    assert audience.settled(present) == math.inf
+    assert tracker.settled(present) == 0
+    assert tracker.give_up(present, 7) == {TWO}
+    assert tracker.settled(present) == math.inf
     second.note(8)
-    assert audience.settled(present) == math.inf
-    assert audience.give_up(present, 8) == set()
+    assert tracker.settled(present) == math.inf
+    assert tracker.give_up(present, 8) == set()
     second.confirm(second.send())  # caught up, so it is awaited again
-    assert audience.settled(present) == math.inf
+    assert tracker.settled(present) == math.inf
     second.note(9)
-    assert audience.settled(present) == 8
+    assert tracker.settled(present) == 8
 
 
 def test_timed_out_node_is_awaited_again_after_it_restarts_and_catches_up() -> None:
-    audience, first = Audience(), a_node()
-    audience.leave(TWO)
-    assert audience.give_up({ONE: first}, 3) == {TWO}
-    assert audience.settled({ONE: first}) == math.inf
-    audience.come(TWO)
-    assert audience.settled({ONE: first, TWO: a_node()}) == math.inf
-    audience.leave(TWO)
-    assert audience.settled({ONE: first}) == -1
+    tracker, first = AckTracker(), a_node()
+    tracker.disconnected(TWO)
+    assert tracker.give_up({ONE: first}, 3) == {TWO}
+    assert tracker.settled({ONE: first}) == math.inf
+    tracker.connected(TWO)
+    assert tracker.settled({ONE: first, TWO: a_node()}) == math.inf
+    tracker.disconnected(TWO)
+    assert tracker.settled({ONE: first}) == -1
 
 
 @pytest.mark.parametrize(

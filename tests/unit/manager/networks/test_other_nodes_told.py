@@ -16,7 +16,7 @@ from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import Attachment, NodeDescription, NodeState
-from stackd.manager.networks.node_updates import Directory, NodeNews
+from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.net.desired_state import NodeNetworks, WireGuardPeer, merge_update
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
@@ -38,7 +38,7 @@ def a_member(task_id: str, node: str, **more: Any) -> Task:
     return msgspec.structs.replace(a_task(task_id, spec=SPEC, node=node, **more), attachments=(attachment,))
 
 
-class Told:
+class EndpointHarness:
     """Two nodes with one task each, and the network state that the first node has received."""
 
     def __init__(self, *rows: Row, options: tuple[tuple[str, str], ...] = ()) -> None:
@@ -56,8 +56,8 @@ class Told:
             *(a_member("t2", THERE), a_task_status("t2")),
             *rows,
         )
-        self._directory = Directory(self._store.view)
-        self._news = NodeNews(self._store.view, NodeId(HERE), self._directory)
+        self._directory = NetworkDirectory(self._store.view)
+        self._news = NodeNetworkUpdates(self._store.view, NodeId(HERE), self._directory)
         opening = self._news.complete()
         self.known, self.peers, self.guests = merge_update({}, opening), opening.peers, opening.guests
 
@@ -75,40 +75,40 @@ class Told:
 
 
 def test_remote_task_is_a_member_once_assigned_and_load_balanced_while_running() -> None:
-    told = Told()
-    assert told.after() == [("192.0.2.2", False)]
-    assert told.after(a_task_status("t2", TaskState.RUNNING)) == [("192.0.2.2", True)]
-    assert told.after(a_member("t2", THERE, desired=TaskState.SHUTDOWN)) == [("192.0.2.2", False)]
-    assert told.after(a_task_status("t2", TaskState.SHUTDOWN)) == []
+    harness = EndpointHarness()
+    assert harness.after() == [("192.0.2.2", False)]
+    assert harness.after(a_task_status("t2", TaskState.RUNNING)) == [("192.0.2.2", True)]
+    assert harness.after(a_member("t2", THERE, desired=TaskState.SHUTDOWN)) == [("192.0.2.2", False)]
+    assert harness.after(a_task_status("t2", TaskState.SHUTDOWN)) == []
 
 
 def test_tasks_of_a_down_node_get_no_connections_until_it_returns() -> None:
-    told = Told(a_task_status("t2", TaskState.RUNNING))
-    assert told.after(a_node(THERE, state=NodeState.DOWN)) == [("192.0.2.2", False)]
-    assert told.after(a_node(THERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
+    harness = EndpointHarness(a_task_status("t2", TaskState.RUNNING))
+    assert harness.after(a_node(THERE, state=NodeState.DOWN)) == [("192.0.2.2", False)]
+    assert harness.after(a_node(THERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
 
 
 def test_leader_change_does_not_remove_tasks_from_load_balancing() -> None:
-    told = Told(a_task_status("t2", TaskState.RUNNING))
-    assert told.after(a_node(THERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
-    assert told.after(a_node(HERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
+    harness = EndpointHarness(a_task_status("t2", TaskState.RUNNING))
+    assert harness.after(a_node(THERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
+    assert harness.after(a_node(HERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
 
 
 @pytest.mark.parametrize("old", [HERE, THERE])
 def test_older_node_exchanges_no_remote_endpoints_until_it_is_upgraded(old: str) -> None:
-    told = Told(a_node(old, features=(CLUSTER_NETWORKS_FEATURE,)))
-    assert told.after() == []
-    assert told.after(a_node(old)) == [("192.0.2.2", False)]
+    harness = EndpointHarness(a_node(old, features=(CLUSTER_NETWORKS_FEATURE,)))
+    assert harness.after() == []
+    assert harness.after(a_node(old)) == [("192.0.2.2", False)]
 
 
 def test_encrypted_network_routes_through_wireguard_between_nodes_with_keys() -> None:
     words = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE)
     with_keys = [a_node(node, features=(*words, f"{KEY}{node}")) for node in (HERE, THERE)]
-    told = Told(*with_keys, options=(("encrypted", ""),))
-    assert told.after() == [("fd53:7461:636b:6400::c000:202", False)]
-    assert told.peers == (WireGuardPeer(host="192.0.2.1", key="n1"), WireGuardPeer(host="192.0.2.2", key="n2"))
-    assert told.after(a_node(THERE)) == []
-    assert told.peers == (WireGuardPeer(host="192.0.2.1", key="n1"),)
+    harness = EndpointHarness(*with_keys, options=(("encrypted", ""),))
+    assert harness.after() == [("fd53:7461:636b:6400::c000:202", False)]
+    assert harness.peers == (WireGuardPeer(host="192.0.2.1", key="n1"), WireGuardPeer(host="192.0.2.2", key="n2"))
+    assert harness.after(a_node(THERE)) == []
+    assert harness.peers == (WireGuardPeer(host="192.0.2.1", key="n1"),)
 
 
 def test_attached_container_is_resolvable_by_name_while_it_runs() -> None:
@@ -118,15 +118,15 @@ def test_attached_container_is_resolvable_by_name_while_it_runs() -> None:
             id=TaskId("c0ffee"), name="shell", node_id=NodeId(node), created_at=NOW, attachments=held, runs=runs
         )
 
-    told = Told(a_guest(THERE))
-    found = {service.name: service for service in told.known[FRONT].services}["shell"]
+    harness = EndpointHarness(a_guest(THERE))
+    found = {service.name: service for service in harness.known[FRONT].services}["shell"]
     assert [(one.v4, one.host, one.balanced) for one in found.members] == [("10.0.0.50", "192.0.2.2", True)]
-    assert told.guests == ()
-    told.after(a_guest(THERE, runs=False))
-    assert not {service.name: service for service in told.known[FRONT].services}["shell"].members[0].balanced
-    assert Told(a_guest(HERE)).guests == (a_guest(HERE),)
+    assert harness.guests == ()
+    harness.after(a_guest(THERE, runs=False))
+    assert not {service.name: service for service in harness.known[FRONT].services}["shell"].members[0].balanced
+    assert EndpointHarness(a_guest(HERE)).guests == (a_guest(HERE),)
 
 
 def test_encrypted_network_has_no_remote_endpoints_without_keys() -> None:
-    assert Told(options=(("encrypted", ""),)).after() == []
-    assert Told(options=(("encrypted", "false"),)).after() == [("192.0.2.2", False)]
+    assert EndpointHarness(options=(("encrypted", ""),)).after() == []
+    assert EndpointHarness(options=(("encrypted", "false"),)).after() == [("192.0.2.2", False)]

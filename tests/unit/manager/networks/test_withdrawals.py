@@ -22,11 +22,11 @@ from stackd.base.ids import NodeId, TaskId
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState
-from stackd.manager.networks.draining import PATIENCE_SECONDS
+from stackd.manager.networks.draining import DRAIN_TIMEOUT_SECONDS
 from stackd.simulation.loop import run
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Port
-from tests.support.builders.manager import NOW, Desk, a_service, a_spec, a_spec_row, a_task, a_task_status
+from tests.support.builders.manager import NOW, DispatcherHarness, a_service, a_spec, a_spec_row, a_task, a_task_status
 
 WORDS = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, ROUTING_MESH_FEATURE)
 SPEC = msgspec.structs.replace(a_spec(), ports=(Port(target=80, published=8080),))
@@ -40,12 +40,12 @@ def a_node(node: str, state: NodeState = NodeState.READY) -> NodeStatus:
 class Node:
     """Fake agent that records when it is told to stop a task, and sends acks unless it `sleeps`."""
 
-    def __init__(self, desk: Desk, name: str, *, sleeps: bool = False) -> None:
+    def __init__(self, harness: DispatcherHarness, name: str, *, sleeps: bool = False) -> None:
         self.sleeps = sleeps
         self.stops_at: dict[TaskId, float] = {}
         self._ours, theirs = memory_pair()
-        assert desk.dispatcher is not None
-        self._tasks = [asyncio.create_task(desk.dispatcher.serve(theirs, address=f"192.0.2.{name[1:]}"))]
+        assert harness.dispatcher is not None
+        self._tasks = [asyncio.create_task(harness.dispatcher.serve(theirs, address=f"192.0.2.{name[1:]}"))]
         self._tasks.append(asyncio.create_task(self._listen(name)))
 
     async def _listen(self, name: str) -> None:
@@ -73,13 +73,15 @@ def stop_after(*, sleeps: bool) -> float:
 
     async def scenario() -> None:
         service = msgspec.structs.replace(a_service(), spec=spec_digest(SPEC))
-        desk = Desk(service, a_spec_row(SPEC), a_node("n1"), a_node("n2"), a_task("t1", spec=SPEC), a_task("t2", spec=SPEC))
-        desk.write(*(a_task_status(task, TaskState.RUNNING) for task in ("t1", "t2")))
-        nodes = [Node(desk, "n1"), Node(desk, "n2", sleeps=sleeps)]
+        harness = DispatcherHarness(
+            service, a_spec_row(SPEC), a_node("n1"), a_node("n2"), a_task("t1", spec=SPEC), a_task("t2", spec=SPEC)
+        )
+        harness.write(*(a_task_status(task, TaskState.RUNNING) for task in ("t1", "t2")))
+        nodes = [Node(harness, "n1"), Node(harness, "n2", sleeps=sleeps)]
         await asyncio.sleep(5)
         began = asyncio.get_running_loop().time()
-        desk.write(a_task("t1", spec=SPEC, desired=TaskState.SHUTDOWN))
-        await asyncio.sleep(2 * PATIENCE_SECONDS)
+        harness.write(a_task("t1", spec=SPEC, desired=TaskState.SHUTDOWN))
+        await asyncio.sleep(2 * DRAIN_TIMEOUT_SECONDS)
         waited.append(nodes[0].stops_at[TaskId("t1")] - began)
         for node in nodes:
             node.end()
@@ -93,7 +95,7 @@ def test_drained_task_stops_as_soon_as_all_nodes_acknowledge() -> None:
 
 
 def test_connection_draining_times_out_for_an_unresponsive_node() -> None:
-    assert stop_after(sleeps=True) == pytest.approx(PATIENCE_SECONDS, abs=0.1)
+    assert stop_after(sleeps=True) == pytest.approx(DRAIN_TIMEOUT_SECONDS, abs=0.1)
 
 
 def test_new_leader_holds_stopping_tasks_until_nodes_reconnect() -> None:
@@ -103,14 +105,14 @@ def test_new_leader_holds_stopping_tasks_until_nodes_reconnect() -> None:
         service = msgspec.structs.replace(a_service(), spec=spec_digest(SPEC))
         stopping = a_task("t1", spec=SPEC, desired=TaskState.SHUTDOWN)
         nodes = [a_node(name, NodeState.UNKNOWN) for name in ("n1", "n2")]
-        desk = Desk(service, a_spec_row(SPEC), *nodes, stopping, a_task("t2", spec=SPEC))
-        desk.write(*(a_task_status(task, TaskState.RUNNING) for task in ("t1", "t2")))
-        assert desk.dispatcher is not None
-        watching = asyncio.create_task(desk.dispatcher.run())
-        first = Node(desk, "n1")
+        harness = DispatcherHarness(service, a_spec_row(SPEC), *nodes, stopping, a_task("t2", spec=SPEC))
+        harness.write(*(a_task_status(task, TaskState.RUNNING) for task in ("t1", "t2")))
+        assert harness.dispatcher is not None
+        watching = asyncio.create_task(harness.dispatcher.run())
+        first = Node(harness, "n1")
         await asyncio.sleep(1)
         stops.append(dict(first.stops_at))
-        second = Node(desk, "n2")
+        second = Node(harness, "n2")
         await asyncio.sleep(0.5)
         stops.append(list(first.stops_at))
         for one in (first, second):

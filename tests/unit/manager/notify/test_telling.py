@@ -18,8 +18,8 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, SentNotification, SourceKind
 from stackd.gitops.settings import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.notify.pending import Situation, Topic, due
-from stackd.manager.notify.sender import Telling
+from stackd.manager.notify.pending import SourceProblems, Topic, due_notifications
+from stackd.manager.notify.sender import NotificationSender
 from stackd.notify.http_post import PostRequest
 from stackd.notify.message import Notification
 from stackd.simulation.loop import VirtualClock
@@ -34,48 +34,48 @@ def a_topic(subject: str = "shop_web", commit: str = "aaaa") -> Topic:
     )
 
 
-def tell(
-    told: tuple[SentNotification, ...], now: int, *topics: Topic, unsettled: tuple[str, ...] = ()
+def notify(
+    records: tuple[SentNotification, ...], now: int, *topics: Topic, unsettled: tuple[str, ...] = ()
 ) -> tuple[list[str], tuple[SentNotification, ...]]:
     """Return the notifications that are due and the records stored afterwards."""
-    found = due(Situation(topics, frozenset(unsettled)), told, Instant(now))
+    found = due_notifications(SourceProblems(topics, frozenset(unsettled)), records, Instant(now))
     return [news.what for news, _ in found.news], (*found.kept, *(record for _, record in found.news))
 
 
 def test_failure_and_its_recovery_are_each_notified_once() -> None:
-    said, told = tell((), 0, a_topic())
-    assert said == ["shop_web fails"]
-    said, told = tell(told, 5 * HOUR, a_topic())
-    assert said == []
-    said, told = tell(told, 5 * HOUR, unsettled=("shop_web",))
-    assert said == [], "it is on its way, and nobody knows yet"
-    said, told = tell(told, 5 * HOUR)
-    assert said == ["shop_web has recovered"]
-    assert tell(told, 5 * HOUR) == ([], ())
+    sent, records = notify((), 0, a_topic())
+    assert sent == ["shop_web fails"]
+    sent, records = notify(records, 5 * HOUR, a_topic())
+    assert sent == []
+    sent, records = notify(records, 5 * HOUR, unsettled=("shop_web",))
+    assert sent == [], "it is on its way, and nobody knows yet"
+    sent, records = notify(records, 5 * HOUR)
+    assert sent == ["shop_web has recovered"]
+    assert notify(records, 5 * HOUR) == ([], ())
 
 
 def test_recurring_failure_is_notified_at_most_once_an_hour() -> None:
-    _, told = tell((), 0, a_topic())
+    _, records = notify((), 0, a_topic())
     for minute in range(1, 59, 2):
-        said, told = tell(told, minute * MINUTE)
-        assert said == (["shop_web has recovered"] if minute == 1 else [])
-        said, told = tell(told, (minute + 1) * MINUTE, a_topic())
-        assert said == []
-    assert tell(told, HOUR, a_topic())[0] == ["shop_web fails"]
+        sent, records = notify(records, minute * MINUTE)
+        assert sent == (["shop_web has recovered"] if minute == 1 else [])
+        sent, records = notify(records, (minute + 1) * MINUTE, a_topic())
+        assert sent == []
+    assert notify(records, HOUR, a_topic())[0] == ["shop_web fails"]
 
 
 def test_each_failing_commit_is_notified_with_a_single_recovery() -> None:
-    _, told = tell((), 0, a_topic())
-    said, told = tell(told, MINUTE, a_topic(commit="bbbb"))
-    assert said == ["shop_web fails"]
-    assert tell(told, 2 * MINUTE)[0] == ["shop_web has recovered"]
+    _, records = notify((), 0, a_topic())
+    sent, records = notify(records, MINUTE, a_topic(commit="bbbb"))
+    assert sent == ["shop_web fails"]
+    assert notify(records, 2 * MINUTE)[0] == ["shop_web has recovered"]
 
 
 class Targets:
     """Fake notification targets that record what they receive. Targets in `broken` fail."""
 
     def __init__(self) -> None:
-        self.heard: list[tuple[str, str]] = []
+        self.received: list[tuple[str, str]] = []
         self.evidence: list[tuple[str, ...]] = []
         self.posts: list[PostRequest] = []
         self.broken: set[str] = set()
@@ -83,15 +83,17 @@ class Targets:
     def deliver(self, address: str, source: str, news: tuple[Notification, ...]) -> None:
         if address in self.broken:
             raise StackdError("news.unreachable", "nobody answers", retry=Retry.LATER)
-        self.heard += [(address, one.what) for one in news]
+        self.received += [(address, one.what) for one in news]
         self.evidence += [one.evidence for one in news]
 
     def send(self, post: PostRequest, authority: str) -> None:
         self.posts.append(post)
 
-    def telling(self, manager: LiveManager) -> Telling:
+    def telling(self, manager: LiveManager) -> NotificationSender:
         """Run one pass with a fresh sender, as a new leader would."""
-        return Telling(manager.writer, manager.key, VirtualClock(), deliver=self.deliver, send=self.send, off_loop=_at_once)
+        return NotificationSender(
+            manager.writer, manager.key, VirtualClock(), deliver=self.deliver, send=self.send, off_loop=_at_once
+        )
 
 
 async def _at_once(function: Callable[..., Any], *arguments: Any) -> None:
@@ -118,25 +120,25 @@ def test_stacks_notification_targets_are_notified_once_across_leaders() -> None:
     async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
         repository.settings = read_settings(b"{notify: [chat], stacks: {shop: {notify: [chat, phone]}}}")
         await repository.push("aaaa1111", shop="v1", blog="v1")
-        await targets.telling(manager).look()
-        assert targets.heard == []
+        await targets.telling(manager).reconcile()
+        assert targets.received == []
         await repository.push("bbbb2222", shop="bad", blog="v1", settle=False)
         await asyncio.sleep(60)
         for _ in range(2):
-            await targets.telling(manager).look()
-        assert [address for address, _ in targets.heard] == ["chat", "phone"]
-        assert targets.heard[0][1].startswith("shop_web")
+            await targets.telling(manager).reconcile()
+        assert [address for address, _ in targets.received] == ["chat", "phone"]
+        assert targets.received[0][1].startswith("shop_web")
 
-        repository.trouble = StackdError("source.git.failed", "git fetch: no route to host")
+        repository.error = StackdError("source.git.failed", "git fetch: no route to host")
         with pytest.raises(StackdError):
-            await repository.look()
-        await targets.telling(manager).look()
-        assert targets.heard[2:] == [("chat", "source main cannot be synced")]
-        repository.trouble = None
+            await repository.poll()
+        await targets.telling(manager).reconcile()
+        assert targets.received[2:] == [("chat", "source main cannot be synced")]
+        repository.error = None
         await repository.push("cccc3333", shop="v2", blog="v1")
-        await targets.telling(manager).look()
-        await targets.telling(manager).look()
-        assert sorted(targets.heard[3:]) == [
+        await targets.telling(manager).reconcile()
+        await targets.telling(manager).reconcile()
+        assert sorted(targets.received[3:]) == [
             ("chat", "shop_web has recovered"),
             ("chat", "source main has recovered"),
             ("phone", "shop_web has recovered"),
@@ -152,14 +154,14 @@ def test_failed_notification_target_is_retried_without_repeating_the_others() ->
         await repository.push("aaaa1111", shop="v1")
         telling = targets.telling(manager)
         for _ in range(3):
-            await telling.look()
-        assert [address for address, _ in targets.heard] == ["phone"]
+            await telling.reconcile()
+        assert [address for address, _ in targets.received] == ["phone"]
         (source,) = (await manager.calls.call(STATUS, Empty(), ANN)).sources
         assert source.untold == "chat: nobody answers"
         targets.broken = set()
         await asyncio.sleep(60)
-        await telling.look()
-        assert targets.heard == [(one, "changes to shop are awaiting approval") for one in ("phone", "chat")]
+        await telling.reconcile()
+        assert targets.received == [(one, "changes to shop are awaiting approval") for one in ("phone", "chat")]
         (source,) = (await manager.calls.call(STATUS, Empty(), ANN)).sources
         assert 'there is no secret "pager"' in source.untold
 
@@ -176,8 +178,8 @@ def test_forge_receives_each_commit_status_once() -> None:
 
         async def states() -> list[tuple[str, str]]:
             targets.posts.clear()
-            await telling.look()
-            await telling.look()
+            await telling.reconcile()
+            await telling.reconcile()
             return [(post.url.rpartition("/")[2], post.body["state"]) for post in targets.posts]
 
         assert await states() == [("aaaa1111", "success")]
@@ -193,7 +195,7 @@ def test_forge_receives_each_commit_status_once() -> None:
             label="eeee5555", problems=(Problem("spec.key.unknown", "unknown key"),), author="Ann"
         )
         with pytest.raises(StackdError):
-            await repository.look()
+            await repository.poll()
         assert await states() == [("eeee5555", "failure")]
         assert targets.posts[0].body["description"].startswith("unknown key")
         assert targets.posts[0].headers["Authorization"] == "Bearer forge"
@@ -230,11 +232,11 @@ def test_notification_of_a_reverted_commit_includes_its_tasks_last_log_lines() -
         await repository.push("aaaa1111", shop="v1")
         await repository.push("bbbb2222", shop="bad")
         await manager.until(lambda: repository.images() == {"shop_web": "v1"} and repository.converged())
-        await targets.telling(manager).look()
-        assert targets.heard == [("chat", "source main is held at aaaa1111")]
+        await targets.telling(manager).reconcile()
+        assert targets.received == [("chat", "source main is held at aaaa1111")]
         assert targets.evidence[-1] == ("shop_web.1: exit 1", "no such table")
         await repository.push("cccc3333", shop="v2")
-        await targets.telling(manager).look()
-        assert targets.heard[1:] == [("chat", "source main has recovered")]
+        await targets.telling(manager).reconcile()
+        assert targets.received[1:] == [("chat", "source main has recovered")]
 
     play_with_targets(story)

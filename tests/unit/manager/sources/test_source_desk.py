@@ -24,7 +24,7 @@ from stackd.base.records import encode
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
-from stackd.manager.sources.handlers import opened_credentials
+from stackd.manager.sources.handlers import unseal_credentials
 from stackd.simulation.stacks import a_service, a_stack
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, LiveManager, play
@@ -45,11 +45,11 @@ def test_source_credentials_are_sealed_and_can_be_unsealed_with_the_cluster_key(
         source = manager.view.sources.get("ops")
         for written in (encode(source), msgspec.json.encode(shown), repr(source).encode(), repr(OPS).encode()):
             assert b"t0k3n" not in written
-        assert opened_credentials(source, manager.key).token == "t0k3n"
+        assert unseal_credentials(source, manager.key).token == "t0k3n"
 
         renamed = msgspec.structs.replace(source, name="other")
         with pytest.raises(StackdError):
-            opened_credentials(renamed, manager.key)
+            unseal_credentials(renamed, manager.key)
 
     play(story)
 
@@ -108,7 +108,7 @@ def test_renamed_repository_keeps_its_tasks_under_the_new_url() -> None:
         await repository.push("aaaa1111", shop="v1", blog="v1")
         tasks = set(manager.view.tasks)
         await manager.calls.call(PUT_SOURCE, PutSourceRequest(name="main", git="https://git.test/renamed.git"), ANN)
-        await repository.look()
+        await repository.poll()
         assert set(manager.view.tasks) == tasks
         source, status = manager.view.sources.get("main"), manager.view.source_statuses.get("main")
         assert (source.location, source.moved, status.held_prune) == ("https://git.test/renamed.git", False, ())

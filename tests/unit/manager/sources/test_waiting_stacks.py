@@ -54,7 +54,7 @@ def test_stack_waits_for_approval_while_other_stacks_deploy() -> None:
         assert (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items[0].commit == "bbbb2222", "nothing was deployed"
 
         await approve(manager, "cccc3333")
-        await repository.look()
+        await repository.poll()
         assert repository.images() == {"shop_web": "v3", "blog_web": "v2"}
         source = await source_of(manager)
         assert (source.standing, source.awaits, source.waits) == ("rolling", "", ())
@@ -83,16 +83,16 @@ def test_stack_waits_for_its_deployment_window_unless_approved_with_now() -> Non
         assert "changes to shop are waiting for their deployment window" in problems
 
         await approve(manager, "bbbb2222")
-        await repository.look()
+        await repository.poll()
         assert repository.images() == {"shop_web": "v1"}, "an approval alone opens no window"
         await approve(manager, "bbbb2222", at_once=True)
-        await repository.look()
+        await repository.poll()
         assert repository.images() == {"shop_web": "v2", "wiki_web": "v1"}
 
         await repository.push("cccc3333", shop="v3", wiki="v1")
         assert repository.images()["shop_web"] == "v2", "what was said counts for one commit"
         await asyncio.sleep(20 * 3600)
-        await repository.look()
+        await repository.poll()
         assert repository.images()["shop_web"] == "v3"
 
     play(story)
@@ -107,7 +107,7 @@ def test_stack_removal_waits_for_approval_like_other_changes() -> None:
         await repository.push("bbbb2222", shop="v2", blog="v1")
         assert repository.images() == {"shop_web": "v2", "blog_web": "v1", "wiki_web": "v1"}
         await approve(manager, "bbbb2222")
-        await repository.look()
+        await repository.poll()
         assert repository.images() == {"shop_web": "v2", "blog_web": "v1"}
         await repository.push("cccc3333", shop="v2")
         assert (await source_of(manager)).held_prune == ("blog",)

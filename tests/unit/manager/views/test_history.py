@@ -108,7 +108,7 @@ def test_history_includes_commits_that_were_not_deployed() -> None:
         await repository.push("aaaa1111", shop="v1")
         bad = Problem("spec.key.unknown", 'unknown key "imaeg"', Position("shop.yaml", 3, 5))
         await repository.refuse("bbbb2222", bad)
-        assert [one.result for one in await told(manager)] == ["refused", "converged"]
+        assert [one.result for one in await history_of(manager)] == ["refused", "converged"]
         source = manager.view.sources["main"]
         needy = msgspec.structs.replace(source, needs_approval=True)
         await manager.submit(PutSource(source=needy, principal=SYSTEM, with_credentials=True))
@@ -118,14 +118,14 @@ def test_history_includes_commits_that_were_not_deployed() -> None:
         repository.settings = SourceSettings(stacks={"shop": DeployRules(needs_approval=True)})
         await repository.push("dddd4444", shop="v2")
         repository.between = ()
-        assert [(one.commit, one.result) for one in await told(manager)][:2] == [
+        assert [(one.commit, one.result) for one in await history_of(manager)][:2] == [
             ("dddd4444", "waiting"),
             ("cccc3333", "overtaken"),
         ]
         repository.settings = NO_SETTINGS
         await repository.push("eeee5555", shop="v3")
 
-        found = await told(manager)
+        found = await history_of(manager)
         assert [(one.commit, one.result, one.newer) for one in found] == [
             ("eeee5555", "converged", ""),
             ("dddd4444", "overtaken", "eeee5555"),
@@ -135,19 +135,19 @@ def test_history_includes_commits_that_were_not_deployed() -> None:
         ]
         assert (found[2].author, found[2].subject, found[2].id) == ("Bob", "half of it", "")
         assert found[3].message == 'shop.yaml:3:5: unknown key "imaeg"'
-        assert await told(manager, limit=2) == found[:4]
+        assert await history_of(manager, limit=2) == found[:4]
         assert [one.commit for one in (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items] == [
             "eeee5555",
             "aaaa1111",
         ]
 
         await repository.push("bbbb2222", shop="v4")
-        assert [one.result for one in await told(manager) if one.commit == "bbbb2222"] == ["converged"], (
+        assert [one.result for one in await history_of(manager) if one.commit == "bbbb2222"] == ["converged"], (
             "it could be read at last"
         )
 
     play(story)
 
 
-async def told(manager: LiveManager, limit: int = 0) -> tuple[RevisionView, ...]:
+async def history_of(manager: LiveManager, limit: int = 0) -> tuple[RevisionView, ...]:
     return (await manager.calls.call(HISTORY, HistoryRequest(limit=limit, passed=True), ANN)).items

@@ -16,7 +16,7 @@ from stackd.engine.state.model import Event, Source
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, SourceKind
-from stackd.manager import views as present
+from stackd.manager import views
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.changes import as_json, changed_fields, file_key
 from stackd.spec.stack import (
@@ -110,8 +110,8 @@ def test_added_field_is_reported_as_changed_from_empty() -> None:
 
 
 def test_combined_health_is_the_worst_of_its_parts() -> None:
-    assert present.worst([]) == "healthy"
-    assert present.worst(["healthy", "failed", "degraded"]) == "failed"
+    assert views.worst_health([]) == "healthy"
+    assert views.worst_health(["healthy", "failed", "degraded"]) == "failed"
 
 
 def test_views_never_contain_secret_content() -> None:
@@ -146,7 +146,7 @@ def test_task_view_shows_the_error_and_exit_code() -> None:
         manager.node_works = False
         status = TaskStatus(id=task.id, state=TaskState.FAILED, at=manager.view.now, error="it broke", exit_code=3)
         await manager.submit(ReportTasks(node_id=NODE, statuses=(status,)))
-        shown = present.task_view(manager.view, task)
+        shown = views.task_view(manager.view, task)
         assert (shown.name, shown.stack, shown.node) == ("shop_web.1", "shop", "host1")
         assert (shown.state, shown.error, shown.exit_code, shown.desired_state) == ("failed", "it broke", 3, "running")
 
@@ -157,10 +157,10 @@ def test_global_service_view_counts_one_replica_per_node() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(a_stack("shop", a_service(everywhere=True)))
         await manager.settle()
-        shown = present.service_view(manager.view, manager.service())
+        shown = views.service_view(manager.view, manager.service())
         assert (shown.mode, shown.replicas, shown.running, shown.updated) == ("global", 1, 1, 1)
         (task,) = manager.tasks()
-        assert present.task_view(manager.view, task).name == "shop_web.host1"
+        assert views.task_view(manager.view, task).name == "shop_web.host1"
 
     play(story)
 
@@ -171,7 +171,7 @@ def test_job_view_counts_completed_runs_against_the_total() -> None:
     cluster.until(lambda: len(cluster.running()) == 2)
     cluster.report(cluster.running()[0], TaskState.COMPLETE)
     cluster.until(lambda: len(cluster.running()) == 2)
-    shown = present.service_view(cluster.view, cluster.service())
+    shown = views.service_view(cluster.view, cluster.service())
     assert (shown.mode, shown.replicas, shown.running, shown.completed, shown.iteration) == ("replicated-job", 3, 2, 1, 1)
     assert (shown.converged, shown.message) == (False, "1 of 3 runs have completed")
 
@@ -180,7 +180,7 @@ def test_completed_global_job_view_counts_its_completions_as_replicas() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.run(a_spec(ENDING), settings(mode=ServiceMode.GLOBAL_JOB))
     cluster.settle()
-    shown = present.service_view(cluster.view, cluster.service())
+    shown = views.service_view(cluster.view, cluster.service())
     assert (shown.replicas, shown.running, shown.completed, shown.converged) == (2, 0, 2, True)
 
 
@@ -195,7 +195,7 @@ def test_source_view_shows_the_time_of_the_leaders_last_poll() -> None:
 
         (status,) = manager.view.source_statuses.values()
         assert await seen_at() == rfc3339(status.at)
-        manager.sources.looks["main"] = Instant(5 * SECOND)
+        manager.sources.polls["main"] = Instant(5 * SECOND)
         assert await seen_at() == rfc3339(Instant(5 * SECOND))
 
     play(story)
@@ -249,7 +249,7 @@ def test_event_view_names_the_principal() -> None:
     event = Event(
         seq=7, at=Instant(1), kind="stack.changed", subject="shop", message="m", stack="shop", principal=ANN.principal
     )
-    assert present.event_view(ToyCluster().view, event).principal == "local-user:ann"
+    assert views.event_view(ToyCluster().view, event).principal == "local-user:ann"
 
 
 def test_rolled_back_stack_is_out_of_sync() -> None:

@@ -13,7 +13,7 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, SourceKind
 from stackd.engine.state.view import View
-from stackd.manager import views as present
+from stackd.manager import views
 from stackd.manager.views.problems import by_urgency, service_problem
 from stackd.manager.views.stacks import stack_view
 from stackd.simulation.stacks import a_service, a_stack
@@ -26,7 +26,7 @@ ONCE = RestartPolicy(condition=RestartCondition.NONE)
 
 
 def problems_of(view: View) -> tuple[ProblemView, ...]:
-    found = present.status_view(view, leader="host1", version="1", looks={}).problems
+    found = views.status_view(view, leader="host1", version="1", looks={}).problems
     assert found is not None
     return found
 
@@ -34,7 +34,7 @@ def problems_of(view: View) -> tuple[ProblemView, ...]:
 def the_problem(cluster: ToyCluster) -> ProblemView:
     """Return the cluster's only problem, after asserting that the service view shows the same."""
     (found,) = problems_of(cluster.view)
-    assert present.service_view(cluster.view, cluster.service()).problem == found
+    assert views.service_view(cluster.view, cluster.service()).problem == found
     return found
 
 

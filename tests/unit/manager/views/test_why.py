@@ -23,7 +23,7 @@ from tests.support.builders.live_manager import ANN, LiveManager, play
 GPU = Placement(constraints=("node.labels.gpu == yes",))
 
 
-def told(cluster: ToyCluster) -> WhyView:
+def explain(cluster: ToyCluster) -> WhyView:
     return why_view(cluster.view, cluster.service())
 
 
@@ -65,19 +65,19 @@ def test_fix_suggested_by_why_makes_the_task_schedulable(
     for number in drained:
         cluster.drain(number)
     cluster.run(a_spec(placement=Placement(constraints=constraints)))
-    (waiting,) = told(cluster).waiting
+    (waiting,) = explain(cluster).waiting
     assert waiting.nearest == change
     assert len(waiting.nodes) == 2
     do(cluster, change)
     cluster.settle()
-    assert told(cluster).waiting == ()
+    assert explain(cluster).waiting == ()
 
 
 def test_why_lists_all_obstacles_of_each_node() -> None:
     cluster = ToyCluster(nodes=3, cpus=4)
     cluster.crash(2)
     cluster.run(a_spec(placement=GPU, reservations=Resources(nano_cpus=6 * 10**9)), settings(2))
-    (waiting,) = told(cluster).waiting
+    (waiting,) = explain(cluster).waiting
     assert waiting.more == 1
     assert {node.node: node.reasons for node in waiting.nodes} == {
         "host1": ("the node has 4 of 4 CPUs free, and the task reserves 6", "node.labels.gpu == yes: not set on the node"),
@@ -97,10 +97,10 @@ def test_why_names_the_task_that_uses_a_conflicting_port() -> None:
     cluster.deploy(("proxy", web, settings()), stack="edge")
     cluster.settle()
     cluster.run(web)
-    (waiting,) = told(cluster).waiting
+    (waiting,) = explain(cluster).waiting
     assert waiting.nodes[0].reasons == ("8080/tcp is taken by edge_proxy.1",)
     assert waiting.nearest == "publish a port other than 8080"
-    problem = told(cluster).problem
+    problem = explain(cluster).problem
     assert problem is not None
     assert problem.next.startswith("publish a port other than 8080, or add a node")
     assert problem.effect == "0 of 1 task running"
@@ -112,7 +112,7 @@ def test_why_lists_the_nodes_that_a_global_service_skips() -> None:
     cluster.join(2)
     cluster.run(a_spec(placement=GPU), settings(mode=ServiceMode.GLOBAL))
     cluster.settle()
-    (waiting,) = told(cluster).waiting
+    (waiting,) = explain(cluster).waiting
     assert [(node.node, node.change) for node in waiting.nodes] == [
         ("host2", "`stackd node update --label-add gpu=yes host2`"),
     ]
@@ -134,7 +134,7 @@ def test_why_explains_restarted_moved_and_replaced_tasks() -> None:
     cluster.settle()
     cluster.run(a_spec("v2"), label="8c0d2e1f")
     cluster.settle()
-    replaced, moved, *restarted, started = told(cluster).steps
+    replaced, moved, *restarted, started = explain(cluster).steps
     assert (replaced.step, replaced.why, replaced.revision) == ("replaced", "the service has changed", "8c0d2e1f")
     assert moved.step == "moved"
     assert moved.before != moved.node
@@ -149,17 +149,17 @@ def test_why_describes_a_converged_service_and_one_scaled_to_zero() -> None:
     cluster = ToyCluster()
     cluster.run(wanted=settings(3))
     cluster.settle()
-    assert told(cluster).sentence == "shop_web has converged: 3 of 3 tasks running"
+    assert explain(cluster).sentence == "shop_web has converged: 3 of 3 tasks running"
     cluster.run(wanted=settings(0))
     cluster.settle()
-    assert told(cluster).sentence == "shop_web has converged: scaled to 0 tasks"
+    assert explain(cluster).sentence == "shop_web has converged: scaled to 0 tasks"
 
 
 def test_why_shows_how_a_crashing_services_tasks_exited() -> None:
     cluster = ToyCluster()
     cluster.run(a_spec(FLAPPING))
     cluster.until(lambda: any(task.failures == 3 for task in cluster.tasks()))
-    found = told(cluster)
+    found = explain(cluster)
     assert found.problem is not None
     assert found.problem.level == "act"
     assert found.steps[0].ended == "task: non-zero exit (1)"

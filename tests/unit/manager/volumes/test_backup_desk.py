@@ -42,7 +42,7 @@ from stackd.base.time import Duration, Instant
 from stackd.engine.admit.inputs import RaiseLevel, RegisterNode
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import UserRole
-from stackd.manager.dispatcher.volume_streams import VolumeWorks
+from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.stack import ContainerSpec, Mount, MountType, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.engine import a_node
@@ -70,19 +70,19 @@ class Node:
         self.asked: list[object] = []
         self.failure = ""
         self.restoring: Callable[[], object] = lambda: None
-        self.works = VolumeWorks(self._hear)
+        self.works = VolumeOperations(self._hear)
 
     def _hear(self, request: VolumeRequest) -> None:
         self.asked.append(request.work)
         report = VolumeReport(number=request.number, is_over=True)
         if self.failure:
             report = msgspec.structs.replace(report, code="backup.repository.failed", error=self.failure)
-            self.works.take_in(report)
+            self.works.on_message(report)
             return
         match request.work:
             case BackUp(leaves=leaves):
                 if leaves:
-                    self.works.take_in(VolumeReport(number=request.number, stops=True))
+                    self.works.on_message(VolumeReport(number=request.number, stops=True))
                     report = msgspec.structs.replace(report, is_over=False)
                 made = BackupResult(snapshot="dddd", size_bytes=9, added_bytes=1, held_ns=Duration(5))
                 report = msgspec.structs.replace(report, made=made)
@@ -90,9 +90,9 @@ class Node:
                 report = msgspec.structs.replace(report, snapshots=SNAPSHOTS)
             case Restore():
                 self.restoring()
-                self.works.take_in(VolumeReport(number=request.number, step="waits", stops=True))
+                self.works.on_message(VolumeReport(number=request.number, step="waits", stops=True))
                 report = msgspec.structs.replace(report, kept=True)
-        self.works.take_in(report)
+        self.works.on_message(report)
 
 
 def beside(story: Callable[..., object]) -> None:
@@ -131,7 +131,7 @@ def test_backup_target_credentials_survive_a_cluster_state_restore() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
         restored = Store.restore(b"".join(manager.writer.store.freeze().chunks())).view
         backups = VolumeBackups(lambda: restored, manager.submit, manager.key, manager.logs.session)
-        assert backups.opened(backups.target("nas")) == NAS
+        assert backups.unseal(backups.target("nas")) == NAS
 
     beside(story)
 

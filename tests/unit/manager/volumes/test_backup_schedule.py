@@ -13,8 +13,8 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import HOUR, SECOND, Duration
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.core.reply import accepted
-from stackd.manager.dispatcher.volume_streams import VolumeWorks
-from stackd.manager.volumes.backup_scheduler import BackupSchedule
+from stackd.manager.dispatcher.volume_streams import VolumeOperations
+from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.simulation.loop import VirtualClock
 from stackd.spec.stack import (
@@ -42,7 +42,7 @@ class SlowNode:
         self.at_work = 0
         self.made: list[tuple[float, str]] = []
         self.tidied: list[tuple[int, ExpireSnapshots]] = []
-        self.works = VolumeWorks(self._hear)
+        self.works = VolumeOperations(self._hear)
 
     def _hear(self, request: VolumeRequest) -> None:
         loop, over = asyncio.get_running_loop(), VolumeReport(number=request.number, is_over=True)
@@ -55,12 +55,12 @@ class SlowNode:
             return
         if isinstance(request.work, ExpireSnapshots):
             self.tidied.append((self.at_work, request.work))
-        self.works.take_in(over)
+        self.works.on_message(over)
 
     def _finish(self, over: VolumeReport) -> None:
         self.at_work -= 1
         made = None if over.error else BackupResult(snapshot="a", size_bytes=1, added_bytes=1, held_ns=Duration(0))
-        self.works.take_in(msgspec.structs.replace(over, made=made))
+        self.works.on_message(msgspec.structs.replace(over, made=made))
 
 
 def a_service(name: str, schedule: str) -> ServiceSpec:
@@ -89,9 +89,9 @@ def test_scheduled_backups_run_and_old_snapshots_are_removed_only_while_the_targ
                 accepted(reply)
 
         backups = VolumeBackups(lambda: manager.view, command, manager.key, manager.logs.session)
-        duty = asyncio.create_task(BackupSchedule(manager.writer, backups, VirtualClock()).controller.run())
+        scheduler = asyncio.create_task(VolumeBackupScheduler(manager.writer, backups, VirtualClock()).controller.run())
         await asyncio.sleep(6.5 * HOUR / SECOND)
-        duty.cancel()
+        scheduler.cancel()
         volumes = [name for _, name in node.made]
         assert (volumes.count("shop_db"), volumes.count("shop_files")) == (6, 4)
         assert "shop_mail" in volumes, "it fails, and so none of its snapshots goes"

@@ -9,7 +9,7 @@ from stackd.base.time import DAY, HOUR, MINUTE, Instant
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import BackupTarget
 from stackd.manager.views.backups import backup_problems
-from stackd.manager.volumes.backup_policy import backup_warnings, due_at, scheduled
+from stackd.manager.volumes.backup_policy import backup_warnings, due_at, scheduled_backups
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType
 from tests.support.builders.engine import NO_WAIT, TaskSpec, ToyCluster, settings
 
@@ -66,7 +66,7 @@ def test_obstacles_to_scheduled_backups_produce_warnings() -> None:
 
 def test_failed_backup_is_a_problem_until_one_succeeds() -> None:
     cluster = a_shop(AT_THREE, "shop_data")
-    ((copy, service, _),) = scheduled(cluster.view)
+    ((copy, service, _),) = scheduled_backups(cluster.view)
     assert (copy.name, service.name) == ("shop_data", "shop_web")
     assert list(backup_problems(cluster.view)) == []
     cluster.put(replace(copy, backup=VolumeBackup(target="nas", failed_at=Instant(9), error="no route to host")))

@@ -9,7 +9,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND, Instant
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.engine.state.status import VolumeBackup
-from stackd.manager.volumes.auto_restore import lost, refuge
+from stackd.manager.volumes.auto_restore import choose_restore_node, find_lost_volumes
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, WhenLost
 from tests.support.builders.engine import NO_WAIT, TaskSpec, ToyCluster, settings
 
@@ -37,13 +37,15 @@ def a_cluster(when_lost: WhenLost = WhenLost.RESTORE, *, backed_up: bool = True)
 def test_all_volumes_of_a_service_are_restored_together_after_the_node_is_lost() -> None:
     cluster = a_cluster()
     now = cluster.view.now
-    assert list(lost(cluster.view, now)) == []
-    (found,) = lost(cluster.view, Instant(now + 10 * MINUTE))
+    assert list(find_lost_volumes(cluster.view, now)) == []
+    (found,) = find_lost_volumes(cluster.view, Instant(now + 10 * MINUTE))
     assert sorted(copy.name for copy in found.copies) == ["data", "wal"]
     gone = {copy.node_id for copy in found.copies}
-    assert refuge(cluster.view, found.services) in {"node1", "node2"} - gone, "host4 doesn't suit, host3 has no restic"
+    assert choose_restore_node(cluster.view, found.services) in {"node1", "node2"} - gone, (
+        "host4 doesn't suit, host3 has no restic"
+    )
 
 
 def test_lost_volume_is_not_restored_without_a_backup_or_opt_in() -> None:
     for cluster in (a_cluster(WhenLost.WAIT), a_cluster(backed_up=False)):
-        assert list(lost(cluster.view, Instant(cluster.view.now + 60 * MINUTE))) == []
+        assert list(find_lost_volumes(cluster.view, Instant(cluster.view.now + 60 * MINUTE))) == []
