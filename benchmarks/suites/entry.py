@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.support.figures import figure, ratio
-from stackd.agent.executor.network.proxy_namespace import PLACE
+from stackd.agent.executor.network.proxy_namespace import PROXIES_DIR
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from tests.support.clients import host_name_clients as name_clients
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
@@ -144,7 +144,7 @@ def throughput(cluster: Cluster) -> None:
 
 
 def proxy_mb(node: ClusterNode) -> float:
-    folder = next(path.parent for path in PLACE.glob("*/owner") if path.read_text().startswith(str(node.data.resolve())))
+    folder = next(path.parent for path in PROXIES_DIR.glob("*/owner") if path.read_text().startswith(str(node.data.resolve())))
     said = Path("/proc", HaproxyRuntime(folder).info()["Pid"], "smaps_rollup").read_text()
     return int(re.search(r"^Pss: +(\d+)", said, re.MULTILINE)[1]) / 1024  # type: ignore[index]
 

@@ -93,8 +93,8 @@ async def live(member: Member, host: FakeHost) -> None:
         clock,
         random.Random(member.node_id),
         certificate=member.certificate,
-        heed=member.heed,
-        dismissed=member.dismissed,
+        on_config=member.heed,
+        on_goodbye=member.dismissed,
     ).run()
 
 

@@ -15,22 +15,22 @@ from pathlib import Path
 from typing import assert_never
 
 from stackd import __version__
-from stackd.agent.exec import Commands
+from stackd.agent.exec import ExecHandler
 from stackd.agent.executor.base import Executor
-from stackd.agent.ingress import EntryNode
+from stackd.agent.ingress import IngressNode
 from stackd.agent.logs import LogStreams
 from stackd.agent.node_describer import NodeDescriber
-from stackd.agent.routing_mesh import PortMesh, report_networks, say_settled
-from stackd.agent.swarm_migration import take_step
+from stackd.agent.routing_mesh import RoutingMeshNode, acknowledge_barrier, report_networks
+from stackd.agent.swarm_migration import handle_migration_request
 from stackd.agent.tasks.lease_keeper import LeaseKeeper
-from stackd.agent.tasks.mounted_files import SideFiles
+from stackd.agent.tasks.mounted_files import MountedFiles
 from stackd.agent.tasks.state_store import TaskStateStore
-from stackd.agent.tasks.status_reporter import Reporter
-from stackd.agent.tasks.task_set import OutOfStep, Workforce
-from stackd.agent.volumes.backups import VolumeKeeper
-from stackd.agent.volumes.paused_tasks import Holding
+from stackd.agent.tasks.status_reporter import StatusReporter
+from stackd.agent.tasks.task_set import OutOfSequence, TaskSet
+from stackd.agent.volumes.backups import VolumeBackupRunner
+from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.agent.volumes.removal import remove_volumes
-from stackd.agent.volumes.requests import VolumeWorks
+from stackd.agent.volumes.requests import VolumeRequestHandler
 from stackd.api.agent.messages import (
     Assignments,
     CommandInput,
@@ -68,7 +68,7 @@ BACKOFF_MAX_SECONDS = 8.0
 so that nodes don't all reconnect at once.
 """
 
-WELCOME_SECONDS = 10.0
+WELCOME_TIMEOUT_SECONDS = 10.0
 """Timeout for the manager's response to `Hello`."""
 
 SILENT_HEARTBEATS = 3
@@ -76,7 +76,7 @@ SILENT_HEARTBEATS = 3
 the session without closing the connection.
 """
 
-DESCRIBE_SECONDS = 20.0
+DESCRIBE_INTERVAL_SECONDS = 20.0
 """Interval between refreshes of the node description (semantics 17)."""
 
 HEARTBEAT_SPREAD = 0.1
@@ -100,10 +100,10 @@ class Agent:
         entropy: Entropy,
         *,
         certificate: Callable[[], NodeCertificate | None] = lambda: None,
-        heed: Callable[[NodeConfig], None] = lambda _standing: None,
-        dismissed: Callable[[Goodbye], None] = lambda _goodbye: None,
-        files: SideFiles | None = None,
-        mesh: PortMesh | None = None,
+        on_config: Callable[[NodeConfig], None] = lambda _standing: None,
+        on_goodbye: Callable[[Goodbye], None] = lambda _goodbye: None,
+        files: MountedFiles | None = None,
+        mesh: RoutingMeshNode | None = None,
         cache: Path | None = None,
     ) -> None:
         """Create an agent.
@@ -120,30 +120,30 @@ class Agent:
         self._clock = clock
         self._entropy = entropy
         self._certificate = certificate
-        self._heed = heed
-        self._dismissed = dismissed
+        self._on_config = on_config
+        self._on_goodbye = on_goodbye
         self._files = files
-        self._mesh = mesh or PortMesh()
+        self._mesh = mesh or RoutingMeshNode()
         self._cache = cache
-        self._entry = EntryNode(executor.networks)
+        self._ingress = IngressNode(executor.networks)
         self._redirected = False
-        self._shown: NodeCertificate | None = None
-        self._reporter = Reporter()
+        self._sent_certificate: NodeCertificate | None = None
+        self._reporter = StatusReporter()
         self._describer = NodeDescriber(
             node_id,
             executor,
             state,
             self._mesh,
-            self._entry,
+            self._ingress,
             fetches_files=files is not None,
             has_backup_cache=cache is not None,
         )
         self._welcomed = False
-        self._workforce: Workforce | None = None
-        self._keeper: VolumeKeeper | None = None
-        self._news = asyncio.Event()
-        self._contact: asyncio.Task[None] | None = None
-        self._trouble = "not connected yet"
+        self._tasks: TaskSet | None = None
+        self._backups: VolumeBackupRunner | None = None
+        self._heartbeat_due = asyncio.Event()
+        self._connection_task: asyncio.Task[None] | None = None
+        self._disconnect_reason = "not connected yet"
         """The reason why the agent has no session, or "" while it has one."""
 
     @property
@@ -153,43 +153,43 @@ class Agent:
         The status counts the tasks that are blocked on a manager. For example, secrets are never on disk, so a restart loses
         them.
         """
-        if not self._trouble:
+        if not self._disconnect_reason:
             return ""
-        waiting = self._workforce.waiting() if self._workforce is not None else []
-        told = f"not connected to a manager: {self._trouble}"
-        return f"{told}; blocked tasks: {len(waiting)} (the first needs {waiting[0]})" if waiting else told
+        waiting = self._tasks.waiting() if self._tasks is not None else []
+        status = f"not connected to a manager: {self._disconnect_reason}"
+        return f"{status}; blocked tasks: {len(waiting)} (the first needs {waiting[0]})" if waiting else status
 
     @property
-    def mended(self) -> int:
+    def repair_count(self) -> int:
         """Return how many times network state on this host was repaired after another program changed it."""
-        return self._executor.networks.mended + self._mesh.mended
+        return self._executor.networks.repair_count + self._mesh.repair_count
 
-    def names_seconds(self, share: float) -> float:
+    def ingress_latency_seconds(self, share: float) -> float:
         """Return the given quantile of the time that recent ingress route changes took to go live, in seconds."""
-        return self._entry.seconds(share)
+        return self._ingress.latency_seconds(share)
 
-    def tell(self) -> None:
+    def send_heartbeat_now(self) -> None:
         """Send a heartbeat now instead of at the next period, for example to report a renewed certificate."""
-        self._news.set()
+        self._heartbeat_due.set()
 
     async def clear(self) -> None:
         """Disconnect from the managers and remove all tasks and networks from this host. Used when the node leaves its
         cluster.
         """
-        if self._contact is not None:
-            self._contact.cancel()
-            await asyncio.wait([self._contact])
-        if self._workforce is not None:
-            self._workforce.apply(Assignments(sequence=0, complete=True))
-            await self._workforce.wait_idle()
-        self._executor.networks.heed(NodeNetworks(generation=0, complete=True, peers=(), guests=()))
-        await self._entry.remove()
+        if self._connection_task is not None:
+            self._connection_task.cancel()
+            await asyncio.wait([self._connection_task])
+        if self._tasks is not None:
+            self._tasks.apply(Assignments(sequence=0, complete=True))
+            await self._tasks.wait_idle()
+        self._executor.networks.apply(NodeNetworks(generation=0, complete=True, peers=(), guests=()))
+        await self._ingress.remove()
         await self._mesh.remove()
 
     async def wait_idle(self) -> None:
         """Wait until no task is left on this host. A task's record in the store may be deleted before its container is."""
-        if self._workforce is not None:
-            await self._workforce.wait_idle()
+        if self._tasks is not None:
+            await self._tasks.wait_idle()
 
     async def run(self) -> None:
         """Adopt the existing tasks, then stay connected to a manager until cancelled. Tasks keep running after the agent
@@ -201,83 +201,83 @@ class Agent:
         await self._mesh.open(lambda service: migration is not None and migration.is_redirected(service))
         try:
             async with asyncio.TaskGroup() as group:
-                workforce = Workforce(
+                tasks = TaskSet(
                     self._node_id, self._executor, self._state, self._reporter.put, self._clock, group, files=self._files
                 )
-                self._workforce = workforce
-                lease = LeaseKeeper(self._node_id, self._state, self._clock, workforce)
+                self._tasks = tasks
+                lease = LeaseKeeper(self._node_id, self._state, self._clock, tasks)
                 group.create_task(lease.run(), name="lease")
-                await workforce.restore()
-                holding = Holding(self._state, workforce.worker)
-                self._keeper = VolumeKeeper(
-                    self._executor.volumes, workforce, holding, lambda: self._describer.description.hostname
+                await tasks.restore()
+                paused_tasks = PausedTasks(self._state, tasks.runner)
+                self._backups = VolumeBackupRunner(
+                    self._executor.volumes, tasks, paused_tasks, lambda: self._describer.description.hostname
                 )
-                group.create_task(holding.run(), name="paused tasks")
+                group.create_task(paused_tasks.run(), name="paused tasks")
                 await self._describer.probe_health()
-                group.create_task(self._describer.monitor_health(self._news.set), name="health")
-                self._contact = group.create_task(self._keep_in_touch(workforce, lease), name="contact")
+                group.create_task(self._describer.monitor_health(self._heartbeat_due.set), name="health")
+                self._connection_task = group.create_task(self._stay_connected(tasks, lease), name="contact")
         finally:
-            await self._entry.close()
+            await self._ingress.close()
             await self._mesh.close()
             await self._executor.close()
 
-    async def _keep_in_touch(self, workforce: Workforce, lease: LeaseKeeper) -> None:
+    async def _stay_connected(self, tasks: TaskSet, lease: LeaseKeeper) -> None:
         backoff = Backoff(BACKOFF_FIRST_SECONDS, BACKOFF_MAX_SECONDS, lambda: 1 - self._entropy.getrandbits(16) / 2**16)
         while True:
             self._welcomed = self._redirected = False
-            why = self._trouble = await self._session(workforce, lease)
+            reason = self._disconnect_reason = await self._run_session(tasks, lease)
             if self._welcomed or self._redirected:
                 backoff.reset()
-            log.info("no manager connection: node=%s reason=%s", self._node_id, why)
+            log.info("no manager connection: node=%s reason=%s", self._node_id, reason)
             await asyncio.sleep(backoff.next_delay())
 
-    async def _session(self, workforce: Workforce, lease: LeaseKeeper) -> str:
+    async def _run_session(self, tasks: TaskSet, lease: LeaseKeeper) -> str:
         """Run one session and return the reason why it ended. Errors are returned, not raised, so that the caller
         reconnects.
         """
         try:
-            return await self._hold(await self._connect(), workforce, lease)
+            return await self._use_stream(await self._connect(), tasks, lease)
         except StackdError as error:
             return error.message
         except Exception as exc:
             log.exception("session failed unexpectedly: node=%s", self._node_id)
             return f"internal error: {type(exc).__name__}"
 
-    async def _hold(self, stream: Stream[FromManager, FromAgent], workforce: Workforce, lease: LeaseKeeper) -> str:
+    async def _use_stream(self, stream: Stream[FromManager, FromAgent], tasks: TaskSet, lease: LeaseKeeper) -> str:
         try:
-            welcome = await self._open(stream, lease)
+            welcome = await self._handshake(stream, lease)
             self._welcomed = True
-            self._trouble = ""
-            return await self._serve(stream, welcome, workforce, lease)
+            self._disconnect_reason = ""
+            return await self._serve(stream, welcome, tasks, lease)
         finally:
             await stream.close()
 
-    async def _open(self, stream: Stream[FromManager, FromAgent], lease: LeaseKeeper) -> Welcome:
+    async def _handshake(self, stream: Stream[FromManager, FromAgent], lease: LeaseKeeper) -> Welcome:
         await self._describer.refresh()
         number = lease.begin_heartbeat()
-        self._shown = self._certificate()
+        self._sent_certificate = self._certificate()
         hello = Hello(
             node_id=self._node_id,
             description=self._describer.description,
             version=__version__,
-            certificate=self._shown,
+            certificate=self._sent_certificate,
             trouble=self._describer.condition,
             remark=self._describer.warning,
             at=self._clock.now(),
         )
         await stream.send(hello)
         try:
-            async with asyncio.timeout(WELCOME_SECONDS):
-                answer = await stream.receive()
+            async with asyncio.timeout(WELCOME_TIMEOUT_SECONDS):
+                response = await stream.receive()
         except TimeoutError:
             raise Unavailable("agent.manager.silent", "timed out waiting for the manager") from None
-        match answer:
+        match response:
             case Welcome():
-                lease.renew(number, answer.lease_ns)
-                self._heed(answer.standing)
-                return answer
+                lease.renew(number, response.lease_ns)
+                self._on_config(response.standing)
+                return response
             case Goodbye():
-                raise self._dismissal(answer)
+                raise self._handle_goodbye(response)
             case (
                 Assignments()
                 | LogRequest()
@@ -294,43 +294,45 @@ class Agent:
                 | VolumeRequest()
                 | SwarmMigrationRequest()
             ):
-                raise OutOfStep("the manager's first message was not Welcome")
+                raise OutOfSequence("the manager's first message was not Welcome")
             case unknown:
                 assert_never(unknown)
 
-    async def _serve(
-        self, stream: Stream[FromManager, FromAgent], welcome: Welcome, workforce: Workforce, lease: LeaseKeeper
-    ) -> str:
+    async def _serve(self, stream: Stream[FromManager, FromAgent], welcome: Welcome, tasks: TaskSet, lease: LeaseKeeper) -> str:
         """Run the status reporter, the heartbeats and the message loop until one of them fails. Return the reason."""
-        why = "the session has ended"
+        reason = "the session has ended"
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._reporter.run(stream))
-                group.create_task(self._beat(stream, lease, welcome.heartbeat_ns))
+                group.create_task(self._send_heartbeats(stream, lease, welcome.heartbeat_ns))
                 silence_seconds = SILENT_HEARTBEATS * welcome.heartbeat_ns / SECOND
-                await self._listen(stream, workforce, lease, silence_seconds, group)
+                await self._dispatch_messages(stream, tasks, lease, silence_seconds, group)
         except* StackdError as errors:
-            why = _first(errors)
-        _pass_on_cancellation()
-        return why
+            reason = _first_message(errors)
+        _propagate_cancellation()
+        return reason
 
-    async def _listen(
+    async def _dispatch_messages(
         self,
         stream: Stream[FromManager, FromAgent],
-        workforce: Workforce,
+        tasks: TaskSet,
         lease: LeaseKeeper,
         silence_seconds: float,
         group: asyncio.TaskGroup,
     ) -> None:
-        logs, commands = LogStreams(workforce.worker, stream, group), Commands(workforce.worker, stream, group)
-        volumes = None if self._keeper is None or self._cache is None else VolumeWorks(self._keeper, self._cache, stream, group)
+        logs, commands = LogStreams(tasks.runner, stream, group), ExecHandler(tasks.runner, stream, group)
+        volumes = (
+            None
+            if self._backups is None or self._cache is None
+            else VolumeRequestHandler(self._backups, self._cache, stream, group)
+        )
         while True:
-            match message := await _next(stream, silence_seconds):
+            match message := await _receive(stream, silence_seconds):
                 case Assignments():
-                    workforce.apply(message)
+                    tasks.apply(message)
                     lease.save()
                     if message.complete:
-                        self._reporter.compare((task.status for task in message.tasks), workforce.statuses())
+                        self._reporter.resync((task.status for task in message.tasks), tasks.statuses())
                 case LogRequest():
                     logs.handle(message)
                 case CommandRequest():
@@ -343,57 +345,57 @@ class Agent:
                 case RemoveVolumes():
                     group.create_task(remove_volumes(self._executor.volumes, message, stream))
                 case NodeNetworks(peers=peers):
-                    self._executor.networks.heed(message)
+                    self._executor.networks.apply(message)
                     if peers:
-                        group.create_task(self._tell_of_keys())
+                        group.create_task(self._report_keys())
                 case NetworkBarrier(number=number):
-                    group.create_task(say_settled(self._executor.networks, self._mesh, self._entry, number, stream))
+                    group.create_task(acknowledge_barrier(self._executor.networks, self._mesh, self._ingress, number, stream))
                 case NetworkStatusRequest(request=request):
                     group.create_task(report_networks(self._executor.networks, request, stream))
                 case SwarmMigrationRequest():
-                    group.create_task(take_step(self._executor.migration, self._mesh, message, stream))
+                    group.create_task(handle_migration_request(self._executor.migration, self._mesh, message, stream))
                 case NodeMeshPorts():
-                    self._mesh.heed(message)
+                    self._mesh.apply(message)
                 case NodeIngress():
-                    self._entry.heed(message)
+                    self._ingress.apply(message)
                 case LeaseRenewal(number=number):
                     lease.renew(number)
                 case NodeConfig():
-                    self._heed(message)
+                    self._on_config(message)
                 case Goodbye():
-                    raise self._dismissal(message)
+                    raise self._handle_goodbye(message)
                 case Welcome():
-                    raise OutOfStep("the manager sent Welcome twice")
+                    raise OutOfSequence("the manager sent Welcome twice")
                 case unknown:
                     assert_never(unknown)
 
-    async def _tell_of_keys(self) -> None:
+    async def _report_keys(self) -> None:
         """Report this node's WireGuard key state once a peer update is applied, because other nodes are waiting for it."""
-        await self._executor.networks.settle()
+        await self._executor.networks.wait_applied()
         self._describer.is_stale = True
-        self._news.set()
+        self._heartbeat_due.set()
 
-    def _dismissal(self, goodbye: Goodbye) -> StreamClosed:
+    def _handle_goodbye(self, goodbye: Goodbye) -> StreamClosed:
         """Handle a manager's Goodbye, and return the error that ends the session. A redirect to the leader resets the
         backoff.
         """
         self._redirected = bool(goodbye.leader)
-        self._dismissed(goodbye)
+        self._on_goodbye(goodbye)
         return StreamClosed(goodbye.reason)
 
-    async def _beat(self, stream: Stream[FromManager, FromAgent], lease: LeaseKeeper, period: Duration) -> None:
+    async def _send_heartbeats(self, stream: Stream[FromManager, FromAgent], lease: LeaseKeeper, period: Duration) -> None:
         """Send periodic heartbeats, with any changes to the node's description, certificate and health."""
-        looked_at = _now()
+        described_at = _now()
         seconds = period / SECOND * (1 - HEARTBEAT_SPREAD * zlib.crc32(self._node_id.encode()) / 2**32)
         while True:
-            await wait_event(self._news, seconds)
-            self._news.clear()
+            await wait_event(self._heartbeat_due, seconds)
+            self._heartbeat_due.clear()
             changed = None
-            if _now() - looked_at >= DESCRIBE_SECONDS or self._describer.is_stale:
-                looked_at = _now()
+            if _now() - described_at >= DESCRIBE_INTERVAL_SECONDS or self._describer.is_stale:
+                described_at = _now()
                 changed = await self._describer.refresh()
             number = lease.begin_heartbeat()
-            beat = Heartbeat(
+            heartbeat = Heartbeat(
                 description=changed,
                 number=number,
                 certificate=self._renewed_certificate(),
@@ -401,18 +403,18 @@ class Agent:
                 remark=self._describer.warning,
                 at=self._clock.now(),
             )
-            await stream.send(beat)
+            await stream.send(heartbeat)
 
     def _renewed_certificate(self) -> NodeCertificate | None:
         """Return the node's certificate if it has changed since it was last sent to the manager, else None."""
         present = self._certificate()
-        if present == self._shown:
+        if present == self._sent_certificate:
             return None
-        self._shown = present
+        self._sent_certificate = present
         return present
 
 
-async def _next(stream: Stream[FromManager, FromAgent], silence_seconds: float) -> FromManager:
+async def _receive(stream: Stream[FromManager, FromAgent], silence_seconds: float) -> FromManager:
     try:
         async with asyncio.timeout(silence_seconds):
             return await stream.receive()
@@ -425,7 +427,7 @@ def _now() -> float:
     return asyncio.get_running_loop().time()
 
 
-def _pass_on_cancellation() -> None:
+def _propagate_cancellation() -> None:
     """Raise CancelledError if the current task is being cancelled.
 
     If a child fails just as its TaskGroup is cancelled, the group raises the failure and drops the cancellation. This happens
@@ -436,6 +438,6 @@ def _pass_on_cancellation() -> None:
         raise asyncio.CancelledError
 
 
-def _first(errors: BaseExceptionGroup[StackdError]) -> str:
+def _first_message(errors: BaseExceptionGroup[StackdError]) -> str:
     first = errors.exceptions[0]
-    return _first(first) if isinstance(first, BaseExceptionGroup) else first.message
+    return _first_message(first) if isinstance(first, BaseExceptionGroup) else first.message

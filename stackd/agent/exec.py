@@ -12,8 +12,8 @@ from collections.abc import Callable
 from contextlib import aclosing
 
 from stackd.agent.credit import Credit
-from stackd.agent.executor.exec import Command, CommandFailed, Running
-from stackd.agent.tasks.runner import Worker
+from stackd.agent.executor.exec import CommandFailed, ExecCommand, ExecSession
+from stackd.agent.tasks.runner import TaskRunner
 from stackd.api.agent.messages import COMMAND_WINDOW, CommandInput, CommandOutput, CommandRequest, FromAgent, FromManager
 from stackd.api.agent.task_request import HEAD, TaskResponseHead, read_request
 from stackd.api.rpc.stream import Stream
@@ -22,13 +22,13 @@ from stackd.base.ids import TaskId
 
 log = logging.getLogger(__name__)
 
-COMMANDS_LIMIT = 64
+MAX_EXEC_SESSIONS = 64
 """Maximum number of concurrent exec sessions on a node."""
 
-PIECE_BYTES = 32 * 1024
+CHUNK_BYTES = 32 * 1024
 
 
-class _Open:
+class _ExecState:
     """Input queue and output credit of one exec session that is running or starting."""
 
     def __init__(self) -> None:
@@ -37,91 +37,93 @@ class _Open:
         self.task: asyncio.Task[None] | None = None
 
 
-class Commands:
+class ExecHandler:
     """Handles the exec requests of one agent session. Each request runs as an asyncio task in `group`."""
 
     def __init__(
         self,
-        find: Callable[[TaskId], Worker | None],
+        find: Callable[[TaskId], TaskRunner | None],
         stream: Stream[FromManager, FromAgent],
         group: asyncio.TaskGroup,
     ) -> None:
         self._find = find
         self._stream = stream
         self._group = group
-        self._open: dict[int, _Open] = {}
+        self._sessions: dict[int, _ExecState] = {}
 
     def begin(self, request: CommandRequest) -> None:
-        mine = self._open[request.number] = _Open()
-        mine.task = self._group.create_task(self._serve(request, mine), name=f"command in {request.task_id}")
-        mine.task.add_done_callback(lambda _: self._open.pop(request.number, None))
+        state = self._sessions[request.number] = _ExecState()
+        state.task = self._group.create_task(self._serve(request, state), name=f"command in {request.task_id}")
+        state.task.add_done_callback(lambda _: self._sessions.pop(request.number, None))
 
     def handle(self, message: CommandInput) -> None:
         """Pass input, credit or a cancellation to an exec session. Messages for finished sessions are ignored."""
-        mine = self._open.get(message.number)
-        if mine is None or mine.task is None:
+        state = self._sessions.get(message.number)
+        if state is None or state.task is None:
             return
         if message.cancel:
-            mine.task.cancel()
+            state.task.cancel()
             return
-        mine.credit.grant(message.more)
+        state.credit.grant(message.more)
         if message.data or message.end or message.rows:
-            mine.inputs.put_nowait(message)
+            state.inputs.put_nowait(message)
 
-    async def _serve(self, request: CommandRequest, mine: _Open) -> None:
-        code, why = None, ""
+    async def _serve(self, request: CommandRequest, state: _ExecState) -> None:
+        code, reason = None, ""
         try:
-            code = await self._run(request, mine)
+            code = await self._run(request, state)
         except CommandFailed as failure:
-            code, why = failure.exit_code, failure.message
+            code, reason = failure.exit_code, failure.message
         except StackdError as error:
-            why = error.message
+            reason = error.message
         except Exception as error:
             log.exception("exec failed unexpectedly: task=%s", request.task_id)
-            why = f"internal error: {type(error).__name__}: {error}"
-        await self._stream.send(CommandOutput(number=request.number, is_over=True, exit_code=code, error=why))
+            reason = f"internal error: {type(error).__name__}: {error}"
+        await self._stream.send(CommandOutput(number=request.number, is_over=True, exit_code=code, error=reason))
 
-    async def _run(self, request: CommandRequest, mine: _Open) -> int:
-        worker = self._find(request.task_id)
-        if worker is None:
+    async def _run(self, request: CommandRequest, state: _ExecState) -> int:
+        runner = self._find(request.task_id)
+        if runner is None:
             raise StackdError("agent.command.unknown_task", f"task {request.task_id} is not on this node")
-        if len(self._open) > COMMANDS_LIMIT:
-            raise StackdError("agent.command.too_many", f"too many exec sessions on this node (the limit is {COMMANDS_LIMIT})")
+        if len(self._sessions) > MAX_EXEC_SESSIONS:
+            raise StackdError(
+                "agent.command.too_many", f"too many exec sessions on this node (the limit is {MAX_EXEC_SESSIONS})"
+            )
         if request.request:
-            running = await worker.controller.answer(read_request(request.request))
+            session = await runner.controller.handle_request(read_request(request.request))
         else:
-            running = await worker.controller.run(_command(request))
-        feeding = asyncio.create_task(self._feed(request.number, running, mine), name="exec input")
+            session = await runner.controller.run(_command(request))
+        input_task = asyncio.create_task(self._forward_input(request.number, session, state), name="exec input")
         try:
             if request.detached:
-                await self._say(request.number, mine, HEAD, TaskResponseHead(status=200).encode())
-            async with aclosing(running.output()) as output:
+                await self._send_output(request.number, state, HEAD, TaskResponseHead(status=200).encode())
+            async with aclosing(session.output()) as output:
                 async for stream, data in output:
-                    for start in range(0, len(data), PIECE_BYTES):
-                        await self._say(request.number, mine, stream, data[start : start + PIECE_BYTES])
-            return await running.ended()
+                    for start in range(0, len(data), CHUNK_BYTES):
+                        await self._send_output(request.number, state, stream, data[start : start + CHUNK_BYTES])
+            return await session.ended()
         finally:
-            feeding.cancel()
-            await running.close()
+            input_task.cancel()
+            await session.close()
 
-    async def _say(self, number: int, mine: _Open, stream: str, piece: bytes) -> None:
-        await mine.credit.take(len(piece), len(piece))
-        await self._stream.send(CommandOutput(number=number, stream=stream, data=piece))
+    async def _send_output(self, number: int, state: _ExecState, stream: str, chunk: bytes) -> None:
+        await state.credit.take(len(chunk), len(chunk))
+        await self._stream.send(CommandOutput(number=number, stream=stream, data=chunk))
 
-    async def _feed(self, number: int, running: Running, mine: _Open) -> None:
+    async def _forward_input(self, number: int, session: ExecSession, state: _ExecState) -> None:
         while True:
-            message = await mine.inputs.get()
+            message = await state.inputs.get()
             if message.rows:
-                await running.resize(message.rows, message.columns)
+                await session.resize(message.rows, message.columns)
             if message.data:
-                await running.write(message.data)
+                await session.write(message.data)
                 await self._stream.send(CommandOutput(number=number, taken=len(message.data)))
             if message.end:
-                await running.write(b"")
+                await session.write(b"")
 
 
-def _command(request: CommandRequest) -> Command:
-    return Command(
+def _command(request: CommandRequest) -> ExecCommand:
+    return ExecCommand(
         argv=request.argv,
         env=request.env,
         user=request.user,

@@ -14,8 +14,8 @@ from typing import Any
 import msgspec
 
 from stackd.agent.executor.base import NetworkBackend
-from stackd.agent.executor.network import proxy_namespace as proxynetwork
-from stackd.agent.executor.network.listeners import listener
+from stackd.agent.executor.network import proxy_namespace
+from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_ERROR_PREFIX, INGRESS_FEATURE
 from stackd.engine.state.values import Attachment, NodeDescription
 from stackd.ingress.desired_state import NodeIngress
@@ -23,7 +23,7 @@ from stackd.ingress.reconciler import IngressReconciler
 from stackd.net.kernel import namespaces
 
 
-class EntryNode:
+class IngressNode:
     """Manages this node's ingress proxy, which reaches tasks through the executor's networks."""
 
     def __init__(self, networks: NetworkBackend) -> None:
@@ -31,36 +31,36 @@ class EntryNode:
         self._proxy: IngressReconciler | None = None
 
     @property
-    def remark(self) -> str:
+    def warning(self) -> str:
         """Return a warning if the proxy can't serve requests, else ""."""
-        remark = self._proxy.warning if self._proxy is not None else ""
-        return f"{INGRESS_ERROR_PREFIX}: {remark}" if remark else ""
+        warning = self._proxy.warning if self._proxy is not None else ""
+        return f"{INGRESS_ERROR_PREFIX}: {warning}" if warning else ""
 
-    def seconds(self, share: float) -> float:
+    def latency_seconds(self, quantile: float) -> float:
         """Return the given quantile of the time that recent route changes took to go live, in seconds."""
-        return self._proxy.apply_seconds(share) if self._proxy is not None else 0.0
+        return self._proxy.apply_seconds(quantile) if self._proxy is not None else 0.0
 
-    def described(self, description: NodeDescription) -> NodeDescription:
+    def add_features(self, description: NodeDescription) -> NodeDescription:
         """Add the ingress feature to the node description if the node supports overlay networks, which the proxy needs."""
         if CLUSTER_NETWORKS_FEATURE not in description.features:
             return description
         return msgspec.structs.replace(description, features=(*description.features, INGRESS_FEATURE))
 
-    def heed(self, message: NodeIngress) -> None:
+    def apply(self, message: NodeIngress) -> None:
         """Apply the manager's routes and certificates, starting the proxy's reconciler if needed."""
         if self._proxy is None:
-            self._proxy = IngressReconciler(_Host(self._networks))
+            self._proxy = IngressReconciler(_ProxyHost(self._networks))
             self._proxy.open()
         self._proxy.submit(message)
 
-    async def settle(self) -> None:
+    async def wait_applied(self) -> None:
         """Wait until the proxy serves every update received so far."""
         if self._proxy is not None:
             await asyncio.wrap_future(self._proxy.barrier())
 
     async def remove(self) -> None:
         """Stop the proxy and remove its state. Used when the node leaves its cluster."""
-        proxy = self._proxy or IngressReconciler(_Host(self._networks))
+        proxy = self._proxy or IngressReconciler(_ProxyHost(self._networks))
         await asyncio.to_thread(proxy.remove)
 
     async def close(self) -> None:
@@ -69,7 +69,7 @@ class EntryNode:
             await asyncio.to_thread(self._proxy.close)
 
 
-class _Host:
+class _ProxyHost:
     """The host operations that the ingress proxy's reconciler depends on."""
 
     def __init__(self, networks: NetworkBackend) -> None:
@@ -79,15 +79,15 @@ class _Host:
         return self._networks.connect_proxy(attachments)
 
     def remove(self, folder: Path) -> None:
-        proxynetwork.forget(folder)
+        proxy_namespace.remove_proxy_dir(folder)
 
     def inside(self, namespace: Path, function: Callable[[], Any]) -> Any:
         return namespaces.inside(str(namespace), function)
 
     def remove_orphans(self, end: Callable[[Path], None]) -> None:
-        for folder in proxynetwork.orphans():
+        for folder in proxy_namespace.orphans():
             end(folder)
-            proxynetwork.forget(folder)
+            proxy_namespace.remove_proxy_dir(folder)
 
     def port_owner(self, port: int) -> str:
-        return listener("tcp", port)
+        return describe_port_holder("tcp", port)

@@ -11,7 +11,7 @@ import logging
 from collections.abc import AsyncGenerator, Callable, Sequence
 
 from stackd.agent.credit import Credit
-from stackd.agent.tasks.runner import Worker
+from stackd.agent.tasks.runner import TaskRunner
 from stackd.api.agent.messages import LOG_WINDOW, FromAgent, FromManager, LogBlock, LogChunk, LogLine, LogRequest
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import StackdError
@@ -20,7 +20,7 @@ from stackd.base.time import Instant
 
 log = logging.getLogger(__name__)
 
-STREAMS_LIMIT = 128
+MAX_LOG_STREAMS = 128
 """Maximum number of open log streams on a node. Each uses an asyncio task and a connection to Docker."""
 
 
@@ -29,7 +29,7 @@ class LogStreams:
 
     def __init__(
         self,
-        find: Callable[[TaskId], Worker | None],
+        find: Callable[[TaskId], TaskRunner | None],
         stream: Stream[FromManager, FromAgent],
         group: asyncio.TaskGroup,
     ) -> None:
@@ -65,12 +65,12 @@ class LogStreams:
         await self._stream.send(LogChunk(request=request.request, end=True, error=error))
 
     async def _send_lines(self, request: LogRequest, credit: Credit) -> None:
-        worker = self._find(request.task_id)
-        if worker is None:
+        runner = self._find(request.task_id)
+        if runner is None:
             raise StackdError("agent.logs.unknown_task", f"task {request.task_id} is not on this node")
-        if len(self._open) > STREAMS_LIMIT:
-            raise StackdError("agent.logs.too_many", f"more than {STREAMS_LIMIT} log streams are open on this node")
-        blocks = worker.controller.logs(follow=request.follow, tail=request.tail, since=Instant(request.since_ns))
+        if len(self._open) > MAX_LOG_STREAMS:
+            raise StackdError("agent.logs.too_many", f"more than {MAX_LOG_STREAMS} log streams are open on this node")
+        blocks = runner.controller.logs(follow=request.follow, tail=request.tail, since=Instant(request.since_ns))
         try:
             async for block in blocks:
                 await self._send_block(request, block, credit)
@@ -84,11 +84,11 @@ class LogStreams:
             taken = await credit.take(1, len(block) - sent if request.blocks else 1)
             lines = tuple(block[sent : sent + taken])
             await self._stream.send(
-                LogBlock(request=request.request, lines=lines) if request.blocks else _alone(request, *lines)
+                LogBlock(request=request.request, lines=lines) if request.blocks else _single_line_message(request, *lines)
             )
             sent += taken
 
 
-def _alone(request: LogRequest, line: LogLine) -> LogChunk:
+def _single_line_message(request: LogRequest, line: LogLine) -> LogChunk:
     """Return a single-line log message, for older managers that don't support batches."""
     return LogChunk(request=request.request, at_ns=line.at, stream=line.stream, line=line.line)

@@ -9,9 +9,9 @@ from collections.abc import Callable
 import msgspec
 
 from stackd.agent.executor.base import Executor
-from stackd.agent.ingress import EntryNode
-from stackd.agent.node_health import Fitness
-from stackd.agent.routing_mesh import PortMesh
+from stackd.agent.ingress import IngressNode
+from stackd.agent.node_health import NodeHealth
+from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.api.agent.messages import EXEC_FEATURE, TASK_REQUESTS_FEATURE
 from stackd.api.agent.volumes import BACKUP_FEATURE
@@ -37,8 +37,8 @@ class NodeDescriber:
         node_id: NodeId,
         executor: Executor,
         store: TaskStateStore,
-        mesh: PortMesh,
-        ingress: EntryNode,
+        mesh: RoutingMeshNode,
+        ingress: IngressNode,
         *,
         fetches_files: bool,
         has_backup_cache: bool,
@@ -55,19 +55,21 @@ class NodeDescriber:
         self._ingress = ingress
         self._fetches_files = fetches_files
         self._has_backup_cache = has_backup_cache
-        self._health = Fitness()
+        self._health = NodeHealth()
 
     @property
     def condition(self) -> NodeCondition | None:
         """Return the condition that prevents this node from running tasks, or None if the node is healthy."""
-        return self._health.trouble
+        return self._health.condition
 
     async def refresh(self) -> NodeDescription | None:
         """Describe the host again, and return the description if it has changed.
 
         If the Docker Engine doesn't respond, the previous description is kept.
         """
-        self.warning = "; ".join(filter(None, (await self._executor.strangers(), self._mesh.remark, self._ingress.remark)))
+        self.warning = "; ".join(
+            filter(None, (await self._executor.orphan_warning(), self._mesh.warning, self._ingress.warning))
+        )
         try:
             description = await self._executor.describe()
         except StackdError as error:
@@ -81,7 +83,7 @@ class NodeDescriber:
         if self._has_backup_cache and is_installed():
             features.append(BACKUP_FEATURE)
         description = msgspec.structs.replace(description, features=tuple(features))
-        description = self._ingress.described(self._mesh.described(description))
+        description = self._ingress.add_features(self._mesh.add_features(description))
         if description == self.description:
             return None
         self.description = description
@@ -89,13 +91,13 @@ class NodeDescriber:
 
     async def probe_health(self) -> None:
         """Check that the executor works and that the data directory is writable, and update `condition`."""
-        condition = await self._executor.trouble()
+        condition = await self._executor.check_health()
         if condition is None:
             try:
                 self._store.check()
             except OSError as exc:
                 condition = NodeCondition(reason=f"data directory is not writable ({exc.strerror})")
-        self._health.look(condition, asyncio.get_running_loop().time())
+        self._health.record_probe(condition, asyncio.get_running_loop().time())
 
     async def monitor_health(self, on_change: Callable[[], None]) -> None:
         """Probe the node's health until cancelled, and call `on_change` whenever `condition` changes."""

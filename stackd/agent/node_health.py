@@ -16,55 +16,57 @@ LASTING_SECONDS = 15.0
 in about ten seconds, and tasks still run elsewhere within 30 s, including detection, restart delay and startup.
 """
 
-REST_FIRST_SECONDS = 10.0
-REST_MAX_SECONDS = 300.0
+RECOVERY_FIRST_SECONDS = 10.0
+RECOVERY_MAX_SECONDS = 300.0
 """Bounds of the time for which a node must stay healthy before it reports recovery. The time doubles with each relapse."""
 
 RELAPSE_SECONDS = 600.0
 """A problem that occurs within this time after a recovery counts as a relapse."""
 
 
-class Fitness:
+class NodeHealth:
     """The debounced health of a node. `condition` is the problem to report, or None if the node is healthy."""
 
     def __init__(self) -> None:
-        self.trouble: NodeCondition | None = None
-        self._looked_at: float | None = None
-        self._sick_seconds = 0.0
+        self.condition: NodeCondition | None = None
+        self._probed_at: float | None = None
+        self._unhealthy_seconds = 0.0
         """Total duration of the current problem. It accumulates across short recoveries, so a flapping dockerd counts as
         down.
         """
-        self._well_since: float | None = None
+        self._healthy_since: float | None = None
         self._recovered_at = float("-inf")
-        self._rest_seconds = 0.0
+        self._recovery_seconds = 0.0
 
-    def look(self, found: NodeCondition | None, now: float) -> None:
+    def record_probe(self, found: NodeCondition | None, now: float) -> None:
         """Record the result of a health probe. `now` is monotonic time, in seconds."""
-        passed = now - self._looked_at if self._looked_at is not None else 0.0
-        self._looked_at = now
+        elapsed = now - self._probed_at if self._probed_at is not None else 0.0
+        self._probed_at = now
         if found is not None:
-            self._suffer(found, now, passed)
-        elif self.trouble is not None:
-            self._recover(self.trouble, now)
+            self._record_failure(found, now, elapsed)
+        elif self.condition is not None:
+            self._record_success(self.condition, now)
 
-    def _suffer(self, found: NodeCondition, now: float, passed: float) -> None:
+    def _record_failure(self, found: NodeCondition, now: float, elapsed: float) -> None:
         """Record a failed probe. All of `elapsed`, the time since the previous probe, counts as unhealthy."""
-        if self.trouble is None:
-            self._sick_seconds = 0.0
+        if self.condition is None:
+            self._unhealthy_seconds = 0.0
             is_relapse = now - self._recovered_at < RELAPSE_SECONDS
-            self._rest_seconds = min(max(2 * self._rest_seconds, REST_FIRST_SECONDS), REST_MAX_SECONDS) if is_relapse else 0.0
-        self._sick_seconds += passed
-        self._well_since = None
-        was_lasting = self.trouble is not None and self.trouble.lasting
-        self.trouble = msgspec.structs.replace(found, lasting=was_lasting or self._sick_seconds >= LASTING_SECONDS)
+            self._recovery_seconds = (
+                min(max(2 * self._recovery_seconds, RECOVERY_FIRST_SECONDS), RECOVERY_MAX_SECONDS) if is_relapse else 0.0
+            )
+        self._unhealthy_seconds += elapsed
+        self._healthy_since = None
+        was_lasting = self.condition is not None and self.condition.lasting
+        self.condition = msgspec.structs.replace(found, lasting=was_lasting or self._unhealthy_seconds >= LASTING_SECONDS)
 
-    def _recover(self, trouble: NodeCondition, now: float) -> None:
-        if self._well_since is None:
-            self._well_since = now
-            if trouble.lasting:
-                self._rest_seconds = max(self._rest_seconds, REST_FIRST_SECONDS)
-            told = f"recovering from: {trouble.reason}; must stay healthy for {self._rest_seconds:g} s"
-            self.trouble = msgspec.structs.replace(trouble, reason=told)
-        if now - self._well_since >= self._rest_seconds:
-            self.trouble = None
+    def _record_success(self, condition: NodeCondition, now: float) -> None:
+        if self._healthy_since is None:
+            self._healthy_since = now
+            if condition.lasting:
+                self._recovery_seconds = max(self._recovery_seconds, RECOVERY_FIRST_SECONDS)
+            reason = f"recovering from: {condition.reason}; must stay healthy for {self._recovery_seconds:g} s"
+            self.condition = msgspec.structs.replace(condition, reason=reason)
+        if now - self._healthy_since >= self._recovery_seconds:
+            self.condition = None
             self._recovered_at = now

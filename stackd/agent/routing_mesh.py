@@ -13,8 +13,8 @@ from pathlib import Path
 import msgspec
 
 from stackd.agent.executor.base import NetworkBackend
-from stackd.agent.executor.network.listeners import listener
-from stackd.agent.ingress import EntryNode
+from stackd.agent.executor.network.listeners import describe_port_holder
+from stackd.agent.ingress import IngressNode
 from stackd.api.agent.messages import ROUTING_MESH_FEATURE, FromAgent, FromManager, NetworkBarrierAck, NetworkReport
 from stackd.api.rpc.stream import Stream
 from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
@@ -24,14 +24,14 @@ from stackd.net.routing_mesh.reconciler import RoutingMeshReconciler
 
 log = logging.getLogger(__name__)
 
-CLASHES_TOLD = 3
+MAX_CONFLICTS_SHOWN = 3
 
 _LISTENING = {"tcp": "0A", "udp": "07"}
-_OURS = ("the task ", "the service ")
+_STACKD_HOLDER_PREFIXES = ("the task ", "the service ")
 """Prefixes of the `describe_port_holder` results for ports that stackd itself holds."""
 
 
-class PortMesh:
+class RoutingMeshNode:
     """The routing mesh for the data directory `owner`. Without an owner the mesh is disabled."""
 
     def __init__(self, owner: Path | None = None) -> None:
@@ -39,45 +39,45 @@ class PortMesh:
         self._mesh: RoutingMeshReconciler | None = None
 
     @property
-    def mended(self) -> int:
+    def repair_count(self) -> int:
         return self._mesh.repairs if self._mesh is not None else 0
 
     @property
-    def remark(self) -> str:
+    def warning(self) -> str:
         """Return a warning about mesh ports that other programs on this host hold, or ""."""
-        clashes = [text for _, text in sorted(self._mesh.conflicts.items())] if self._mesh is not None else []
-        more = f" and {len(clashes) - CLASHES_TOLD} more" if len(clashes) > CLASHES_TOLD else ""
-        return f"{', '.join(clashes[:CLASHES_TOLD])}{more}"
+        conflicts = [text for _, text in sorted(self._mesh.conflicts.items())] if self._mesh is not None else []
+        more = f" and {len(conflicts) - MAX_CONFLICTS_SHOWN} more" if len(conflicts) > MAX_CONFLICTS_SHOWN else ""
+        return f"{', '.join(conflicts[:MAX_CONFLICTS_SHOWN])}{more}"
 
-    async def open(self, stands_in_for: Callable[[str], bool]) -> None:
+    async def open(self, is_redirected: Callable[[str], bool]) -> None:
         """Start the mesh. `is_redirected` returns True for services whose traffic is redirected away from Swarm's ports."""
         if self._owner is None:
             return
-        mesh = RoutingMeshReconciler(self._owner, holders, stands_in_for)
-        if why := await asyncio.to_thread(mesh.open):
-            log.info("routing mesh is unavailable, published ports reach only this node's tasks: reason=%s", why)
+        mesh = RoutingMeshReconciler(self._owner, find_port_holders, is_redirected)
+        if reason := await asyncio.to_thread(mesh.open):
+            log.info("routing mesh is unavailable, published ports reach only this node's tasks: reason=%s", reason)
             mesh.close()
             return
         self._mesh = mesh
 
-    def described(self, description: NodeDescription) -> NodeDescription:
+    def add_features(self, description: NodeDescription) -> NodeDescription:
         """Add the routing mesh feature to the node description if this node takes part in the mesh."""
         if self._mesh is None or SHARES_PORTS not in description.features or ON_ONE_ADDRESS in description.features:
             return description
         return msgspec.structs.replace(description, features=(*description.features, ROUTING_MESH_FEATURE))
 
-    def heed(self, message: NodeMeshPorts) -> None:
+    def apply(self, message: NodeMeshPorts) -> None:
         """Apply the manager's list of mesh ports."""
         if self._mesh is not None:
             self._mesh.submit(message)
 
-    async def expect(self) -> None:
+    async def prepare_for_traffic(self) -> None:
         """Prepare to receive traffic from other nodes before any mesh port exists, and wait until that is in the kernel."""
         if self._mesh is not None:
             self._mesh.prepare()
-            await self.settle()
+            await self.wait_applied()
 
-    async def settle(self) -> None:
+    async def wait_applied(self) -> None:
         """Wait until every mesh update received so far is in the kernel."""
         if self._mesh is not None:
             await asyncio.wrap_future(self._mesh.barrier())
@@ -93,27 +93,27 @@ class PortMesh:
             await asyncio.to_thread(self._mesh.close)
 
 
-async def say_settled(
-    networks: NetworkBackend, mesh: PortMesh, entry: EntryNode, number: int, stream: Stream[FromManager, FromAgent]
+async def acknowledge_barrier(
+    networks: NetworkBackend, mesh: RoutingMeshNode, ingress: IngressNode, number: int, stream: Stream[FromManager, FromAgent]
 ) -> None:
     """Acknowledge barrier `number` to the manager, once networks, mesh and ingress proxy have applied all earlier updates."""
-    await asyncio.gather(networks.settle(), mesh.settle(), entry.settle())
+    await asyncio.gather(networks.wait_applied(), mesh.wait_applied(), ingress.wait_applied())
     await stream.send(NetworkBarrierAck(number=number))
 
 
 async def report_networks(networks: NetworkBackend, request: int, stream: Stream[FromManager, FromAgent]) -> None:
     """Send the observed state of this node's networks to the manager."""
-    await stream.send(NetworkReport(request=request, networks=await networks.sights()))
+    await stream.send(NetworkReport(request=request, networks=await networks.observe()))
 
 
-def holders(ports: Collection[tuple[str, int]]) -> Mapping[tuple[str, int], str]:
+def find_port_holders(ports: Collection[tuple[str, int]]) -> Mapping[tuple[str, int], str]:
     """Return the name of the program that listens on each of these host ports. Free ports and stackd's own are omitted."""
-    taken = {port for protocol in _LISTENING for port in _listened(protocol)} & set(ports)
-    names = {port: listener(*port) or "another program" for port in taken}
-    return {port: name for port, name in names.items() if not name.startswith(_OURS)}
+    taken = {port for protocol in _LISTENING for port in _listening_ports(protocol)} & set(ports)
+    names = {port: describe_port_holder(*port) or "another program" for port in taken}
+    return {port: name for port, name in names.items() if not name.startswith(_STACKD_HOLDER_PREFIXES)}
 
 
-def _listened(protocol: str) -> set[tuple[str, int]]:
+def _listening_ports(protocol: str) -> set[tuple[str, int]]:
     """Return the host ports that have a listening socket, from /proc/net (proc(5))."""
     found = set()
     for table in (protocol, f"{protocol}6"):

@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 from stackd.agent.executor.base import MigrationBackend
-from stackd.agent.routing_mesh import PortMesh
+from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.api.agent.messages import FromAgent, FromManager, SwarmMigrationRequest, SwarmMigrationResponse
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import StackdError
 
 
-async def take_step(
-    migration: MigrationBackend | None, mesh: PortMesh, question: SwarmMigrationRequest, stream: Stream[FromManager, FromAgent]
+async def handle_migration_request(
+    migration: MigrationBackend | None,
+    mesh: RoutingMeshNode,
+    request: SwarmMigrationRequest,
+    stream: Stream[FromManager, FromAgent],
 ) -> None:
     """Run a migration step, and send the resulting state or error to the manager."""
-    if question.asked.step == "take":
-        await mesh.expect()
+    if request.asked.step == "take":
+        await mesh.prepare_for_traffic()
     try:
         if migration is None:
             raise StackdError("agent.executor.other", "cannot migrate from Swarm: this node does not use the docker executor")
-        answer = SwarmMigrationResponse(request=question.request, view=await migration.take_step(question.asked))
+        response = SwarmMigrationResponse(request=request.request, view=await migration.run_step(request.asked))
     except StackdError as error:
-        answer = SwarmMigrationResponse(request=question.request, code=error.code, error=error.message)
-    await stream.send(answer)
+        response = SwarmMigrationResponse(request=request.request, code=error.code, error=error.message)
+    await stream.send(response)

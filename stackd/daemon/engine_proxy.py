@@ -21,13 +21,13 @@ from stackd.http.client import fetch, open_socket, read_head, send_request
 from stackd.http.messages import Hijack, RequestHead
 from stackd.http.stream import Stream
 
-KNOWN_SECONDS = 30.0
+VERSION_CACHE_SECONDS = 30.0
 """Lifetime of the cached Docker version information. Docker may be upgraded while the daemon runs."""
 
-ANSWER_SECONDS = 30.0
+RESPONSE_TIMEOUT_SECONDS = 30.0
 """Timeout for a Docker response that is merged with stackd's own."""
 
-OLDEST = (1, 24)
+OLDEST_API_VERSION = (1, 24)
 """The oldest Docker API version that clients still use, from 2016."""
 
 _VERSION = re.compile(rb"^(\S+ (?:[a-z]+://[^/]*)?)/v(\d+)\.(\d+)/")
@@ -36,25 +36,25 @@ _LENGTH = (b"content-length:", b"transfer-encoding:", b"expect:")
 Version = dict[str, Any]
 
 
-class EngineWay:
+class EngineProxy:
     """A proxy to the Docker Engine at `address`, which is unix://PATH or tcp://HOST:PORT."""
 
     def __init__(self, address: str) -> None:
         self.address = address
         self._version: Version | None = None
-        self._known_until = 0.0
+        self._version_expires_at = 0.0
 
     async def version(self) -> Version:
         """Return Docker's `GET /version` response, from a cache if it is recent. Raises Unavailable."""
-        if self._version is None or time.monotonic() > self._known_until:
+        if self._version is None or time.monotonic() > self._version_expires_at:
             self._version = await self.get("/version")  # no version prefix, so that every Docker release accepts it
-            self._known_until = time.monotonic() + KNOWN_SECONDS
+            self._version_expires_at = time.monotonic() + VERSION_CACHE_SECONDS
         return self._version
 
     async def get(self, target: str, method: str = "GET") -> Any:
         """Send a request without a body, and return the decoded JSON response. Raises Unavailable."""
         with self._translate_errors():
-            status, body = await fetch(self.address, method, target, timeout_seconds=ANSWER_SECONDS)
+            status, body = await fetch(self.address, method, target, timeout_seconds=RESPONSE_TIMEOUT_SECONDS)
             if status != 200:
                 raise _unavailable(body.decode(errors="replace").strip())
             return json.loads(body)
@@ -70,18 +70,18 @@ class EngineWay:
                 while line := await reader.readline():
                     yield line
 
-    async def passage(self, head: RequestHead, body: bytes | None = None) -> Hijack:
+    async def forward(self, head: RequestHead, body: bytes | None = None) -> Hijack:
         """Return a takeover that connects the client directly to Docker for the rest of the connection.
 
         `body` is the request's body, if it has already been read. Raises Unavailable.
         """
-        told = (await self.version()).get("MinAPIVersion") or "1.24"
-        major, _, minor = told.partition(".")
-        request = rewritten(head.raw, (int(major), int(minor)), body)
+        minimum = (await self.version()).get("MinAPIVersion") or "1.24"
+        major, _, minor = minimum.partition(".")
+        request = rewrite_request(head.raw, (int(major), int(minor)), body)
         with self._translate_errors():
             engine = await open_socket(self.address)
 
-        async def carry(client: Stream) -> None:
+        async def splice(client: Stream) -> None:
             sending = asyncio.create_task(_send(client, engine, request), name="send to Docker")
             try:
                 await client.copy_from(engine)
@@ -92,7 +92,7 @@ class EngineWay:
                 await asyncio.wait([sending])
                 engine.close()
 
-        return Hijack(carry)
+        return Hijack(splice)
 
     @contextlib.contextmanager
     def _translate_errors(self) -> Iterator[None]:
@@ -118,7 +118,7 @@ async def _send(client: Stream, engine: socket.socket, request: bytes) -> None:
         engine.shutdown(socket.SHUT_WR)
 
 
-def rewritten(raw: bytes, oldest: tuple[int, int], body: bytes | None = None) -> bytes:
+def rewrite_request(raw: bytes, oldest: tuple[int, int], body: bytes | None = None) -> bytes:
     """Return the request head to send to Docker, followed by `body` if that has already been read."""
     line, *fields = raw.rstrip(b"\r\n").split(b"\r\n")
     if (found := _VERSION.match(line)) and (int(found[2]), int(found[3])) < oldest:

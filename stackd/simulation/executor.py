@@ -11,8 +11,8 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 
-from stackd.agent.executor.base import Controller, Exit, Found, Handle, TaskContext, TaskEnded
-from stackd.agent.executor.exec import Command, Running
+from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, TaskContext, TaskExitedError, TaskHandle
+from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
@@ -26,7 +26,7 @@ from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
 from stackd.simulation.host import Container, FakeHost, FencedSlot, behaviour_of
 
-_GONE = Exit(code=137, error="the container no longer exists")
+_GONE = ExitStatus(code=137, error="the container no longer exists")
 
 
 class FakeController:
@@ -40,16 +40,16 @@ class FakeController:
         self._is_started = False
         """True if this controller started the container, or adopted it in a started state."""
 
-    async def adopt(self) -> Found | None:
+    async def adopt(self) -> AdoptedTask | None:
         self._check_engine()
         container = self._host.containers.get(self._context.id)
         if container is None:
             return None
         self._is_started = container.running or container.exit_code is not None
-        return Found(handle=_handle(container), running=container.running, exit=_exit(container))
+        return AdoptedTask(handle=_handle(container), running=container.running, exit=_exit(container))
 
-    async def prepare(self) -> Handle:
-        await self._take(self._behaviour.pull_seconds, 0.02, 0.5)
+    async def prepare(self) -> TaskHandle:
+        await self._delay(self._behaviour.pull_seconds, 0.02, 0.5)
         if self._behaviour.missing or not self._host.registry_up:
             image = self._context.spec.container.image
             raise TaskFault("fake.image.missing", f"No such image: {image}")
@@ -59,22 +59,22 @@ class FakeController:
         slot = assignment.name.removesuffix(f".{assignment.id}")
         return _handle(self._host.create(assignment.id, self._fenced(), slot, volumes))
 
-    async def stand_by(self) -> None:
+    async def prestart(self) -> None:
         """Do nothing: simulated hosts don't prestart containers."""
 
-    async def start(self) -> Handle:
+    async def start(self) -> TaskHandle:
         container = self._container()
         if not (container.running or self._is_started):
-            await self._take(None, 0.01, 0.2)
+            await self._delay(None, 0.01, 0.2)
             if self._behaviour.fails_at_start:
                 raise TaskFault("fake.start.failed", "exec: no such file or directory")
             self._host.start(container, self._behaviour)
             container.lines.append((self._clock.now(), b"started"))
         self._is_started = True
-        await self._until_healthy(container)
+        await self._wait_healthy(container)
         return _handle(container)
 
-    async def _until_healthy(self, container: Container) -> None:
+    async def _wait_healthy(self, container: Container) -> None:
         """Wait until the container is healthy. Raises TaskEnded if it exits first."""
         loop = asyncio.get_running_loop()
         if loop.time() >= container.healthy_at:
@@ -85,9 +85,9 @@ class FakeController:
         except TimeoutError:
             return
         self._check_engine()
-        raise TaskEnded(_exit(container) or _GONE)
+        raise TaskExitedError(_exit(container) or _GONE)
 
-    async def wait(self) -> Exit:
+    async def wait(self) -> ExitStatus:
         container = self._host.containers.get(self._context.id)
         if container is None:
             return _GONE
@@ -96,16 +96,16 @@ class FakeController:
             await asyncio.sleep(1.0)
         return _exit(container) or _GONE
 
-    async def stop(self) -> Exit | None:
+    async def stop(self) -> ExitStatus | None:
         container = self._host.containers.get(self._context.id)
         if container is None or not (container.running or container.ended.is_set()):
             return None
-        await self._take(self._behaviour.stop_seconds, 0.01, 0.3)
+        await self._delay(self._behaviour.stop_seconds, 0.01, 0.3)
         self._host.end(container, 143)
         return _exit(container)
 
     async def remove(self) -> None:
-        await self._take(None, 0.01, 0.1)
+        await self._delay(None, 0.01, 0.1)
         self._host.remove(self._context.id)
 
     async def logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
@@ -118,7 +118,7 @@ class FakeController:
         if follow and container.exit_code is None:
             await container.ended.wait()
 
-    async def run(self, command: Command) -> Running:
+    async def run(self, command: ExecCommand) -> ExecSession:
         raise TaskFault("fake.command", "simulated tasks do not support exec")
 
     async def pause(self) -> None:
@@ -129,7 +129,7 @@ class FakeController:
         if container := self._host.containers.get(self._context.id):
             container.paused = False
 
-    async def answer(self, request: TaskRequest) -> Running:
+    async def handle_request(self, request: TaskRequest) -> ExecSession:
         raise TaskFault("fake.command", "simulated tasks do not support container requests")
 
     async def pid(self) -> int:
@@ -159,7 +159,7 @@ class FakeController:
         if not self._host.engine_up:
             raise TaskFault("fake.engine.away", "the Docker Engine is unavailable", retry=Retry.LATER)
 
-    async def _take(self, wanted: float | None, low: float, high: float) -> None:
+    async def _delay(self, wanted: float | None, low: float, high: float) -> None:
         self._check_engine()
         await asyncio.sleep(self._host.delay(wanted, low, high))
         self._check_engine()
@@ -186,10 +186,10 @@ class FakeExecutor:
             raise Unavailable("fake.engine.away", "the Docker Engine is unavailable")
         return self._host.description
 
-    async def trouble(self) -> NodeCondition | None:
+    async def check_health(self) -> NodeCondition | None:
         return None if self._host.engine_up else NodeCondition(reason="no answer from its engine", unattended=True)
 
-    async def strangers(self) -> str:
+    async def orphan_warning(self) -> str:
         return ""
 
     def controller(self, context: TaskContext) -> Controller:
@@ -207,15 +207,15 @@ class FakeExecutor:
 class FakeNetworks:
     """A `NetworkBackend` that does nothing, because simulated hosts have no networks."""
 
-    mended = 0
+    repair_count = 0
 
-    def heed(self, message: NodeNetworks) -> None:
+    def apply(self, message: NodeNetworks) -> None:
         pass
 
-    async def settle(self) -> None:
+    async def wait_applied(self) -> None:
         pass
 
-    async def sights(self) -> tuple[NetworkObservation, ...]:
+    async def observe(self) -> tuple[NetworkObservation, ...]:
         return ()
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
@@ -246,16 +246,16 @@ class FakeImages:
         self.logins = RegistryLogins()
         self.pushed = PushedImages()
 
-    async def take(self, image: PushedImage) -> None:
+    async def load_pushed(self, image: PushedImage) -> None:
         pass
 
 
-def _handle(container: Container) -> Handle:
-    return Handle(container_id=f"c-{container.task_id}", pid=container.pid)
+def _handle(container: Container) -> TaskHandle:
+    return TaskHandle(container_id=f"c-{container.task_id}", pid=container.pid)
 
 
-def _exit(container: Container) -> Exit | None:
+def _exit(container: Container) -> ExitStatus | None:
     code = container.exit_code
     if code is None:
         return None
-    return Exit(code=code, error=f"task: non-zero exit ({code})" if code else "")
+    return ExitStatus(code=code, error=f"task: non-zero exit ({code})" if code else "")

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from stackd.agent.tasks.lease import LeaseNote
+from stackd.agent.tasks.lease import LeaseRecord
 from stackd.agent.tasks.state_store import StoredTask
 from stackd.api.agent.messages import REMOVES_VOLUMES
 from stackd.base.ids import ServiceId, TaskId
@@ -105,7 +105,7 @@ class MemoryTaskStates:
         self.moves: Counter[tuple[TaskState, TaskState]] = Counter()
         self._tasks: dict[TaskId, bytes] = {}
         self._states: dict[TaskId, TaskState] = {}
-        self._lease: LeaseNote | None = None
+        self._lease: LeaseRecord | None = None
         self._paused: tuple[TaskId, ...] = ()
         self._leaving: tuple[str, ...] = ()
         self._decode = decoder(StoredTask).decode
@@ -134,10 +134,10 @@ class MemoryTaskStates:
         if self.full:
             raise OSError(errno.ENOSPC, "no space left on device")
 
-    def load_lease(self) -> LeaseNote | None:
+    def load_lease(self) -> LeaseRecord | None:
         return self._lease
 
-    def save_lease(self, note: LeaseNote) -> None:
+    def save_lease(self, note: LeaseRecord) -> None:
         if self.full:
             raise OSError(errno.ENOSPC, "no space left on device")
         self._lease = note

@@ -24,7 +24,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import Controller, Executor
 from stackd.agent.executor.docker import DockerExecutor
-from stackd.agent.executor.docker.engine.container_config import ENTER
+from stackd.agent.executor.docker.engine.container_config import START_GATE_PATH
 from stackd.agent.executor.process import ProcessExecutor
 from stackd.base.errors import TaskFault
 from stackd.spec.stack import Port
@@ -61,7 +61,7 @@ def objects(engine: PrivateDockerd | None) -> list[str]:
 
 def waits_at_entrance(pid: int) -> bool:
     with contextlib.suppress(OSError):
-        return Path(f"/proc/{pid}/cmdline").read_text().startswith(ENTER)
+        return Path(f"/proc/{pid}/cmdline").read_text().startswith(START_GATE_PATH)
     return False
 
 

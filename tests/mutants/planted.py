@@ -22,7 +22,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.agent.tasks.lease import LeaseNote
+from stackd.agent.tasks.lease import LeaseRecord
 from stackd.base.time import seconds
 
 SEEDS = 60
@@ -137,7 +137,7 @@ def _all_equal(_right: Any) -> Any:
 def _begun_anew(right: Any) -> Any:
     def init(self: Any, boot: str, noted: Any = None) -> None:
         if noted is not None:
-            noted = LeaseNote(boot, seconds(asyncio.get_running_loop().time()), noted.lasts)
+            noted = LeaseRecord(boot, seconds(asyncio.get_running_loop().time()), noted.duration)
         right(self, boot, noted)
 
     return init
@@ -171,8 +171,8 @@ BUGS = (
         found_by=("tests/unit/manager/core/test_writer.py",),
     ),
     Bug("timers never fire", "stackd.manager.core.timers:Timers.add", _no_wakeups),
-    Bug("agents keep tasks that are no longer assigned", "stackd.agent.tasks.task_set:Workforce._departed", _nothing),
-    Bug("a restarted agent doesn't inspect its tasks", "stackd.agent.tasks.runner:Worker.__init__", _knows_the_host),
+    Bug("agents keep tasks that are no longer assigned", "stackd.agent.tasks.task_set:TaskSet._departed", _nothing),
+    Bug("a restarted agent doesn't inspect its tasks", "stackd.agent.tasks.runner:TaskRunner.__init__", _knows_the_host),
     Bug(
         "the end of a job's last attempt is ignored",
         "stackd.engine.slots.runs:_undetermined_slots",

@@ -28,8 +28,8 @@ FILES = {
     "sealed_secrets of the authority": "stackd.manager.auth.issuer:_Secrets",
     "agent/*.task": "stackd.agent.tasks.state_store:StoredTask",
     "process/tasks/*/record": "stackd.agent.executor.task_dir:TaskRecord",
-    "adopted containers": "stackd.agent.executor.docker.adoption.records:_Pages",
-    "a move from Swarm": "stackd.agent.executor.docker.adoption.swarm_migration:Move",
+    "adopted containers": "stackd.agent.executor.docker.adoption.records:_AdoptionRecords",
+    "a move from Swarm": "stackd.agent.executor.docker.adoption.swarm_migration:ServiceMigration",
     "a context": "stackd.cli.core.contexts:Context",
 }
 """The record type of each kind of stored data."""

@@ -26,7 +26,7 @@ from tests.released.life import run
 from tests.released.releases import Release
 from tests.support.builders.stack_files import web, workers
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
-from tests.support.hosts.dockerd import NAMED
+from tests.support.hosts.dockerd import WITH_HOSTNAME
 from tests.support.hosts.node import STACKD, WAIT_SECONDS, RunningNode, free_port, http, running_node
 
 pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(400)]
@@ -86,7 +86,7 @@ class Upgrade:
         """Start the first node with a directory source, form the cluster, and enable autolock."""
         first, *others = self.cluster.nodes
         first.write("steady.yaml", STEADY)
-        first.program = (*first.host_of.enter, *NAMED, first.name, *self.old)
+        first.program = (*first.host_of.enter, *WITH_HOSTNAME, first.name, *self.old)
         first._process = RunningNode.launch(first)
         first.program = self.old
         for node in others:

@@ -11,7 +11,7 @@ from functools import partial
 
 import pytest
 
-from stackd.agent.executor.network.proxy_namespace import OWNER, PLACE
+from stackd.agent.executor.network.proxy_namespace import OWNER_FILE, PROXIES_DIR
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from tests.released.life import run
 from tests.released.releases import Release
@@ -73,7 +73,9 @@ def send_requests(cluster: Cluster, *, cross_node: bool) -> set[str]:
 def haproxy_pids(node: ClusterNode) -> list[str]:
     """Return the PID of the node's HAProxy in a list, which is empty if the node runs none."""
     owner = str((node.data / "process").resolve())
-    return [HaproxyRuntime(path.parent).info()["Pid"] for path in PLACE.glob(f"*/{OWNER}") if path.read_text() == owner]
+    return [
+        HaproxyRuntime(path.parent).info()["Pid"] for path in PROXIES_DIR.glob(f"*/{OWNER_FILE}") if path.read_text() == owner
+    ]
 
 
 def test_upgrade_keeps_tasks_and_haproxy_running_and_the_service_reachable(release: Release) -> None:

@@ -15,7 +15,7 @@ from typing import Protocol
 
 import msgspec
 
-from stackd.agent.executor.exec import Command, Running
+from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.messages import Assignment, LogLine
 from stackd.api.agent.task_request import TaskRequest
@@ -55,13 +55,13 @@ def with_container(context: TaskContext, container: ContainerSpec) -> TaskContex
 
 def check_executor(context: TaskContext, name: str) -> None:
     """Raise TaskFault if the task requires an executor other than `name`."""
-    wanted = context.spec.executor
-    if wanted not in ("", CONTAINER, name):
-        raise TaskFault("agent.executor.other", f"the service requires the {wanted} executor, but this node uses {name}")
+    required = context.spec.executor
+    if required not in ("", CONTAINER, name):
+        raise TaskFault("agent.executor.other", f"the service requires the {required} executor, but this node uses {name}")
 
 
 @dataclass(frozen=True, slots=True)
-class Handle:
+class TaskHandle:
     """The container ID and process ID that identify a task on the host."""
 
     container_id: str = ""
@@ -69,7 +69,7 @@ class Handle:
 
 
 @dataclass(frozen=True, slots=True)
-class Exit:
+class ExitStatus:
     """The result of a finished task. `error` is "" on success, else a message such as `task: non-zero exit (1)`. `oom` is True
     if the kernel's OOM killer ended the task.
     """
@@ -80,50 +80,50 @@ class Exit:
     at: Instant = Instant(0)
 
 
-class TaskEnded(TaskFault):
+class TaskExitedError(TaskFault):
     """The task exited during startup, before it became healthy. `exit` holds the result."""
 
-    def __init__(self, ended: Exit) -> None:
+    def __init__(self, ended: ExitStatus) -> None:
         super().__init__("agent.task.ended", ended.error or "the task exited before it became healthy")
         self.exit = ended
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class AdoptedTask:
     """The state in which `Controller.adopt` found a task: prepared but not started (no pid and no exit), running, or exited."""
 
-    handle: Handle
+    handle: TaskHandle
     running: bool
-    exit: Exit | None = None
+    exit: ExitStatus | None = None
 
 
 class Controller(Protocol):
     """The lifecycle operations of one task on one executor."""
 
-    async def adopt(self) -> Found | None:
+    async def adopt(self) -> AdoptedTask | None:
         """Return the task's existing state on the host, for example after an agent restart, or None if there is none."""
         ...
 
-    async def prepare(self) -> Handle:
+    async def prepare(self) -> TaskHandle:
         """Do everything that can be done before the start: pull the image, create the container, set up files and networks."""
         ...
 
-    async def stand_by(self) -> None:
+    async def prestart(self) -> None:
         """Optionally speed up the later start of a prepared task that is waiting for its turn.
 
         None of the task's own programs may run yet, and errors must not fail the task.
         """
         ...
 
-    async def start(self) -> Handle:
+    async def start(self) -> TaskHandle:
         """Start the task, and return when it is running and has passed its health check, if it has one."""
         ...
 
-    async def wait(self) -> Exit:
+    async def wait(self) -> ExitStatus:
         """Wait until the task exits. An unhealthy container is killed, and its exit error says so."""
         ...
 
-    async def stop(self) -> Exit | None:
+    async def stop(self) -> ExitStatus | None:
         """Send the stop signal, wait for the grace period, then kill the task. Return None if the task was prepared but never
         ran.
         """
@@ -140,7 +140,7 @@ class Controller(Protocol):
         """
         ...
 
-    async def run(self, command: Command) -> Running:
+    async def run(self, command: ExecCommand) -> ExecSession:
         """Run a command in the task's namespaces, like `docker exec`. Raises TaskFault, or CommandFailed if it can't be
         started.
         """
@@ -154,7 +154,7 @@ class Controller(Protocol):
         """Unfreeze the task. Does nothing if it isn't paused or has exited. Raises TaskFault."""
         ...
 
-    async def answer(self, request: TaskRequest) -> Running:
+    async def handle_request(self, request: TaskRequest) -> ExecSession:
         """Serve a Docker-style container request such as attach, archive or stats.
 
         Raises TaskFault; other failures are reported as an HTTP status in the response.
@@ -170,19 +170,19 @@ class NetworkBackend(Protocol):
     """An executor's side of the cluster networks."""
 
     @property
-    def mended(self) -> int:
+    def repair_count(self) -> int:
         """Return how many times network state was repaired after another program changed it."""
         ...
 
-    def heed(self, message: NodeNetworks) -> None:
+    def apply(self, message: NodeNetworks) -> None:
         """Start applying the manager's desired network state, and return at once. Requires the feature `CLUSTER_NETWORKS_FEATURE`."""
         ...
 
-    async def settle(self) -> None:
+    async def wait_applied(self) -> None:
         """Wait until every network update received so far is in the kernel."""
         ...
 
-    async def sights(self) -> tuple[NetworkObservation, ...]:
+    async def observe(self) -> tuple[NetworkObservation, ...]:
         """Return the observed state of each cluster network that has tasks on this node."""
         ...
 
@@ -226,7 +226,7 @@ class ImageBackend(Protocol):
         """Return the images that were pushed to the cluster."""
         ...
 
-    async def take(self, image: PushedImage, /) -> None:
+    async def load_pushed(self, image: PushedImage, /) -> None:
         """Load a pushed image before any task needs it. Raises StackdError."""
         ...
 
@@ -234,7 +234,7 @@ class ImageBackend(Protocol):
 class MigrationBackend(Protocol):
     """An executor's part in migrating stacks from Docker Swarm (the feature `SWARM_MIGRATION_FEATURE`)."""
 
-    async def take_step(self, asked: SwarmRequest, /) -> SwarmView:
+    async def run_step(self, request: SwarmRequest, /) -> SwarmView:
         """Run one migration step, as defined in `api.control.swarm_migration`. Raises StackdError."""
         ...
 
@@ -259,7 +259,7 @@ class Executor(Protocol):
         """Return the host's platform, resources and features."""
         ...
 
-    async def trouble(self) -> NodeCondition | None:
+    async def check_health(self) -> NodeCondition | None:
         """Return the condition that prevents this node from running tasks, or None. Takes at most a few seconds.
 
         While the Docker Engine is unavailable, operations raise TaskFault with Retry.LATER and `Controller.wait` keeps waiting,
@@ -267,7 +267,7 @@ class Executor(Protocol):
         """
         ...
 
-    async def strangers(self) -> str:
+    async def orphan_warning(self) -> str:
         """Return a warning about orphaned stackd containers on this host, with the command that removes them, or ""."""
         ...
 

@@ -12,7 +12,7 @@ STDOUT, STDERR = "stdout", "stderr"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Command:
+class ExecCommand:
     """A command to run in a task.
 
     An empty `user` or `working_dir` defaults to the task's, and `env` is added to the task's environment. With `terminal`,
@@ -38,7 +38,7 @@ class CommandFailed(StackdError):
         self.exit_code = exit_code
 
 
-class Running(Protocol):
+class ExecSession(Protocol):
     """A running command, or a streamed response whose output starts with a head (see `api.agent.task_request`)."""
 
     def output(self) -> AsyncGenerator[tuple[str, bytes], None]:

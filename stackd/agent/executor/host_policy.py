@@ -15,7 +15,7 @@ from stackd.base.errors import TaskFault
 from stackd.engine.state.policy import HOST, HostAccess, denied_access, host_access_of, is_within
 
 
-async def check_host(context: TaskContext, hidden: Path) -> None:
+async def check_host_access(context: TaskContext, hidden: Path) -> None:
     """Raise TaskFault if an expanded task requests host access that its deployer is not allowed.
 
     `hidden` is the daemon's data directory. Access to it means control of the cluster, so no allowlist path grants access to it
@@ -26,14 +26,14 @@ async def check_host(context: TaskContext, hidden: Path) -> None:
 
 
 def _check(context: TaskContext, hidden: Path) -> None:
-    folders = [os.path.realpath(entry) for entry in _outermost(context.assignment.allowed)]
+    directories = [os.path.realpath(entry) for entry in _outermost(context.assignment.allowed)]
     data = os.path.realpath(hidden)
-    for wish in host_access_of(context.spec):
-        real = os.path.realpath(wish.path) if wish.path else ""
-        if ".." in wish.path.split("/") or denied_access([wish._replace(path=real)], folders):
-            raise _forbidden(wish, real)
+    for access in host_access_of(context.spec):
+        real = os.path.realpath(access.path) if access.path else ""
+        if ".." in access.path.split("/") or denied_access([access._replace(path=real)], directories):
+            raise _forbidden(access, real)
         if is_within(real, data) or is_within(data, real):
-            raise _forbidden(wish, real, f", which overlaps stackd's data directory {data}")
+            raise _forbidden(access, real, f", which overlaps stackd's data directory {data}")
 
 
 def _outermost(allowed: tuple[str, ...]) -> list[str]:
@@ -44,9 +44,9 @@ def _outermost(allowed: tuple[str, ...]) -> list[str]:
     return [path for path in paths if not any(path != other and is_within(path, other) for other in paths)]
 
 
-def _forbidden(wish: HostAccess, real: str, why: str = "") -> TaskFault:
-    leads = f", which resolves to {real}" if real != wish.path else ""
-    message = f"the service {wish.what}{leads}{why}: its deployer is not allowed to use that"
+def _forbidden(access: HostAccess, real: str, why: str = "") -> TaskFault:
+    resolves = f", which resolves to {real}" if real != access.path else ""
+    message = f"the service {access.what}{resolves}{why}: its deployer is not allowed to use that"
     return TaskFault(
         "agent.policy", message, hint="ask an admin to deploy it, or run `stackd cluster info` to see what deployers may use"
     )

@@ -24,7 +24,7 @@ _PART = re.compile(r"(\d+)([wdhms])")
 _EVERY = re.compile(r"every_((?:\d+[wdhms])+)")
 
 
-def named_exactly(spec: TaskSpec) -> TaskSpec:
+def pin_image_digest(spec: TaskSpec) -> TaskSpec:
     """Return the spec with its image pinned to the digest that the tag had at deploy time, if that digest is known."""
     container = spec.container
     if not container.digest:
@@ -33,23 +33,23 @@ def named_exactly(spec: TaskSpec) -> TaskSpec:
     return msgspec.structs.replace(spec, container=msgspec.structs.replace(container, image=image))
 
 
-def by_tag(spec: ContainerSpec) -> ContainerSpec | None:
+def unpin_image_digest(spec: ContainerSpec) -> ContainerSpec | None:
     """Return the spec with the original tag instead of the pinned digest, or None if stackd didn't pin the image."""
-    written = spec.image.removesuffix(f"@{spec.digest}")
-    return msgspec.structs.replace(spec, image=written, digest="") if spec.digest and written != spec.image else None
+    tagged = spec.image.removesuffix(f"@{spec.digest}")
+    return msgspec.structs.replace(spec, image=tagged, digest="") if spec.digest and tagged != spec.image else None
 
 
-Key = tuple[str, str]
+PullKey = tuple[str, str]
 """An (image, platform) pair."""
 
 
-class Pulls:
+class ImagePulls:
     """Deduplicates and schedules a node's image pulls. `start` begins one pull."""
 
     def __init__(self, start: Callable[[str, str], Future[None]]) -> None:
         self._start = start
-        self._pulls: dict[Key, Future[None]] = {}
-        self._pulled_at: dict[Key, float] = {}
+        self._pulls: dict[PullKey, Future[None]] = {}
+        self._pulled_at: dict[PullKey, float] = {}
 
     def is_due(self, spec: ContainerSpec) -> bool:
         """Return True if the pull policy requires a pull even if the image exists. Raises ValueError for an unsupported

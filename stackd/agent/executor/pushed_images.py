@@ -18,7 +18,7 @@ class PushedImages:
 
     def __init__(self) -> None:
         self._known: dict[str, PushedImage] = {}
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._carrier: ContentFetcher | None = None
         self._is_manager: Callable[[], bool] = lambda: False
 
@@ -28,10 +28,10 @@ class PushedImages:
         """
         self._carrier, self._is_manager = carrier, is_manager
 
-    def heed(self, given: tuple[PushedImage, ...]) -> tuple[PushedImage, ...]:
+    def apply(self, images: tuple[PushedImage, ...]) -> tuple[PushedImage, ...]:
         """Replace the list of pushed images, and return those that are new or changed."""
-        before, self._known = self._known, {one.name: one for one in given}
-        return tuple(one for one in given if before.get(one.name) != one)
+        before, self._known = self._known, {one.name: one for one in images}
+        return tuple(one for one in images if before.get(one.name) != one)
 
     def find(self, name: str) -> PushedImage | None:
         """Return the pushed image with this name, or None."""
@@ -46,7 +46,7 @@ class PushedImages:
         StackdError.
         """
         assert self._carrier is not None
-        async with self._turn:
+        async with self._lock:
             yield await self._carrier.ensure_local(image.content)
             if not self._is_manager():
                 await asyncio.to_thread(self._carrier.store.remove, image.content)

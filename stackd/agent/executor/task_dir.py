@@ -19,7 +19,7 @@ from pathlib import Path
 
 import msgspec
 
-from stackd.agent.executor.base import Exit
+from stackd.agent.executor.base import ExitStatus
 from stackd.agent.executor.monitor.identity import identity
 from stackd.base.records import Pairs, Record, decoder, encode
 from stackd.base.time import Instant
@@ -146,14 +146,14 @@ class TaskDirectory:
         """Return True if the task accepts no new connections."""
         return (self.path / "closed").exists()
 
-    def note_closed(self, closed: bool) -> None:
+    def set_closed(self, closed: bool) -> None:
         """Record whether the task accepts new connections. If the disk is full, a restarted daemon will assume that it does."""
         try:
             (self.path / "closed").touch() if closed else (self.path / "closed").unlink(missing_ok=True)
         except OSError as error:
             log.info("failed to record whether a task accepts connections: task=%s error=%s", self.path.name, error)
 
-    def exit(self) -> Exit | None:
+    def exit(self) -> ExitStatus | None:
         """Return the task's exit status, or None if it is still running or never ran."""
         try:
             text = (self.path / "exit").read_text()
@@ -167,13 +167,13 @@ class TaskDirectory:
         except (KeyError, ValueError):
             return exit_of(KILLED_CODE, at=Instant(0), cause="the task's exit record is corrupt")
 
-    def write_lost(self, at: Instant) -> Exit:
+    def write_lost(self, at: Instant) -> ExitStatus:
         """Record and return an exit status for a task whose monitor died without writing one."""
         cause = "the task's monitor was killed or the host went down"
         write_atomic(self.path / "exit", f"code={KILLED_CODE}\noom=0\nat={at}\nerror={cause}\n".encode())
         return exit_of(KILLED_CODE, at=at, cause=cause)
 
-    def complaint(self) -> str:
+    def monitor_error(self) -> str:
         """Return the last line of the monitor's own error output, or ""."""
         try:
             lines = (self.path / "faults").read_text(errors="replace").split("\n")
@@ -185,20 +185,20 @@ class TaskDirectory:
         _remove_tree(self.path)
 
 
-def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> Exit:
+def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> ExitStatus:
     """Return an Exit with an error message in Swarm's format. `cause` is appended to the message."""
     if oom:
         cause = "killed by the kernel: out of memory"
     if code == 0 and not cause:
-        return Exit(code=0, at=at)
+        return ExitStatus(code=0, at=at)
     sentence = f"task: non-zero exit ({code})" if code else ""
-    return Exit(code=code, error=": ".join(filter(None, (sentence, cause))), oom=oom, at=at)
+    return ExitStatus(code=code, error=": ".join(filter(None, (sentence, cause))), oom=oom, at=at)
 
 
 def _remove_tree(path: Path) -> None:
     """Remove a directory tree, including read-only directories that a rootless task left behind."""
 
-    def insist(function: Callable[[str], object], name: str, _: object) -> None:
+    def force_remove(function: Callable[[str], object], name: str, _: object) -> None:
         if not os.path.lexists(name):
             return
         os.chmod(os.path.dirname(name), 0o700)
@@ -209,4 +209,4 @@ def _remove_tree(path: Path) -> None:
             function(name)
 
     if path.exists():
-        shutil.rmtree(path, onerror=insist)
+        shutil.rmtree(path, onerror=force_remove)

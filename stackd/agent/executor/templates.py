@@ -22,12 +22,12 @@ from stackd.spec.stack import SECRETS_FOLDER, FileRef, GenericResource, Mount
 from stackd.spec.template import FUNCTIONS, Function, TemplateError, parse, render
 from stackd.spec.template.functions import Value
 
-ENGINE = "golang"
+TEMPLATE_DRIVER = "golang"
 """The only supported `template_driver`."""
 
 
 @dataclass(frozen=True, slots=True)
-class Content:
+class RenderedFile:
     """The content of a config or secret for one task. If `secret` is set, it contains secret data and must never reach a
     disk.
     """
@@ -36,25 +36,25 @@ class Content:
     secret: bool
 
 
-def expanded(context: TaskContext, node: NodeDescription, *, port: int = 0) -> TaskContext:
+def expand_templates(context: TaskContext, node: NodeDescription, *, port: int = 0) -> TaskContext:
     """Return the task with its templates expanded for this node. Raises TaskFault if a template is invalid.
 
     `port` overrides `.Task.Port`, which defaults to the target of the first published port.
     """
     container = context.spec.container
     values = _values(context, node, port)
-    files = _Files(context)
-    env = tuple(_after_name(item, values, files) for item in container.env)
+    files = _TemplateFunctions(context)
+    env = tuple(_expand_env_entry(item, values, files) for item in container.env)
     filled = msgspec.structs.replace(
         container,
-        env=(*env, *_resources(context.assignment.generic)),
-        hostname=_filled(container.hostname, values, "hostname"),
+        env=(*env, *_resource_variables(context.assignment.generic)),
+        hostname=_expand(container.hostname, values, "hostname"),
         mounts=tuple(_mount(mount, values) for mount in container.mounts),
     )
     return with_container(context, filled)
 
 
-def content_of(context: TaskContext, ref: FileRef, node: NodeDescription) -> Content | None:
+def render_file(context: TaskContext, ref: FileRef, node: NodeDescription) -> RenderedFile | None:
     """Return the content of a config or secret for an expanded task, or None if the manager hasn't sent all it needs yet.
 
     Raises TaskFault if its template is invalid.
@@ -65,21 +65,21 @@ def content_of(context: TaskContext, ref: FileRef, node: NodeDescription) -> Con
     if data is None:
         return None
     if not ref.template:
-        return Content(data, secret)
-    if ref.template != ENGINE:
+        return RenderedFile(data, secret)
+    if ref.template != TEMPLATE_DRIVER:
         raise TaskFault("agent.template", f"{ref.source}: unknown template driver {ref.template}")
-    files = _Files(context)
+    files = _TemplateFunctions(context)
     try:
         text = render(parse(_text(data), files.functions.keys()), _values(context, node), files.functions)
-    except _Awaited:
+    except _ContentMissing:
         return None
     except TemplateError as error:
         reason = "cannot expand the template" if secret else str(error)  # the error might quote the secret
         raise TaskFault("agent.template", f"{ref.source}: {reason}") from error
-    return Content(text.encode("utf-8", "surrogateescape"), secret or files.told_secret)
+    return RenderedFile(text.encode("utf-8", "surrogateescape"), secret or files.used_secret)
 
 
-class _Awaited(Exception):
+class _ContentMissing(Exception):
     """A template refers to a config or secret whose content hasn't arrived yet."""
 
 
@@ -87,7 +87,7 @@ class _UnknownError(TemplateError):
     """A template refers to something that the task doesn't have. The message never quotes secret content."""
 
 
-class _Files:
+class _TemplateFunctions:
     """The template functions that read a task's own environment, configs and secrets.
 
     Files are named by their target in the stack file: either a path, or a name in the default directory for configs or secrets.
@@ -96,7 +96,7 @@ class _Files:
     def __init__(self, context: TaskContext) -> None:
         self._context = context
         self._env = dict(_name_and_value(item) for item in context.spec.container.env)
-        self.told_secret = False
+        self.used_secret = False
         self.functions: Mapping[str, Function] = {
             **FUNCTIONS,
             "env": self._variable,
@@ -105,7 +105,7 @@ class _Files:
         }
 
     @property
-    def of_variables(self) -> Mapping[str, Function]:
+    def env_functions(self) -> Mapping[str, Function]:
         """Return the template functions for environment values. These exclude `env`, because the environment isn't built
         yet.
         """
@@ -125,7 +125,7 @@ class _Files:
 
     def _variable(self, name: Value) -> str:
         value = self._env.get(name, "") if isinstance(name, str) else ""
-        self.told_secret = self.told_secret or self._has_secret(value)
+        self.used_secret = self.used_secret or self._has_secret(value)
         return value
 
     def _has_secret(self, value: str) -> bool:
@@ -138,7 +138,7 @@ class _Files:
         return self._text(self._context.spec.container.configs, "config", "/", target)
 
     def _secret(self, target: Value) -> str:
-        self.told_secret = True
+        self.used_secret = True
         return self._text(self._context.spec.container.secrets, "secret", SECRETS_FOLDER, target)
 
     def _text(self, refs: tuple[FileRef, ...], kind: str, folder: str, target: Value) -> str:
@@ -149,7 +149,7 @@ class _Files:
             raise _UnknownError(f"the task has no {kind} with this target")
         data = self._context.files.get(ref.digest)
         if data is None:
-            raise _Awaited
+            raise _ContentMissing
         return _text(data)
 
 
@@ -173,7 +173,7 @@ def _values(context: TaskContext, node: NodeDescription, port: int = 0) -> Mappi
     }
 
 
-def _filled(text: str, values: Mapping[str, Value], where: str) -> str:
+def _expand(text: str, values: Mapping[str, Value], where: str) -> str:
     if "{{" not in text:
         return text
     try:
@@ -182,19 +182,19 @@ def _filled(text: str, values: Mapping[str, Value], where: str) -> str:
         raise TaskFault("agent.template", f"{where}: {error}") from error
 
 
-def _after_name(item: str, values: Mapping[str, Value], files: _Files) -> str:
+def _expand_env_entry(item: str, values: Mapping[str, Value], files: _TemplateFunctions) -> str:
     """Expand the value of a `NAME=value` environment entry, and leave the name as it is."""
     name, sign, value = item.partition("=")
     if "{{" not in value:
         return item
     try:
-        return f"{name}{sign}{render(parse(value, files.of_variables.keys()), values, files.of_variables)}"
-    except _Awaited:
+        return f"{name}{sign}{render(parse(value, files.env_functions.keys()), values, files.env_functions)}"
+    except _ContentMissing:
         raise TaskFault(
             "agent.template", f"{name}: waiting for the secret that this variable uses", retry=Retry.LATER
         ) from None
     except TemplateError as error:
-        may_quote = files.told_secret and not isinstance(error, _UnknownError)
+        may_quote = files.used_secret and not isinstance(error, _UnknownError)
         reason = "cannot expand the template" if may_quote else str(error)
         raise TaskFault("agent.template", f"{name}: {reason}") from error
 
@@ -203,15 +203,15 @@ def _mount(mount: Mount, values: Mapping[str, Value]) -> Mount:
     where = f"the mount at {mount.target}"
     return msgspec.structs.replace(
         mount,
-        source=_filled(mount.source, values, where),
-        target=_filled(mount.target, values, where),
+        source=_expand(mount.source, values, where),
+        target=_expand(mount.target, values, where),
         labels=_pairs(mount.labels, values, where),
         driver_options=_pairs(mount.driver_options, values, where),
     )
 
 
 def _pairs(pairs: Pairs, values: Mapping[str, Value], where: str) -> Pairs:
-    return tuple((key, _filled(value, values, where)) for key, value in pairs)
+    return tuple((key, _expand(value, values, where)) for key, value in pairs)
 
 
 def _name_and_value(item: str) -> tuple[str, str]:
@@ -219,7 +219,7 @@ def _name_and_value(item: str) -> tuple[str, str]:
     return name, value
 
 
-def _resources(given: tuple[GenericResource, ...]) -> tuple[str, ...]:
+def _resource_variables(given: tuple[GenericResource, ...]) -> tuple[str, ...]:
     """Return the environment variables that list a task's generic resources (semantics 18)."""
     return tuple(
         f"DOCKER_RESOURCE_{resource.kind.upper()}={','.join(resource.names) if resource.names else resource.amount}"

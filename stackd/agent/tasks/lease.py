@@ -12,56 +12,56 @@ from dataclasses import dataclass
 
 from stackd.base.time import Duration
 
-UNANSWERED_MAX = 100
+MAX_PENDING_HEARTBEATS = 100
 """Maximum number of unacknowledged heartbeats to remember. A session times out long before it reaches this."""
 
-FOR_EVER = Duration(2**63 - 1)
+UNLIMITED = Duration(2**63 - 1)
 """The remaining time of a lease that never expires."""
 
-_OVER = (Duration(-1), Duration(1))
+_EXPIRED = (Duration(-1), Duration(1))
 """Start and duration of a lease that had already expired at boot."""
 
 
 @dataclass(frozen=True, slots=True)
-class LeaseNote:
+class LeaseRecord:
     """A lease as saved for the next agent process: the boot ID, the start time, and the duration (0 for unlimited)."""
 
     boot: str
     since: Duration
-    lasts: Duration
+    duration: Duration
 
 
 class Lease:
     """The lease of one node. `record` is its current state, for saving to disk."""
 
-    def __init__(self, boot: str, noted: LeaseNote | None = None) -> None:
+    def __init__(self, boot: str, saved: LeaseRecord | None = None) -> None:
         """Create a lease for the boot ID `boot`. The `saved` record is used only if it is from the same boot."""
-        self.note = noted if noted is not None and noted.boot == boot != "" else LeaseNote(boot, *_OVER)
-        self._asked: dict[int, Duration] = {}
+        self.record = saved if saved is not None and saved.boot == boot != "" else LeaseRecord(boot, *_EXPIRED)
+        self._sent_at: dict[int, Duration] = {}
         self._number = 0
 
-    def ask(self, now: Duration) -> int:
+    def begin_heartbeat(self, now: Duration) -> int:
         """Record that a heartbeat is about to be sent, and return its sequence number."""
         self._number += 1
-        self._asked[self._number] = now
-        if len(self._asked) > UNANSWERED_MAX:
-            del self._asked[next(iter(self._asked))]
+        self._sent_at[self._number] = now
+        if len(self._sent_at) > MAX_PENDING_HEARTBEATS:
+            del self._sent_at[next(iter(self._sent_at))]
         return self._number
 
-    def grant(self, number: int, lasts: Duration | None = None) -> None:
+    def grant(self, number: int, duration: Duration | None = None) -> None:
         """Extend the lease after a manager has acknowledged heartbeat `number`.
 
         The first response of each session also sets the lease's `duration` (0 for unlimited).
         """
-        asked = self._asked.get(number)
-        if asked is None:
+        sent_at = self._sent_at.get(number)
+        if sent_at is None:
             return
-        since = max(self.note.since, asked)
-        self.note = LeaseNote(self.note.boot, since, self.note.lasts if lasts is None else lasts)
-        self._asked = {other: at for other, at in self._asked.items() if other > number}
+        since = max(self.record.since, sent_at)
+        self.record = LeaseRecord(self.record.boot, since, self.record.duration if duration is None else duration)
+        self._sent_at = {other: at for other, at in self._sent_at.items() if other > number}
 
-    def left(self, now: Duration) -> Duration:
+    def remaining(self, now: Duration) -> Duration:
         """Return the time until the lease expires, or 0 if it has expired."""
-        if not self.note.lasts:
-            return FOR_EVER
-        return Duration(max(0, self.note.since + self.note.lasts - now))
+        if not self.record.duration:
+            return UNLIMITED
+        return Duration(max(0, self.record.since + self.record.duration - now))

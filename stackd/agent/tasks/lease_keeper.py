@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import logging
 
-from stackd.agent.tasks.lease import Lease, LeaseNote
+from stackd.agent.tasks.lease import Lease, LeaseRecord
 from stackd.agent.tasks.state_store import TaskStateStore
-from stackd.agent.tasks.task_set import Workforce
+from stackd.agent.tasks.task_set import TaskSet
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Duration, SteadyClock
 
@@ -20,13 +20,13 @@ POLL_INTERVAL_SECONDS = 1.0
 class LeaseKeeper:
     """Owns the node's lease. If no valid lease is on disk, the tasks are fenced as soon as this object is created."""
 
-    def __init__(self, node_id: NodeId, store: TaskStateStore, clock: SteadyClock, tasks: Workforce) -> None:
+    def __init__(self, node_id: NodeId, store: TaskStateStore, clock: SteadyClock, tasks: TaskSet) -> None:
         self._node_id = node_id
         self._store = store
         self._clock = clock
         self._tasks = tasks
         self._lease = Lease(clock.boot, store.load_lease())
-        self._saved: LeaseNote | None = None
+        self._saved: LeaseRecord | None = None
         self._renewed = asyncio.Event()
         if not self._remaining():
             tasks.fence()
@@ -43,7 +43,7 @@ class LeaseKeeper:
 
     def begin_heartbeat(self) -> int:
         """Record that a heartbeat is about to be sent, and return its sequence number."""
-        return self._lease.ask(self._clock.elapsed())
+        return self._lease.begin_heartbeat(self._clock.elapsed())
 
     def renew(self, heartbeat: int, duration: Duration | None = None) -> None:
         """Extend the lease after a manager has acknowledged `heartbeat`. `duration` sets a new lease length."""
@@ -58,13 +58,13 @@ class LeaseKeeper:
 
         A failed write is safe: after a restart the agent uses the older record, which expires sooner.
         """
-        if self._lease.note == self._saved or not self._tasks.has_tasks_to_fence:
+        if self._lease.record == self._saved or not self._tasks.has_tasks_to_fence:
             return
         try:
-            self._store.save_lease(self._lease.note)
-            self._saved = self._lease.note
+            self._store.save_lease(self._lease.record)
+            self._saved = self._lease.record
         except OSError as exc:
             log.warning("failed to save the lease: node=%s error=%s", self._node_id, exc)
 
     def _remaining(self) -> Duration:
-        return self._lease.left(self._clock.elapsed())
+        return self._lease.remaining(self._clock.elapsed())

@@ -27,18 +27,18 @@ UNUSED_SECONDS = 3600.0
 """Age after which a node deletes a download that no task needs any more."""
 
 
-class SideFiles(Protocol):
+class MountedFiles(Protocol):
     """The interface through which the agent obtains the files that stacks from git mount."""
 
-    def placed(self, spec: TaskSpec) -> TaskSpec:
+    def with_local_paths(self, spec: TaskSpec) -> TaskSpec:
         """Return the spec with the sources of its stack file mounts replaced by paths on this node."""
         ...
 
-    async def lay_out(self, spec: TaskSpec) -> None:
+    async def fetch(self, spec: TaskSpec) -> None:
         """Fetch all stack files that the spec mounts. Raises StackdError, usually with Retry.LATER."""
         ...
 
-    async def keep(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
+    async def prune(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
         """Delete the fetched files that none of the `needed` specs mounts."""
         ...
 
@@ -52,9 +52,9 @@ class FetchedFiles:
         self._directory = directory
         self._carrier = carrier
         self._is_manager = is_manager
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
-    def placed(self, spec: TaskSpec) -> TaskSpec:
+    def with_local_paths(self, spec: TaskSpec) -> TaskSpec:
         if not any(contents_of(spec)):
             return spec
         mounts = tuple(
@@ -65,7 +65,7 @@ class FetchedFiles:
         )
         return msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, mounts=mounts))
 
-    async def lay_out(self, spec: TaskSpec) -> None:
+    async def fetch(self, spec: TaskSpec) -> None:
         for mount in spec.container.mounts:
             while mount.content and not (self._directory / mount.content).is_dir():
                 try:
@@ -73,30 +73,30 @@ class FetchedFiles:
                 except StackdError as error:
                     message = f"cannot fetch {mount.source}: {error.message}"
                     raise StackdError(error.code, message, hint=error.hint, retry=error.retry) from error
-                async with self._turn:
+                async with self._lock:
                     await asyncio.to_thread(self._unpack, mount.content, archive)
 
-    async def keep(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
+    async def prune(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
         if not self._directory.is_dir() and self._carrier.store.is_empty:
             return  # the common case
-        async with self._turn:
+        async with self._lock:
             names = {digest for spec in needed() for digest in contents_of(spec)}
             with suppress(OSError, RuntimeError):  # out of threads or disk: this is retried when the next task ends
-                await asyncio.to_thread(self._remove_but, names)
+                await asyncio.to_thread(self._remove_except, names)
 
     def _unpack(self, digest: str, archive: Path) -> None:
         """Unpack an archive and delete it, unless this node is a manager that serves it to other nodes."""
-        place = self._directory / digest
-        if not place.is_dir():
-            unpack(archive, place)
+        path = self._directory / digest
+        if not path.is_dir():
+            unpack(archive, path)
             log.info("unpacked stack files: content=%s", digest[:12])
         if not self._is_manager():
             self._carrier.store.remove(digest)
 
-    def _remove_but(self, names: set[str]) -> None:
-        for place in self._directory.iterdir() if self._directory.is_dir() else ():
-            if place.name not in names:
-                shutil.rmtree(place, ignore_errors=True)
+    def _remove_except(self, names: set[str]) -> None:
+        for path in self._directory.iterdir() if self._directory.is_dir() else ():
+            if path.name not in names:
+                shutil.rmtree(path, ignore_errors=True)
         if not self._is_manager():
             self._carrier.store.sweep((), UNUSED_SECONDS)
 
@@ -104,12 +104,12 @@ class FetchedFiles:
 class NoFiles:
     """A `MountedFiles` for nodes that can't fetch stack files. The scheduler doesn't place tasks that need them there."""
 
-    def placed(self, spec: TaskSpec) -> TaskSpec:
+    def with_local_paths(self, spec: TaskSpec) -> TaskSpec:
         return spec
 
-    async def lay_out(self, spec: TaskSpec) -> None:
+    async def fetch(self, spec: TaskSpec) -> None:
         if any(contents_of(spec)):
             raise StackdError("agent.files", "this node cannot fetch the files that the service mounts")
 
-    async def keep(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
+    async def prune(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
         pass

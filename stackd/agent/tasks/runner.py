@@ -19,7 +19,7 @@ from typing import assert_never
 
 import msgspec
 
-from stackd.agent.executor.base import Controller, Exit, Found, Handle, TaskContext, TaskEnded
+from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, TaskContext, TaskExitedError, TaskHandle
 from stackd.agent.executor.monitor.disk import is_full
 from stackd.agent.executor.network.dynamic_ports import Listener
 from stackd.agent.executor.pid_limit import is_out_of_processes
@@ -54,7 +54,7 @@ _LEASE = "a lease"
 Operation = Callable[[], Awaitable[None]]
 
 
-class Worker:
+class TaskRunner:
     """Drives one task through its states. `run()` returns once the task has been completely removed from the host.
 
     `context` is a live view of the configs, secrets and networks received for the task. `report` is called with each new
@@ -73,9 +73,9 @@ class Worker:
         self.controller = controller
         self.adopted = asyncio.Event()
         """Set after the first attempt to look up the task on the host, whether or not it succeeded."""
-        self.has_to_wait: Callable[[], bool] = lambda: False
+        self.is_slot_busy: Callable[[], bool] = lambda: False
         """Returns True while another task of the same slot is still stopping on this node."""
-        self.is_withheld: Callable[[], bool] = lambda: False
+        self.is_volume_locked: Callable[[], bool] = lambda: False
         """Returns True while a volume that the task needs is locked for a backup, restore or move."""
         self.fetch_files: Operation = _nothing
         """Fetches the stack files that the task mounts."""
@@ -119,22 +119,22 @@ class Worker:
             return
         known = msgspec.structs.replace(self.assignment, status=assignment.status)
         if assignment != known:
-            self._wish(assignment)
+            self._set_assignment(assignment)
 
     def discard(self) -> None:
         """Stop, remove and forget the task, because the manager no longer has it."""
         if not self._discarded:
             self._discarded = True
-            self._wish(msgspec.structs.replace(self.assignment, desired=TaskState.REMOVE))
+            self._set_assignment(msgspec.structs.replace(self.assignment, desired=TaskState.REMOVE))
 
     @property
-    def is_to_be_fenced(self) -> bool:
+    def needs_lease(self) -> bool:
         """Return True if the task is unfinished and may run only while the node has a lease."""
         return self._task.spec.fence and not is_terminal(self.status.state)
 
     def fence(self) -> None:
         """Stop the task, or block its start, if it requires a lease. Called when the lease expires."""
-        if self.is_to_be_fenced:
+        if self.needs_lease:
             self._fenced = True
             self._fenced_off = self._fenced_off or self.status.state >= TaskState.STARTING
             self.reconsider()
@@ -160,7 +160,7 @@ class Worker:
         while not self._released:
             await self._perform(self._operation())
 
-    def _wish(self, assignment: Assignment) -> None:
+    def _set_assignment(self, assignment: Assignment) -> None:
         self._task = msgspec.structs.replace(self._task, assignment=assignment)
         try:
             self._store.save(self._task)
@@ -178,57 +178,57 @@ class Worker:
         match next_step(self.status.state, self.assignment.desired):
             case Step.ACCEPT:
                 return self._accept
-            case Step.PREPARE if self.is_withheld():
+            case Step.PREPARE if self.is_volume_locked():
                 return self._await_volume
             case Step.PREPARE:
-                return self._once_supplied(self._prepare)
+                return self._when_dependencies_arrive(self._prepare)
             case Step.HOLD_READY:
-                return self._once_supplied(self._restore_ready) if self._prepare_again else self._hold
+                return self._when_dependencies_arrive(self._restore_ready) if self._prepare_again else self._hold
             case Step.START if self._fenced:
                 return self._await_lease
-            case Step.START if self.status.state < TaskState.STARTING and self.has_to_wait():
-                return self._await_end_before
-            case Step.START if self.status.state < TaskState.STARTING and self.is_withheld():
+            case Step.START if self.status.state < TaskState.STARTING and self.is_slot_busy():
+                return self._await_predecessor
+            case Step.START if self.status.state < TaskState.STARTING and self.is_volume_locked():
                 return self._await_volume
             case Step.START:
-                return self._once_supplied(self._restore_ready) if self._prepare_again else self._start
+                return self._when_dependencies_arrive(self._restore_ready) if self._prepare_again else self._start
             case Step.WAIT:
                 return self._wait
             case Step.STOP:
                 return self._stop
             case Step.NOTHING:
-                return self._operation_after_the_end()
+                return self._operation_when_finished()
             case unknown:
                 assert_never(unknown)
 
-    def _once_supplied(self, operation: Operation) -> Operation:
-        return self._await_supply if self._missing() else operation
+    def _when_dependencies_arrive(self, operation: Operation) -> Operation:
+        return self._await_dependencies if self._missing() else operation
 
-    def _operation_after_the_end(self) -> Operation:
+    def _operation_when_finished(self) -> Operation:
         """Return the operation for a finished task. Its container and logs are kept until the manager deletes the task."""
         if self.assignment.desired == TaskState.REMOVE and not self._removed:
             return self._remove
-        return self._forget if self._discarded else self._rest
+        return self._forget if self._discarded else self._idle
 
     async def _perform(self, operation: Operation) -> None:
         """Run `operation`, retrying transient errors, until it finishes or a different operation is due."""
         self._running = operation
         try:
             async with asyncio.timeout(None) as self._scope:
-                await self._repeat(operation)
+                await self._retry(operation)
         except TimeoutError:
             pass  # interrupted by `reconsider`; `_retry` itself never raises TimeoutError
         finally:
             self._running = None
 
     @property
-    def _never_given_up(self) -> tuple[Operation, ...]:
+    def _always_retried(self) -> tuple[Operation, ...]:
         """Return the operations that are retried even after permanent errors. A task that can't be stopped may still be
         running.
         """
         return self._adopt, self._stop, self._fence_off, self._remove
 
-    async def _repeat(self, operation: Operation) -> None:
+    async def _retry(self, operation: Operation) -> None:
         backoff = Backoff(RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS)
         while True:
             try:
@@ -239,10 +239,10 @@ class Worker:
                 fault = _fault_of(exc)
                 if fault.retry is Retry.NEVER:
                     log.exception("task operation failed unexpectedly: task=%s operation=%s", self.assignment.name, operation)
-            if fault.retry is Retry.NEVER and operation not in self._never_given_up:
+            if fault.retry is Retry.NEVER and operation not in self._always_retried:
                 operation = functools.partial(self._fail, fault)
                 continue
-            self._note(fault)
+            self._report_transient(fault)
             await asyncio.sleep(backoff.next_delay())
 
     async def _adopt(self) -> None:
@@ -258,19 +258,19 @@ class Worker:
         if found is not None and found.exit is not None:
             await self._finish(found.exit, found.handle)
         elif _is_lost(state, found):
-            self._move(TaskState.FAILED, "adopted", error="the task no longer exists on the host")
+            self._transition(TaskState.FAILED, "adopted", error="the task no longer exists on the host")
         elif found is None:
             self._prepare_again = state == TaskState.READY
 
     async def _accept(self) -> None:
-        self._move(TaskState.ACCEPTED, "accepted")
+        self._transition(TaskState.ACCEPTED, "accepted")
 
     @property
     def waits_for(self) -> str:
         """Return a description of what the task needs from a manager to continue, or "" if it isn't blocked."""
         if self._running == self._await_lease:
             return _LEASE
-        return self._missing() if self._running == self._await_supply else ""
+        return self._missing() if self._running == self._await_dependencies else ""
 
     def _missing(self) -> str:
         """Return a description of the configs, secrets and networks that the manager hasn't sent yet, or ""."""
@@ -278,52 +278,52 @@ class Worker:
         files = sum(ref.digest not in self._context.files for ref in (*container.configs, *container.secrets))
         known = self._context.networks.keys() | PREDEFINED
         networks = sum(attachment.network not in known for attachment in self._task.spec.networks)
-        words = [f"{files} configs or secrets"] if files else []
-        return " and ".join([*words, f"{networks} networks"] if networks else words)
+        parts = [f"{files} configs or secrets"] if files else []
+        return " and ".join([*parts, f"{networks} networks"] if networks else parts)
 
-    async def _await_supply(self) -> None:
-        self._say(f"waiting for {self._missing()} from the manager")
-        await self._rest()
+    async def _await_dependencies(self) -> None:
+        self._set_message(f"waiting for {self._missing()} from the manager")
+        await self._idle()
 
     async def _await_lease(self) -> None:
-        self._say(f"waiting for {_LEASE} from the manager")
-        await self._rest()
+        self._set_message(f"waiting for {_LEASE} from the manager")
+        await self._idle()
 
-    async def _await_end_before(self) -> None:
-        self._say("waiting for the previous task in this slot to stop")
-        await self._rest()
+    async def _await_predecessor(self) -> None:
+        self._set_message("waiting for the previous task in this slot to stop")
+        await self._idle()
 
     async def _await_volume(self) -> None:
-        self._say("waiting for a volume backup or restore to finish")
-        await self._rest()
+        self._set_message("waiting for a volume backup or restore to finish")
+        await self._idle()
 
     async def _prepare(self) -> None:
         if self.status.state < TaskState.PREPARING:
-            self._move(TaskState.PREPARING, "preparing")
+            self._transition(TaskState.PREPARING, "preparing")
         await self.fetch_files()
         handle = await self.controller.prepare()
-        self._move(TaskState.READY, "prepared", handle=handle)
+        self._transition(TaskState.READY, "prepared", handle=handle)
 
     async def _restore_ready(self) -> None:
         """Prepare a READY task again, because its resources disappeared while the agent was down. Its state stays READY."""
         await self.fetch_files()
         handle = await self.controller.prepare()
         self._prepare_again = False
-        self._say("prepared", handle=handle)
+        self._set_message("prepared", handle=handle)
 
     async def _hold(self) -> None:
-        await self.controller.stand_by()
-        await self._rest()
+        await self.controller.prestart()
+        await self._idle()
 
     async def _start(self) -> None:
         if self.status.state < TaskState.STARTING:
-            self._move(TaskState.STARTING, "starting")
+            self._transition(TaskState.STARTING, "starting")
         try:
             handle = await self.controller.start()
-        except TaskEnded as ended:  # it exited during startup, but still has an exit code
+        except TaskExitedError as ended:  # it exited during startup, but still has an exit code
             await self._finish(ended.exit)
             return
-        self._move(TaskState.RUNNING, "started", handle=handle)
+        self._transition(TaskState.RUNNING, "started", handle=handle)
 
     async def _wait(self) -> None:
         await self._finish(await self.controller.wait())
@@ -332,13 +332,13 @@ class Worker:
         """Stop the task. Its state becomes SHUTDOWN regardless of its exit code (semantics 18)."""
         untouched = self.status.state <= TaskState.ACCEPTED
         ended = None if untouched else await self.controller.stop()
-        self._move(TaskState.SHUTDOWN, "shutdown", exit_code=None if ended is None else ended.code)
+        self._transition(TaskState.SHUTDOWN, "shutdown", exit_code=None if ended is None else ended.code)
 
     async def _fence_off(self) -> None:
         """Stop the task because another node may soon run its replacement. The stop wasn't requested, so the task is FAILED."""
         ended = await self.controller.stop()
         error = "fenced: this node was cut off from the cluster for longer than its lease"
-        self._move(TaskState.FAILED, "fenced", error=error, exit_code=None if ended is None else ended.code)
+        self._transition(TaskState.FAILED, "fenced", error=error, exit_code=None if ended is None else ended.code)
 
     async def _remove(self) -> None:
         await self.controller.remove()
@@ -348,15 +348,15 @@ class Worker:
         self._store.delete(self.assignment.id)
         self._released = True
 
-    async def _rest(self) -> None:
+    async def _idle(self) -> None:
         """Wait until this operation is cancelled by a change of the desired state."""
         await asyncio.get_running_loop().create_future()
 
-    async def _finish(self, ended: Exit, handle: Handle | None = None) -> None:
+    async def _finish(self, ended: ExitStatus, handle: TaskHandle | None = None) -> None:
         has_failed = ended.code != 0 or bool(ended.error)
         state = TaskState.FAILED if has_failed else TaskState.COMPLETE
         lines = await self._last_lines() if has_failed else ()
-        self._move(state, "finished", error=ended.error, exit_code=ended.code, handle=handle, last_lines=lines)
+        self._transition(state, "finished", error=ended.error, exit_code=ended.code, handle=handle, last_lines=lines)
 
     async def _last_lines(self) -> tuple[str, ...]:
         """Return the task's last log lines, as far as they can be read within LAST_LINES_SECONDS."""
@@ -373,12 +373,12 @@ class Worker:
         """Mark the task as rejected or failed after a permanent error."""
         before = self.status
         error = f"{fault.message} ({fault.hint})" if fault.hint else fault.message
-        self._move(fault_state(before.state), before.message, error=error, exit_code=before.exit_code)
+        self._transition(fault_state(before.state), before.message, error=error, exit_code=before.exit_code)
         log.info(
             "task operation failed, not retrying: task=%s code=%s error=%s", self.assignment.name, fault.code, fault.message
         )
 
-    def _note(self, fault: TaskFault) -> None:
+    def _report_transient(self, fault: TaskFault) -> None:
         """Report a transient error without changing the task's state."""
         if self.status.error != fault.message:
             log.info(
@@ -389,19 +389,19 @@ class Worker:
             )
             self._report(self.status)
 
-    def _say(self, message: str, *, handle: Handle | None = None) -> None:
+    def _set_message(self, message: str, *, handle: TaskHandle | None = None) -> None:
         """Update the status message without changing the task's state."""
         if message != self.status.message or self.status.error:
-            self._keep(self.status.state, message, "", self.status.exit_code, handle)
+            self._save_and_report(self.status.state, message, "", self.status.exit_code, handle)
 
-    def _move(
+    def _transition(
         self,
         state: TaskState,
         message: str,
         *,
         error: str = "",
         exit_code: int | None = None,
-        handle: Handle | None = None,
+        handle: TaskHandle | None = None,
         last_lines: tuple[str, ...] = (),
     ) -> None:
         """Advance the task to a later state."""
@@ -409,7 +409,7 @@ class Worker:
             raise AssertionError(
                 f"invalid transition of task {self.assignment.id} from {self.status.state.word} to {state.word}"
             )
-        self._keep(state, message, error, exit_code, handle, last_lines)
+        self._save_and_report(state, message, error, exit_code, handle, last_lines)
 
     def _drop_file(self) -> None:
         try:
@@ -417,13 +417,13 @@ class Worker:
         except OSError as exc:
             raise TaskFault("agent.state.unwritable", f"cannot remove the task's state: {exc}", retry=Retry.LATER) from exc
 
-    def _keep(
+    def _save_and_report(
         self,
         state: TaskState,
         message: str,
         error: str,
         exit_code: int | None,
-        handle: Handle | None,
+        handle: TaskHandle | None,
         last_lines: tuple[str, ...] = (),
     ) -> None:
         """Save a new status to disk, then report it to the manager.
@@ -476,7 +476,7 @@ def _fault_of(error: Exception) -> TaskFault:
     return TaskFault("agent.executor.broken", f"internal error: {type(error).__name__}: {error}")
 
 
-def _is_lost(state: TaskState, found: Found | None) -> bool:
+def _is_lost(state: TaskState, found: AdoptedTask | None) -> bool:
     """Return True if a task that was started no longer exists on the host, or exists but has never run."""
     if state == TaskState.RUNNING:
         return found is None or not found.running

@@ -17,7 +17,7 @@ from typing import Protocol
 
 import msgspec
 
-from stackd.agent.tasks.lease import LeaseNote
+from stackd.agent.tasks.lease import LeaseRecord
 from stackd.api.agent.messages import Assignment
 from stackd.base.ids import TaskId
 from stackd.base.records import Record, decoder, encode
@@ -33,12 +33,12 @@ _DAMAGED = ".damaged"
 _LEASE = "lease"
 _PAUSED = "paused"
 _LEAVING = "leaving"
-_TRIAL = "trial"
+_WRITE_TEST = "trial"
 
-PLENTY_BYTES = 1024**2
+AMPLE_FREE_BYTES = 1024**2
 """Free space above which the write test of the health check is skipped."""
 
-TRIAL_BYTES = 4096
+WRITE_TEST_BYTES = 4096
 """Size of the test write. It is one block on most file systems and larger than most task files, so the next status will fit
 too.
 """
@@ -73,11 +73,11 @@ class TaskStateStore(Protocol):
         """Raise OSError if the store is not writable at the moment."""
         ...
 
-    def load_lease(self) -> LeaseNote | None:
+    def load_lease(self) -> LeaseRecord | None:
         """Return the saved lease, or None if it is missing or unreadable."""
         ...
 
-    def save_lease(self, note: LeaseNote) -> None:
+    def save_lease(self, note: LeaseRecord) -> None:
         """Save the lease. Raises OSError."""
         ...
 
@@ -98,7 +98,7 @@ class TaskStateStore(Protocol):
         ...
 
 
-class TaskFiles:
+class FileTaskStateStore:
     """A `TaskStateStore` in files. The daemon's lock on its data directory ensures that only one agent uses `directory`."""
 
     def __init__(self, directory: Path) -> None:
@@ -131,27 +131,27 @@ class TaskFiles:
         sleep.
         """
         disk = os.statvfs(self._directory)
-        is_full = disk.f_bavail * disk.f_frsize < PLENTY_BYTES or (disk.f_files and not disk.f_favail)
+        is_full = disk.f_bavail * disk.f_frsize < AMPLE_FREE_BYTES or (disk.f_files and not disk.f_favail)
         if not is_full and not disk.f_flag & os.ST_RDONLY:
             return
-        path = self._directory / _TRIAL
+        path = self._directory / _WRITE_TEST
         try:
-            path.write_bytes(bytes(TRIAL_BYTES))
+            path.write_bytes(bytes(WRITE_TEST_BYTES))
         finally:
             path.unlink(missing_ok=True)
 
-    def load_lease(self) -> LeaseNote | None:
+    def load_lease(self) -> LeaseRecord | None:
         try:
-            boot, since, lasts = (self._directory / _LEASE).read_text("ascii").split()
-            return LeaseNote(boot, Duration(int(since)), Duration(int(lasts)))
+            boot, since, duration = (self._directory / _LEASE).read_text("ascii").split()
+            return LeaseRecord(boot, Duration(int(since)), Duration(int(duration)))
         except FileNotFoundError:
             return None
         except (OSError, ValueError) as exc:
             log.warning("failed to read the lease file: error=%s", exc)
             return None
 
-    def save_lease(self, note: LeaseNote) -> None:
-        line = f"{note.boot} {note.since:020d} {note.lasts:020d}\n"  # fixed length, so it overwrites in place
+    def save_lease(self, note: LeaseRecord) -> None:
+        line = f"{note.boot} {note.since:020d} {note.duration:020d}\n"  # fixed length, so it overwrites in place
         file = os.open(self._directory / _LEASE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             os.pwrite(file, line.encode("ascii"), 0)

@@ -21,7 +21,7 @@ STATUSES_PER_MESSAGE = 500
 """Maximum number of statuses in one message. The rest go into the next message."""
 
 
-class Reporter:
+class StatusReporter:
     """The queue of task statuses that haven't been sent to the manager yet."""
 
     def __init__(self) -> None:
@@ -31,13 +31,13 @@ class Reporter:
         """Queue `status`, replacing any queued status of the same task."""
         self._waiting.put(status.id, status)
 
-    def compare(self, known: Iterable[TaskStatus], ours: Mapping[TaskId, TaskStatus]) -> None:
+    def resync(self, known: Iterable[TaskStatus], local: Mapping[TaskId, TaskStatus]) -> None:
         """Queue exactly the statuses that differ from those the manager knows. Called at the start of a session."""
         self._waiting.clear()
-        for theirs in known:
-            mine = ours.get(theirs.id)
-            if mine is not None and _substance(mine) != _substance(theirs):
-                self.put(mine)
+        for known_status in known:
+            own_status = local.get(known_status.id)
+            if own_status is not None and _without_manager_fields(own_status) != _without_manager_fields(known_status):
+                self.put(own_status)
 
     async def run(self, stream: Stream[FromManager, FromAgent]) -> None:
         """Send queued statuses until the stream closes."""
@@ -46,6 +46,6 @@ class Reporter:
                 await stream.send(TaskReports(statuses=batch))
 
 
-def _substance(status: TaskStatus) -> TaskStatus:
+def _without_manager_fields(status: TaskStatus) -> TaskStatus:
     """Return the status without the fields that the manager sets itself."""
     return msgspec.structs.replace(status, at=Instant(0), running_at=Instant(0), reason="")

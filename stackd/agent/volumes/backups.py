@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import Protocol
 
 from stackd.agent.executor.base import VolumeBackend
-from stackd.agent.executor.exec import Command
+from stackd.agent.executor.exec import ExecCommand
 from stackd.agent.executor.monitor.kernel import exchange
-from stackd.agent.tasks.runner import Worker
-from stackd.agent.tasks.task_set import Workforce
-from stackd.agent.volumes.paused_tasks import Holding
+from stackd.agent.tasks.runner import TaskRunner
+from stackd.agent.tasks.task_set import TaskSet
+from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.api.agent.volumes import BackUp, BackupResult, Restore
 from stackd.backup.restic import Restic, SnapshotResult
 from stackd.backup.snapshots import CONSISTENT_TAG, NODE_TAG_PREFIX
@@ -33,57 +33,55 @@ from stackd.engine.state.taskstate import TaskState
 
 log = logging.getLogger(__name__)
 
-HOLD_SECONDS = 60.0
+FINAL_PASS_TIMEOUT_SECONDS = 60.0
 """Time limit for the second backup pass. After it, the tasks resume and the backup fails."""
 
-BEFORE_SECONDS = 3600.0
+PRE_BACKUP_TIMEOUT_SECONDS = 3600.0
 """Time limit for the pre-backup command."""
 
-SAID_CHARACTERS = 500
+OUTPUT_CHARACTERS = 500
 """Maximum length of the pre-backup command's output in an error message."""
 
 
-class Tell(Protocol):
+class ReportProgress(Protocol):
     """A callback that reports the current step. `stops` asks the manager to stop the tasks that use the volume."""
 
     def __call__(self, step: str, *, stops: bool = False) -> None: ...
 
 
-class VolumeKeeper:
+class VolumeBackupRunner:
     """Runs backups and restores. Each volume has at most one operation at a time, even across manager sessions."""
 
-    def __init__(self, volumes: VolumeBackend, workforce: Workforce, holding: Holding, hostname: Callable[[], str]) -> None:
+    def __init__(self, volumes: VolumeBackend, tasks: TaskSet, paused_tasks: PausedTasks, hostname: Callable[[], str]) -> None:
         self._volumes = volumes
-        self._workforce = workforce
-        self._holding = holding
+        self._tasks = tasks
+        self._paused_tasks = paused_tasks
         self._hostname = hostname
         self._busy: set[str] = set()
 
-    async def back_up(self, restic: Restic, order: BackUp, tell: Tell) -> BackupResult:
+    async def back_up(self, restic: Restic, order: BackUp, report: ReportProgress) -> BackupResult:
         """Back up a volume. Raises StackdError, also if the pre-backup command fails."""
-        with self._alone(order.volume):
+        with self._exclusive(order.volume):
             folder, node = await self._folder(order.volume), f"{NODE_TAG_PREFIX}{self._hostname()}"
-            reading = _telling(tell, "reading the volume")
+            on_progress = _progress_callback(report, "reading the volume")
             if order.before:
-                tell("running the pre-backup command")
-                await self._run_before(order)
+                report("running the pre-backup command")
+                await self._run_pre_backup_command(order)
                 made = await restic.back_up(
-                    folder, order.label, (node, CONSISTENT_TAG), order.parent, gently=True, heed=reading
+                    folder, order.label, (node, CONSISTENT_TAG), order.parent, gently=True, heed=on_progress
                 )
                 return _result(made, 0, 0.0)
-            first = await restic.back_up(folder, order.label, (node,), order.parent, gently=True, heed=reading)
+            first = await restic.back_up(folder, order.label, (node,), order.parent, gently=True, heed=on_progress)
             if not first.changed:
                 return _result(first, 0, 0.0)
             begun = time.monotonic()
-            async with self._held(order, tell):
+            async with self._quiesced(order, report):
                 try:
-                    async with asyncio.timeout(HOLD_SECONDS):
+                    async with asyncio.timeout(FINAL_PASS_TIMEOUT_SECONDS):
                         second = await restic.back_up(folder, order.label, (node, CONSISTENT_TAG), first.snapshot)
                 except TimeoutError:
-                    why = (
-                        f"the final backup pass took longer than {HOLD_SECONDS:.0f} s, the limit for pausing or stopping tasks"
-                    )
-                    raise StackdError("backup.held_too_long", why, retry=Retry.LATER) from None
+                    reason = f"the final backup pass took longer than {FINAL_PASS_TIMEOUT_SECONDS:.0f} s, the limit for pausing or stopping tasks"
+                    raise StackdError("backup.held_too_long", reason, retry=Retry.LATER) from None
             held = time.monotonic() - begun
             try:
                 await restic.forget(first.snapshot)
@@ -92,19 +90,19 @@ class VolumeKeeper:
             return _result(second, first.added_bytes, held)
 
     @asynccontextmanager
-    async def leaving(self, restic: Restic, order: BackUp, tell: Tell) -> AsyncIterator[BackupResult]:
+    async def back_up_for_move(self, restic: Restic, order: BackUp, report: ReportProgress) -> AsyncIterator[BackupResult]:
         """Back up a volume that moves to another node.
 
         No local task uses the volume inside the block, or after the block is interrupted (see `TaskSet.lock_for_move`).
         """
-        with self._alone(order.volume):
+        with self._exclusive(order.volume):
             folder, node = await self._folder(order.volume), f"{NODE_TAG_PREFIX}{self._hostname()}"
-            reading = _telling(tell, "reading the volume")
-            first = await restic.back_up(folder, order.label, (node,), order.parent, gently=True, heed=reading)
+            on_progress = _progress_callback(report, "reading the volume")
+            first = await restic.back_up(folder, order.label, (node,), order.parent, gently=True, heed=on_progress)
             begun = time.monotonic()
-            async with self._workforce.leaving(order.volume):
-                tell("waiting for the volume's tasks to stop", stops=True)
-                await self._workforce.until_unused(order.volume)
+            async with self._tasks.lock_for_move(order.volume):
+                report("waiting for the volume's tasks to stop", stops=True)
+                await self._tasks.wait_unused(order.volume)
                 second = await restic.back_up(folder, order.label, (node, CONSISTENT_TAG), first.snapshot)
                 yield _result(second, first.added_bytes, time.monotonic() - begun)
 
@@ -115,60 +113,60 @@ class VolumeKeeper:
         return folder
 
     @asynccontextmanager
-    async def _held(self, order: BackUp, tell: Tell) -> AsyncIterator[None]:
+    async def _quiesced(self, order: BackUp, report: ReportProgress) -> AsyncIterator[None]:
         """Pause or stop the tasks that use the volume, so that nothing writes to it inside the block."""
-        async with self._workforce.withheld(order.volume):
+        async with self._tasks.lock_volume(order.volume):
             if order.stops:
-                tell("waiting for the volume's tasks to stop", stops=True)
-                await self._workforce.until_unused(order.volume)
+                report("waiting for the volume's tasks to stop", stops=True)
+                await self._tasks.wait_unused(order.volume)
                 yield
                 return
-            users = self._workforce.users_of(order.volume)
-            if any(worker.status.state is TaskState.STARTING for worker in users):
-                why = "a task that uses the volume is still starting"
-                raise StackdError("backup.volume.busy", why, retry=Retry.LATER)
-            tell("reading recent changes while the volume's tasks are paused")
-            async with self._holding.paused([worker for worker in users if _runs(worker)]):
+            users = self._tasks.users_of(order.volume)
+            if any(runner.status.state is TaskState.STARTING for runner in users):
+                reason = "a task that uses the volume is still starting"
+                raise StackdError("backup.volume.busy", reason, retry=Retry.LATER)
+            report("reading recent changes while the volume's tasks are paused")
+            async with self._paused_tasks.paused([runner for runner in users if _runs(runner)]):
                 yield
 
-    async def _run_before(self, order: BackUp) -> None:
-        worker = next(filter(_runs, self._workforce.users_of(order.volume)), None)
-        if worker is None:
+    async def _run_pre_backup_command(self, order: BackUp) -> None:
+        runner = next(filter(_runs, self._tasks.users_of(order.volume)), None)
+        if runner is None:
             hint = "start the service, or remove the pre-backup command"
             raise StackdError(
                 "backup.before.nowhere",
                 "cannot run the pre-backup command: no task that uses the volume is running on this node",
                 hint=hint,
             )
-        said = b""
-        running = await worker.controller.run(Command(argv=("sh", "-c", order.before)))
+        output = b""
+        running = await runner.controller.run(ExecCommand(argv=("sh", "-c", order.before)))
         try:
-            async with asyncio.timeout(BEFORE_SECONDS):
+            async with asyncio.timeout(PRE_BACKUP_TIMEOUT_SECONDS):
                 async for _, data in running.output():
-                    said = (said + data)[-SAID_CHARACTERS:]
+                    output = (output + data)[-OUTPUT_CHARACTERS:]
                 code = await running.ended()
         except TimeoutError:
-            why = f"the pre-backup command timed out after {BEFORE_SECONDS:.0f} s"
-            raise StackdError("backup.before.failed", why) from None
+            reason = f"the pre-backup command timed out after {PRE_BACKUP_TIMEOUT_SECONDS:.0f} s"
+            raise StackdError("backup.before.failed", reason) from None
         finally:
             await running.close()
         if code:
-            text = truncate_middle(" ".join(said.decode(errors="replace").split()), SAID_CHARACTERS)
+            text = truncate_middle(" ".join(output.decode(errors="replace").split()), OUTPUT_CHARACTERS)
             raise StackdError("backup.before.failed", f"the pre-backup command exited with code {code}: {text}")
 
-    async def restore(self, restic: Restic, order: Restore, tell: Tell) -> bool:
+    async def restore(self, restic: Restic, order: Restore, report: ReportProgress) -> bool:
         """Restore a snapshot. Return True if it replaced existing content, which is then kept in the volume `order.into`."""
-        with self._alone(order.over or order.into):
+        with self._exclusive(order.over or order.into):
             if await self._volumes.volume_folder(order.into) is not None:
                 raise StackdError("backup.volume.exists", f"volume {order.into} already exists on this node")
             is_done = False
             try:
                 folder = await self._volumes.volume_folder(order.into, make=True)
                 assert folder is not None
-                tell("restoring the snapshot")
-                await _lay_out(restic, order.snapshot, folder)
+                report("restoring the snapshot")
+                await _restore_into(restic, order.snapshot, folder)
                 if order.over:
-                    was_empty = await self._exchange(order.over, folder, tell)
+                    was_empty = await self._exchange(order.over, folder, report)
                 is_done = True
             finally:
                 if not is_done:
@@ -179,14 +177,14 @@ class VolumeKeeper:
                 await self._volumes.remove_volume(order.into)
             return not was_empty
 
-    async def _exchange(self, volume: str, fresh: Path, tell: Tell) -> bool:
+    async def _exchange(self, volume: str, fresh: Path, report: ReportProgress) -> bool:
         """Swap the directory `fresh` with the volume's content, once its tasks have stopped. Return True if the volume was
         empty.
         """
-        async with self._workforce.withheld(volume):
-            if self._workforce.users_of(volume):
-                tell("waiting for the volume's tasks to stop", stops=True)
-                await self._workforce.until_unused(volume)
+        async with self._tasks.lock_volume(volume):
+            if self._tasks.users_of(volume):
+                report("waiting for the volume's tasks to stop", stops=True)
+                await self._tasks.wait_unused(volume)
             present = await self._volumes.volume_folder(volume, make=True)
             assert present is not None
             was_empty = not any(present.iterdir())
@@ -194,7 +192,7 @@ class VolumeKeeper:
             return was_empty
 
     @contextmanager
-    def _alone(self, volume: str) -> Iterator[None]:
+    def _exclusive(self, volume: str) -> Iterator[None]:
         if volume in self._busy:
             raise StackdError(
                 "backup.volume.busy", f"a backup or restore of {volume} is already in progress", retry=Retry.LATER
@@ -206,12 +204,12 @@ class VolumeKeeper:
             self._busy.discard(volume)
 
 
-def _runs(worker: Worker) -> bool:
-    return worker.status.state is TaskState.RUNNING
+def _runs(runner: TaskRunner) -> bool:
+    return runner.status.state is TaskState.RUNNING
 
 
-def _telling(tell: Tell, step: str) -> Callable[[float], None]:
-    return lambda share: tell(f"{step}: {share:.0%}")
+def _progress_callback(report: ReportProgress, step: str) -> Callable[[float], None]:
+    return lambda share: report(f"{step}: {share:.0%}")
 
 
 def _result(made: SnapshotResult, added_before: int, held_seconds: float) -> BackupResult:
@@ -223,17 +221,17 @@ def _result(made: SnapshotResult, added_before: int, held_seconds: float) -> Bac
     )
 
 
-async def _lay_out(restic: Restic, snapshot: str, folder: Path) -> None:
+async def _restore_into(restic: Restic, snapshot: str, folder: Path) -> None:
     """Replace an empty directory with a snapshot's content, including the top directory's owner and mode."""
-    place = folder.with_name(".restoring")
-    await asyncio.to_thread(shutil.rmtree, place, ignore_errors=True)
-    await restic.restore(snapshot, place)
-    found = list(place.iterdir())
+    staging = folder.with_name(".restoring")
+    await asyncio.to_thread(shutil.rmtree, staging, ignore_errors=True)
+    await restic.restore(snapshot, staging)
+    found = list(staging.iterdir())
     if len(found) != 1 or not found[0].is_dir():
         raise StackdError("backup.snapshot.foreign", "the snapshot is not a volume backup")
     folder.rmdir()
     found[0].rename(folder)
-    place.rmdir()
+    staging.rmdir()
 
 
 def _exchange(first: Path, second: Path) -> None:

@@ -10,7 +10,7 @@ import logging
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 
-from stackd.agent.tasks.runner import Worker
+from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
@@ -20,18 +20,18 @@ log = logging.getLogger(__name__)
 RETRY_SECONDS = 0.5
 
 
-class Holding:
+class PausedTasks:
     """The paused tasks of a node. `find` returns a task's runner. `run` must be running, to retry failed resumes."""
 
-    def __init__(self, store: TaskStateStore, find: Callable[[TaskId], Worker | None]) -> None:
+    def __init__(self, store: TaskStateStore, find: Callable[[TaskId], TaskRunner | None]) -> None:
         self._store = store
         self._find = find
         self._paused = frozenset(store.load_paused())
-        self._left = set(self._paused)
+        self._to_resume = set(self._paused)
         """Tasks that are still paused although no backup needs that any more."""
         self._due = asyncio.Event()
-        if self._left:
-            log.warning("resuming tasks that an interrupted backup left paused: tasks=%s", ",".join(sorted(self._left)))
+        if self._to_resume:
+            log.warning("resuming tasks that an interrupted backup left paused: tasks=%s", ",".join(sorted(self._to_resume)))
             self._due.set()
 
     async def run(self) -> None:
@@ -39,40 +39,40 @@ class Holding:
         while True:
             await self._due.wait()
             self._due.clear()
-            for task_id in sorted(self._left):
-                await self._let_go(task_id)
-            if self._left:
+            for task_id in sorted(self._to_resume):
+                await self._resume(task_id)
+            if self._to_resume:
                 await asyncio.sleep(RETRY_SECONDS)
                 self._due.set()
 
     @asynccontextmanager
-    async def paused(self, workers: Sequence[Worker]) -> AsyncIterator[None]:
+    async def paused(self, runners: Sequence[TaskRunner]) -> AsyncIterator[None]:
         """Pause these tasks inside the block. Raises TaskFault, or OSError if the pause can't be recorded on disk."""
-        ids = [worker.assignment.id for worker in workers]
-        self._note(self._paused.union(ids))
+        ids = [runner.assignment.id for runner in runners]
+        self._save(self._paused.union(ids))
         try:
-            for worker in workers:
-                await worker.controller.pause()
+            for runner in runners:
+                await runner.controller.pause()
             yield
         finally:
-            self._left.update(ids)
+            self._to_resume.update(ids)
             for task_id in ids:
-                await self._let_go(task_id)
+                await self._resume(task_id)
             self._due.set()
 
-    async def _let_go(self, task_id: TaskId) -> None:
+    async def _resume(self, task_id: TaskId) -> None:
         """Resume a task. After a transient error it stays queued for a retry."""
-        worker = self._find(task_id)
+        runner = self._find(task_id)
         try:
-            if worker is not None:
-                await worker.controller.resume()
+            if runner is not None:
+                await runner.controller.resume()
         except TaskFault as fault:
             log.warning("failed to resume a paused task: task=%s error=%s", task_id, fault.message)
             if fault.retry is not Retry.NEVER:
                 return
-        self._left.discard(task_id)
-        self._note(self._paused - {task_id})
+        self._to_resume.discard(task_id)
+        self._save(self._paused - {task_id})
 
-    def _note(self, paused: frozenset[TaskId]) -> None:
+    def _save(self, paused: frozenset[TaskId]) -> None:
         self._store.save_paused(tuple(sorted(paused)))
         self._paused = paused

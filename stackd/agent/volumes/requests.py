@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import assert_never
 from zoneinfo import ZoneInfo
 
-from stackd.agent.volumes.backups import VolumeKeeper
+from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.agent.volumes import (
     BackUp,
@@ -32,26 +32,26 @@ from stackd.base.time import Instant
 log = logging.getLogger(__name__)
 
 
-class VolumeWorks:
+class VolumeRequestHandler:
     """Runs the volume requests of one agent session as asyncio tasks in `group`. `cache` is restic's cache directory."""
 
     def __init__(
-        self, keeper: VolumeKeeper, cache: Path, stream: Stream[FromManager, FromAgent], group: asyncio.TaskGroup
+        self, backups: VolumeBackupRunner, cache: Path, stream: Stream[FromManager, FromAgent], group: asyncio.TaskGroup
     ) -> None:
-        self._keeper = keeper
+        self._backups = backups
         self._cache = cache
         self._stream = stream
         self._group = group
         self._open: dict[int, asyncio.Task[None]] = {}
-        self._gone: dict[int, asyncio.Event] = {}
+        self._move_confirmed: dict[int, asyncio.Event] = {}
         """One event per volume move, set once the manager has reassigned the volume's tasks."""
 
     def handle(self, request: VolumeRequest) -> None:
         """Start an operation. A request without `work` confirms a move or cancels the operation."""
         number = request.number
         if request.work is None:
-            if gone := self._gone.get(number):
-                gone.set()
+            if confirmed := self._move_confirmed.get(number):
+                confirmed.set()
             elif task := self._open.get(number):
                 task.cancel()
             return
@@ -75,31 +75,35 @@ class VolumeWorks:
     async def _work(self, request: VolumeRequest) -> VolumeReport:
         """Run the requested operation, and return its final report."""
 
-        def tell(step: str, *, stops: bool = False) -> None:
-            news = VolumeReport(number=number, step=step, stops=stops)
-            self._group.create_task(self._stream.send(news), name="volume progress report")
+        def report_progress(step: str, *, stops: bool = False) -> None:
+            progress = VolumeReport(number=number, step=step, stops=stops)
+            self._group.create_task(self._stream.send(progress), name="volume progress report")
 
         number, work = request.number, request.work
         assert request.repository is not None
         with Restic(request.repository, self._cache) as restic:
             match work:
                 case BackUp(leaves=True):
-                    async with self._keeper.leaving(restic, work, tell) as made:
-                        gone = self._gone[number] = asyncio.Event()
+                    async with self._backups.back_up_for_move(restic, work, report_progress) as made:
+                        confirmed = self._move_confirmed[number] = asyncio.Event()
                         try:
                             await self._stream.send(VolumeReport(number=number, made=made))
-                            await gone.wait()
+                            await confirmed.wait()
                         finally:
-                            del self._gone[number]
+                            del self._move_confirmed[number]
                     return VolumeReport(number=number, is_over=True, made=made)
                 case BackUp():
-                    return VolumeReport(number=number, is_over=True, made=await self._keeper.back_up(restic, work, tell))
+                    return VolumeReport(
+                        number=number, is_over=True, made=await self._backups.back_up(restic, work, report_progress)
+                    )
                 case Restore():
-                    return VolumeReport(number=number, is_over=True, kept=await self._keeper.restore(restic, work, tell))
+                    return VolumeReport(
+                        number=number, is_over=True, kept=await self._backups.restore(restic, work, report_progress)
+                    )
                 case ListSnapshots(label=label):
                     return VolumeReport(number=number, is_over=True, snapshots=await restic.snapshots(label))
                 case ExpireSnapshots():
-                    await _tidy(restic, work)
+                    await _apply_retention(restic, work)
                     return VolumeReport(number=number, is_over=True)
                 case OpenRepository():
                     await restic.open()
@@ -110,7 +114,7 @@ class VolumeWorks:
                     assert_never(unknown)
 
 
-async def _tidy(restic: Restic, work: ExpireSnapshots) -> None:
+async def _apply_retention(restic: Restic, work: ExpireSnapshots) -> None:
     try:
         zone = ZoneInfo(work.time_zone)
     except (ValueError, OSError, KeyError):

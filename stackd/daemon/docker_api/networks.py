@@ -22,7 +22,7 @@ from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import SECOND
 from stackd.daemon.docker_api.responses import BODY_BYTES, json_response, response_of
-from stackd.daemon.engine_proxy import EngineWay
+from stackd.daemon.engine_proxy import EngineProxy
 from stackd.docker_api.objects import SWARM
 from stackd.docker_api.request import DockerApiRequest, Filters
 from stackd.docker_api.spec_from_json import decode_json_object
@@ -57,7 +57,7 @@ class NetworkHandlers:
     def __init__(
         self,
         own: RpcRouter | None,
-        engine: Callable[[], EngineWay | None],
+        engine: Callable[[], EngineProxy | None],
         ask: SendToLeader,
         pass_on: Callable[[Request, bytes | None], Awaitable[Hijack]],
     ) -> None:

@@ -35,7 +35,7 @@ from stackd.daemon.docker_api.networks import NetworkHandlers
 from stackd.daemon.docker_api.nodes import node_change
 from stackd.daemon.docker_api.responses import BODY_BYTES, error_response, json_response, response_of
 from stackd.daemon.docker_api.swarm import SwarmHandlers
-from stackd.daemon.engine_proxy import OLDEST, EngineWay
+from stackd.daemon.engine_proxy import OLDEST_API_VERSION, EngineProxy
 from stackd.daemon.roles.base import IDLE, LOCKED, WORKER, Role
 from stackd.docker_api.containers import TASK_LABEL
 from stackd.docker_api.errors import http_error
@@ -93,7 +93,7 @@ class DockerApi:
         self._node_id = node_id
         self._engine_address = engine_address
         self._caller = caller
-        self._engine_proxy: EngineWay | None = None
+        self._engine_proxy: EngineProxy | None = None
         self._execs = ExecInstances()
         self._swarm_handlers = SwarmHandlers(own, lambda: self._role().calls)
         self._network_handlers = NetworkHandlers(own, self._engine_if_any, self._send_to_leader, self._proxy)
@@ -158,13 +158,13 @@ class DockerApi:
 
     # The local Docker Engine
 
-    def _engine(self) -> EngineWay:
+    def _engine(self) -> EngineProxy:
         """Return the proxy to the local Docker Engine. Raises Unavailable if the node has none."""
         address = self._engine_address()
         if not address:
             raise Unavailable("docker.engine.none", "this node runs its tasks without a Docker Engine")
         if self._engine_proxy is None or self._engine_proxy.address != address:
-            self._engine_proxy = EngineWay(address)
+            self._engine_proxy = EngineProxy(address)
         return self._engine_proxy
 
     async def _proxy(self, request: Request, body: bytes | None = None) -> Hijack:
@@ -172,7 +172,7 @@ class DockerApi:
         host.
         """
         self._check_admin(self._caller(request))
-        return await self._engine().passage(request.head, body)
+        return await self._engine().forward(request.head, body)
 
     async def _engine_version(self) -> dict[str, Any]:
         """Return the Docker Engine's version info, or {} if it is unavailable, so that cluster requests still work."""
@@ -181,13 +181,13 @@ class DockerApi:
         except Unavailable:
             return {}
 
-    def _engine_if_any(self) -> EngineWay | None:
+    def _engine_if_any(self) -> EngineProxy | None:
         return self._engine() if self._engine_address() else None
 
     async def _check_version(self, *asked: int) -> None:
         """Raise HttpError for an unsupported API version. The maximum isn't enforced while the Docker Engine is unreachable."""
-        word, oldest = ".".join(map(str, asked)), ".".join(map(str, OLDEST))
-        if asked < OLDEST:
+        word, oldest = ".".join(map(str, asked)), ".".join(map(str, OLDEST_API_VERSION))
+        if asked < OLDEST_API_VERSION:
             text = f"client version {word} is too old. Minimum supported API version is {oldest}"
             raise HttpError(400, f"{text}, please upgrade your client to a newer version")
         newest = MAX_API_VERSION if self._engine_if_any() is None else (await self._engine_version()).get("ApiVersion")
@@ -215,7 +215,11 @@ class DockerApi:
         if not data:
             data = {"Version": __version__, "ApiVersion": MAX_API_VERSION, "Os": "linux", "Arch": machine.machine}
             data |= {"KernelVersion": machine.release, "Platform": {"Name": "stackd"}}
-        return {**data, "MinAPIVersion": ".".join(map(str, OLDEST)), "Components": [*(data.get("Components") or ()), own]}
+        return {
+            **data,
+            "MinAPIVersion": ".".join(map(str, OLDEST_API_VERSION)),
+            "Components": [*(data.get("Components") or ()), own],
+        }
 
     async def _info(self, request: Request) -> dict[str, Any]:
         """Return the Docker Engine's `/info`, with the Swarm section describing the stackd cluster."""

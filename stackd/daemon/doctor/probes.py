@@ -19,9 +19,9 @@ from pathlib import Path
 
 from stackd import __version__
 from stackd.agent.executor.monitor.kernel import CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWUTS, unshare
-from stackd.agent.executor.network.listeners import listener
-from stackd.agent.executor.network.overlay import look_at_networks
-from stackd.agent.executor.process import way_of_ports
+from stackd.agent.executor.network.listeners import describe_port_holder
+from stackd.agent.executor.network.overlay import check_networks
+from stackd.agent.executor.process import detect_port_mode
 from stackd.agent.executor.process.cgroups import CGROUP_ROOT, detect
 from stackd.agent.executor.process.plan.rootless import trouble_with_images
 from stackd.api.transport.addresses import DEFAULT_PORT
@@ -61,7 +61,7 @@ def probe_host(
     identity = _identity(data_dir)
     address = docker_host(UpOptions(data_dir=data_dir, docker_host=docker_address or ""), identity)
     engine, version, error = (DockerState.UNASKED, "", "") if docker_address is None else _engine(address)
-    port_mode, reason = way_of_ports()
+    port_mode, reason = detect_port_mode()
     root = os.geteuid() == 0
     isolated = port_mode != PortMode.DIRECT.value
     groups = detect("stackd-doctor") if isolated else None
@@ -71,7 +71,7 @@ def probe_host(
     system, is_debian = _system()
     executor = identity.executor if identity else ""
     uses_docker = executor == "docker" or (not executor and engine is DockerState.ANSWERS)
-    interfaces, faults = look_at_networks(data_dir / ("docker" if uses_docker else "process")) if isolated else (0, [])
+    interfaces, faults = check_networks(data_dir / ("docker" if uses_docker else "process")) if isolated else (0, [])
     return HostFacts(
         root=root,
         system=system,
@@ -100,7 +100,9 @@ def probe_host(
         git=_git(),
         haproxy=find_haproxy() or "",
         ports_checked=len(ports),
-        taken_ports=tuple(PortConflict(port, listener(port.protocol, port.number)) for port in ports if _is_in_use(port)),
+        taken_ports=tuple(
+            PortConflict(port, describe_port_holder(port.protocol, port.number)) for port in ports if _is_in_use(port)
+        ),
         interfaces=interfaces,
         network_faults=tuple(faults),
         engine_networks=_engine_networks(address, directory) if engine is DockerState.ANSWERS else "",
@@ -138,10 +140,10 @@ def _engine(address: str) -> tuple[DockerState, str, str]:
 
 
 def _engine_networks(address: str, directory: Path) -> str:
-    from stackd.agent.executor.docker import way_of_networks
+    from stackd.agent.executor.docker import overlay_unsupported_reason
 
     try:
-        return way_of_networks(address, directory)
+        return overlay_unsupported_reason(address, directory)
     except TaskFault as fault:
         return fault.message
 

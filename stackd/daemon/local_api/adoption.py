@@ -16,7 +16,7 @@ from stackd.engine.state.taskstate import TaskState
 from stackd.spec.stack import ServiceMode, StackSpec
 
 if TYPE_CHECKING:
-    from stackd.agent.executor.docker.adoption.adoption import Adoption, Match
+    from stackd.agent.executor.docker.adoption.adoption import Adoption, ContainerMatch
     from stackd.agent.executor.docker.executor import DockerExecutor
 
 
@@ -30,7 +30,7 @@ async def plan_adoption(executor: Executor | None, request: InPlaceRequest) -> I
     """
     docker = _docker(executor)
     node = await docker.describe()
-    found: list[Match] = []
+    found: list[ContainerMatch] = []
     try:
         for stack in request.stacks:
             found += await docker.adoption.compare(tuple(_tasks(stack)), node)
@@ -44,16 +44,16 @@ async def plan_adoption(executor: Executor | None, request: InPlaceRequest) -> I
 async def release(executor: Executor | None, request: ReleaseRequest) -> ReleaseView:
     """Run one step of releasing a stack's adopted containers, before or after the stack is removed."""
     adoption: Adoption = _docker(executor).adoption
-    kept = tuple(one.name for one in adoption.ledger.taken if one.stack == request.stack)
+    kept = tuple(one.name for one in adoption.store.adopted if one.stack == request.stack)
     if request.step == "finish":
         try:
-            if waiting := await adoption.waiting(request.stack):
+            if waiting := await adoption.remaining_containers(request.stack):
                 return ReleaseView(waiting=waiting)
-            return ReleaseView(restored=await adoption.restore(request.stack))
+            return ReleaseView(restored=await adoption.restart_replaced(request.stack))
         except TaskFault as fault:
             raise Unavailable(fault.code, fault.message) from fault
-    adoption.ledger.release(request.stack, request.step == "begin")
-    return ReleaseView(kept=kept, restored=tuple(one.name for one in adoption.ledger.replaced(request.stack)))
+    adoption.store.release(request.stack, request.step == "begin")
+    return ReleaseView(kept=kept, restored=tuple(one.name for one in adoption.store.replaced(request.stack)))
 
 
 def _docker(executor: Executor | None) -> DockerExecutor:
@@ -91,7 +91,7 @@ def _tasks(stack: StackSpec) -> Iterator[TaskContext]:
             yield TaskContext(assignment, service.task, {})
 
 
-def _view(match: Match) -> ContainerView:
+def _view(match: ContainerMatch) -> ContainerView:
     fate = "left" if match.slot is None else "adopted" if match.is_equal else "replaced"
     return ContainerView(
         service=match.service,

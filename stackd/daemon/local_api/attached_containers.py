@@ -27,14 +27,14 @@ async def attach(supervisor: Supervisor, request: AttachRequest, caller: Caller)
     interface can't be created. Raises Refused, NotFound or Unavailable.
     """
     docker = _docker(supervisor)
-    if why := docker.why_no_guests:
+    if why := docker.attach_unsupported_reason:
         raise Refused("network.attach.refused", f"containers on this node cannot join cluster networks: {why}")
     node = supervisor.data_dir.identity.node_id
-    id, name = await docker.guests.find(request.container)
+    id, name = await docker.attached_containers.find(request.container)
     cluster_request = AttachContainerRequest(network=request.network, container=id, name=name, node=node)
     view = await _call_cluster(supervisor, ATTACH_CONTAINER, cluster_request, caller)
     try:
-        await docker.guests.wait_until_on(id, NetworkId(view.network_id))
+        await docker.attached_containers.wait_connected(id, NetworkId(view.network_id))
     except Refused:
         undo = DetachContainerRequest(network=request.network, container=id, node=node)
         await _call_cluster(supervisor, DETACH_CONTAINER, undo, caller)

@@ -18,9 +18,9 @@ import msgspec
 
 from stackd.agent.agent import Agent
 from stackd.agent.executor.base import Executor
-from stackd.agent.routing_mesh import PortMesh
+from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.mounted_files import FetchedFiles
-from stackd.agent.tasks.state_store import TaskFiles
+from stackd.agent.tasks.state_store import FileTaskStateStore
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, NodeConfig
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.addresses import ManagerAddress
@@ -83,7 +83,7 @@ class Supervisor:
         self._switch_requested = asyncio.Event()
         self._stopping = False
         self._leaving = False
-        self._tasks = TaskFiles(data_dir.path / "agent")
+        self._tasks = FileTaskStateStore(data_dir.path / "agent")
         self._agent: Agent | None = None
         self.contents = ContentFetcher(ContentStore(data_dir.contents), self._fetch)
         """Downloads blobs from the managers to this node."""
@@ -159,11 +159,11 @@ class Supervisor:
     @property
     def network_repairs(self) -> int:
         """Return the number of repairs to this node's network configuration."""
-        return self._agent.mended if self._agent is not None else 0
+        return self._agent.repair_count if self._agent is not None else 0
 
     def ingress_apply_seconds(self, share: float) -> float:
         """Return the given quantile of the time taken to apply recent ingress route changes, in seconds."""
-        return self._agent.names_seconds(share) if self._agent is not None else 0.0
+        return self._agent.ingress_latency_seconds(share) if self._agent is not None else 0.0
 
     # The role loop
 
@@ -339,10 +339,10 @@ class Supervisor:
                 self.clock,
                 self.entropy,
                 certificate=self._certificate,
-                heed=self._apply_config,
-                dismissed=self._on_goodbye,
+                on_config=self._apply_config,
+                on_goodbye=self._on_goodbye,
                 files=FetchedFiles(self.data_dir.files, self.contents, self._is_manager),
-                mesh=PortMesh(self.data_dir.path),
+                mesh=RoutingMeshNode(self.data_dir.path),
                 cache=self.data_dir.cache,
             )
             self._background_tasks.append(group.create_task(self._agent.run(), name="agent"))
@@ -402,7 +402,7 @@ class Supervisor:
     def _certificate_renewed(self) -> None:
         """Report a renewed certificate to the managers, and change role if it promotes or demotes the node."""
         if self._agent is not None:
-            self._agent.tell()
+            self._agent.send_heartbeat_now()
         if isinstance(self.current_role, WorkerRole):
             self.current_role.certificate_renewed()
         if isinstance(self.current_role, ManagerRole) and self._is_demoted():

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import BlobDigest
-from stackd.daemon.engine_proxy import EngineWay
+from stackd.daemon.engine_proxy import EngineProxy
 from stackd.daemon.executors import DOCKER, PROCESS
 from stackd.daemon.state.data_dir import DataDir
 from stackd.engine.state.view import View
@@ -80,7 +80,7 @@ class RegistryTagLookup:
             return False
         if identity.executor == DOCKER:
             try:
-                inspected = await EngineWay(identity.docker_host).get(f"/images/{quote(image, safe='/:')}/json")
+                inspected = await EngineProxy(identity.docker_host).get(f"/images/{quote(image, safe='/:')}/json")
             except Unavailable:
                 return False
             return not inspected.get("RepoDigests")

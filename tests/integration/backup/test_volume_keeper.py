@@ -18,8 +18,8 @@ from typing import Any
 
 import pytest
 
-from stackd.agent.volumes.backups import VolumeKeeper
-from stackd.agent.volumes.paused_tasks import Holding
+from stackd.agent.volumes.backups import VolumeBackupRunner
+from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.api.agent.volumes import BackUp, Restore
 from stackd.backup.repository import Repository
 from stackd.backup.restic import Restic, SnapshotResult
@@ -47,7 +47,7 @@ class FakeNode:
             controller=self, status=SimpleNamespace(state=TaskState.RUNNING), assignment=SimpleNamespace(id=TaskId("t1"))
         )
         self._workers = [worker]
-        self.keeper = VolumeKeeper(self, self, Holding(MemoryTaskStates(), lambda _: worker), lambda: "east")  # type: ignore[arg-type]
+        self.keeper = VolumeBackupRunner(self, self, PausedTasks(MemoryTaskStates(), lambda _: worker), lambda: "east")  # type: ignore[arg-type]
 
     # Executor interface.
 

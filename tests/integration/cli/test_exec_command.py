@@ -16,7 +16,7 @@ from stackd.api.control.service import METHODS
 from stackd.api.transport.server import serve_unix
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.live_manager import ANN, LiveManager
-from tests.support.fakes.exec_node import PlainTasks, visits
+from tests.support.fakes.exec_node import FakeExecNode, exec_helper_pids
 from tests.support.hosts.node import STACKD, Ended
 
 SECONDS = 30.0
@@ -25,7 +25,7 @@ SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(co
 
 
 class Host:
-    def __init__(self, manager: LiveManager, tasks: PlainTasks, socket: Path) -> None:
+    def __init__(self, manager: LiveManager, tasks: FakeExecNode, socket: Path) -> None:
         self.manager, self.tasks, self._socket = manager, tasks, socket
 
     async def start(self, *arguments: str, command: str = "exec", **streams: Any) -> asyncio.subprocess.Process:
@@ -45,7 +45,7 @@ class Host:
 async def host(root: Path | None) -> AsyncIterator[Host]:
     with tempfile.TemporaryDirectory(prefix="stackd-exec-") as folder:
         async with asyncio.TaskGroup() as group, LiveManager().running() as manager:
-            tasks = PlainTasks(group, root)
+            tasks = FakeExecNode(group, root)
             manager.logs.commands = tasks.session
             await manager.apply(SHOP)
             await manager.settle()
@@ -109,7 +109,7 @@ def test_exec_command_is_stopped_when_the_cli_is_killed() -> None:
                 await asyncio.sleep(0.02)
             process.kill()
             await process.wait()
-            while visits():
+            while exec_helper_pids():
                 await asyncio.sleep(0.02)
 
     beside(story)

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from stackd.agent.executor.network.proxy_namespace import PLACE
+from stackd.agent.executor.network.proxy_namespace import PROXIES_DIR
 from stackd.ingress.dns_check import host_resolvers
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from tests.support.clients import host_name_clients as name_clients
@@ -116,7 +116,7 @@ def proxy_of(node: ClusterNode) -> HaproxyRuntime:
 
 def owners() -> dict[str, Path]:
     """Return the runtime directory of each ingress proxy, by owner."""
-    return {path.read_text(): path.parent for path in PLACE.glob("*/owner")}
+    return {path.read_text(): path.parent for path in PROXIES_DIR.glob("*/owner")}
 
 
 def nodes_behind(cluster: Cluster, entry: int) -> set[str]:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from stackd.agent.node_health import REST_FIRST_SECONDS
+from stackd.agent.node_health import RECOVERY_FIRST_SECONDS
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
 from stackd.engine.state.values import Availability
 from tests.support.builders.stack_files import workers
@@ -78,7 +78,7 @@ def test_brief_docker_engine_hang_does_not_reschedule_tasks(cluster: Cluster, en
     cluster.eventually(
         lambda: cluster[1].nodes()["node1"].state == "ready",
         "the node is ready again without a probation period",
-        REST_FIRST_SECONDS - 1,
+        RECOVERY_FIRST_SECONDS - 1,
     )
     assert {task.id for task in cluster[1].running_tasks(JOB)} == before
 

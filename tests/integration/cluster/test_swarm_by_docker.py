@@ -43,8 +43,8 @@ def serves_hello(node: ClusterNode, client: ClusterNode) -> bool:
 def test_swarm_tutorial_forms_a_cluster_on_fresh_docker_engines_that_survives_losing_its_leader(cluster: Cluster) -> None:
     one, two, three = map(DockerCommand, cluster.nodes)
     assert "This node is not a swarm manager" in one.refused("node ls")
-    said = one("swarm init --advertise-addr eth0")
-    assert "docker swarm join --token STKN-1-" in said
+    output = one("swarm init --advertise-addr eth0")
+    assert "docker swarm join --token STKN-1-" in output
     assert "already part of a swarm" in one.refused("swarm init")
     join = next(line for line in one("swarm join-token manager").splitlines() if "swarm join" in line)
     assert "invalid or incomplete join token" in two.refused("swarm join --token SWMTKN-1-x 10.213.0.1:2377")

@@ -12,7 +12,7 @@ import pytest
 
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker import DockerExecutor
-from stackd.agent.executor.docker.network.overlay import TaskNetworks
+from stackd.agent.executor.docker.network.overlay import ContainerNetworks
 from stackd.agent.executor.docker.secret_files import memory_directory
 from stackd.net.ports.relay_client import RelayManager
 from tests.support.builders.docker import IMAGE
@@ -30,7 +30,7 @@ def dockerd() -> Iterator[PrivateDockerd]:
         yield engine
 
 
-class Bench:
+class DockerHarness:
     """Creates executors on one dockerd and one state directory, like successive runs of a daemon."""
 
     def __init__(self, dockerd: PrivateDockerd, state_dir: Path) -> None:
@@ -63,14 +63,14 @@ class Bench:
 
     @property
     def memory(self) -> Path:
-        place = memory_directory(self.data_id)
-        assert place is not None
-        return place
+        path = memory_directory(self.data_id)
+        assert path is not None
+        return path
 
 
 @pytest.fixture
-def bench(dockerd: PrivateDockerd, tmp_path: Path) -> Iterator[Bench]:
-    bench = Bench(dockerd, tmp_path / "docker")
+def bench(dockerd: PrivateDockerd, tmp_path: Path) -> Iterator[DockerHarness]:
+    bench = DockerHarness(dockerd, tmp_path / "docker")
     try:
         yield bench
     finally:
@@ -83,7 +83,7 @@ def bench(dockerd: PrivateDockerd, tmp_path: Path) -> Iterator[Bench]:
 
 async def _without_networks(state_dir: Path) -> None:
     """Remove leftover network state, as a restarted daemon does when it finds no containers."""
-    networks = TaskNetworks(state_dir.resolve())
+    networks = ContainerNetworks(state_dir.resolve())
     await networks.open()
     for task_id in networks.tasks():
         await networks.leave(task_id)

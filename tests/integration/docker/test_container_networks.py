@@ -16,7 +16,7 @@ import pytest
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.agent.executor.network.listeners import open_ports
-from stackd.agent.executor.network.overlay import look_at_networks
+from stackd.agent.executor.network.overlay import check_networks
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
@@ -28,17 +28,17 @@ from tests.chaos import network_churn
 from tests.support.builders.docker import a_context, shell
 
 if TYPE_CHECKING:
-    from tests.integration.docker.conftest import Bench
+    from tests.integration.docker.conftest import DockerHarness
 
 pytestmark = pytest.mark.needs("root", "docker", "net")
 
 Run = Callable[..., None]
 
 SERVE = "mkdir /www; echo {name} > /www/index.html; exec httpd -f -p 80 -h /www"
-FIRST_WORDS = "wget -qO- http://web/; nslookup web; nslookup tasks.web; ip -o address; hostname -i"
+NETWORK_PROBE = "wget -qO- http://web/; nslookup web; nslookup tasks.web; ip -o address; hostname -i"
 
 
-def on(context: TaskContext, addresses: Mapping[str, str], *, internal: bool = False) -> TaskContext:
+def with_overlay(context: TaskContext, addresses: Mapping[str, str], *, internal: bool = False) -> TaskContext:
     """Return the task with these overlay addresses, given by network name."""
     return replace(
         context,
@@ -55,7 +55,7 @@ def on(context: TaskContext, addresses: Mapping[str, str], *, internal: bool = F
 
 
 def a_server(name: str, address: str) -> TaskContext:
-    return on(a_context(shell(SERVE.format(name=name)), stop_signal="SIGKILL"), {"front": address})
+    return with_overlay(a_context(shell(SERVE.format(name=name)), stop_signal="SIGKILL"), {"front": address})
 
 
 def intent(*servers: TaskContext) -> NodeNetworks:
@@ -84,7 +84,7 @@ async def serving(executor: DockerExecutor, context: TaskContext) -> Controller:
     return task
 
 
-async def said(task: Controller) -> str:
+async def read_output(task: Controller) -> str:
     """Wait for the task to exit, and return its whole log."""
     await task.wait()
     return "\n".join(
@@ -92,57 +92,59 @@ async def said(task: Controller) -> str:
     )
 
 
-async def asked(bench: Bench, container: str, command: str) -> str:
+async def exec_output(bench: DockerHarness, container: str, command: str) -> str:
     """Run a shell command in a running container, and return its output."""
     return await asyncio.to_thread(bench.dockerd.docker, "exec", container, "sh", "-c", command)
 
 
-def test_container_can_resolve_and_reach_other_tasks_as_soon_as_its_program_starts(bench: Bench, run: Run) -> None:
+def test_container_can_resolve_and_reach_other_tasks_as_soon_as_its_program_starts(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             assert CLUSTER_NETWORKS_FEATURE in (await executor.describe()).features
             server = a_server("one", "10.9.0.2")
-            executor.networks.heed(intent(server))
+            executor.networks.apply(intent(server))
             await serving(executor, server)
-            words = await said(await running(executor, on(a_context(shell(FIRST_WORDS)), {"front": "10.9.0.3"})))
-            assert words.startswith("one\n")
-            assert "Address: 10.9.0.100" in words
-            assert "Address: 10.9.0.2" in words
-            assert "inet 10.9.0.3/24" in words
-            assert "inet6 fd00:9::3/64" in words
-            assert words.split()[-1] == "10.9.0.3"
+            output = await read_output(
+                await running(executor, with_overlay(a_context(shell(NETWORK_PROBE)), {"front": "10.9.0.3"}))
+            )
+            assert output.startswith("one\n")
+            assert "Address: 10.9.0.100" in output
+            assert "Address: 10.9.0.2" in output
+            assert "inet 10.9.0.3/24" in output
+            assert "inet6 fd00:9::3/64" in output
+            assert output.split()[-1] == "10.9.0.3"
 
-            lonely = on(a_context(shell("ip -o link; cat /proc/net/route")), {"back": "10.8.0.2"}, internal=True)
-            words = await said(await running(executor, lonely))
-            assert "eth1" in words
-            assert "eth0" not in words
+            lonely = with_overlay(a_context(shell("ip -o link; cat /proc/net/route")), {"back": "10.8.0.2"}, internal=True)
+            output = await read_output(await running(executor, lonely))
+            assert "eth1" in output
+            assert "eth0" not in output
 
             with pytest.raises(TaskFault, match='exec: "nothing": executable file not found') as fault:
-                await running(executor, on(a_context(("nothing",)), {"front": "10.9.0.4"}))
+                await running(executor, with_overlay(a_context(("nothing",)), {"front": "10.9.0.4"}))
             assert fault.value.code == "agent.docker.start"
 
     run(scenario)
 
 
-def test_container_dns_survives_a_daemon_restart_and_a_deleted_interface_is_repaired(bench: Bench, run: Run) -> None:
+def test_container_dns_survives_a_daemon_restart_and_a_deleted_interface_is_repaired(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         server = a_server("one", "10.9.0.2")
         async with bench.executor() as executor:
-            executor.networks.heed(intent(server))
+            executor.networks.apply(intent(server))
             task = await serving(executor, server)
             container, pid = bench.containers()[0], await task.pid()
-        assert await asked(bench, container, "wget -qO- http://web/") == "one\n"
+        assert await exec_output(bench, container, "wget -qO- http://web/") == "one\n"
         async with bench.executor() as executor:
             found = executor.controller(server)
             assert (await found.adopt()).running  # type: ignore[union-attr]
-            assert await asked(bench, container, "wget -qO- http://tasks.web/") == "one\n"
+            assert await exec_output(bench, container, "wget -qO- http://tasks.web/") == "one\n"
             await asyncio.to_thread(
                 subprocess.run, ["nsenter", "-t", str(pid), "-n", "ip", "link", "delete", "eth1"], check=True
             )
-            assert look_at_networks(bench.state_dir)[1] or executor.networks.mended
-            while look_at_networks(bench.state_dir) != (1, []):
+            assert check_networks(bench.state_dir)[1] or executor.networks.repair_count
+            while check_networks(bench.state_dir) != (1, []):
                 await asyncio.sleep(0.1)
-            assert executor.networks.mended
+            assert executor.networks.repair_count
             await found.stop()
             await found.remove()
             assert await executor.known_tasks() == ()
@@ -150,26 +152,28 @@ def test_container_dns_survives_a_daemon_restart_and_a_deleted_interface_is_repa
     run(scenario)
 
 
-def test_container_on_docker_networks_keeps_running_and_is_added_to_the_overlay(bench: Bench, run: Run) -> None:
+def test_container_on_docker_networks_keeps_running_and_is_added_to_the_overlay(bench: DockerHarness, run: Run) -> None:
     """This covers containers that an older stackd version started."""
 
     async def scenario() -> None:
         old, new = a_server("old", "10.9.0.2"), a_server("new", "10.9.0.3")
         async with bench.executor() as executor:
-            executor._host.front.home = None
+            executor._host.ports.engine_network = None
             before = await serving(executor, old)
             container, pid = bench.containers()[0], await before.pid()
         async with bench.executor() as executor:
-            executor.networks.heed(intent(old, new))
+            executor.networks.apply(intent(old, new))
             found = executor.controller(old)
             await found.adopt()
             assert await found.pid() == pid
             await serving(executor, new)
             answers: set[str] = set()
             while answers != {"old\n", "new\n"}:
-                answers.add(await asked(bench, container, "wget -qO- http://web/"))
-            words = await said(await running(executor, on(a_context(shell(FIRST_WORDS)), {"front": "10.9.0.4"})))
-            assert "Address: 10.9.0.2" in words
+                answers.add(await exec_output(bench, container, "wget -qO- http://web/"))
+            output = await read_output(
+                await running(executor, with_overlay(a_context(shell(NETWORK_PROBE)), {"front": "10.9.0.4"}))
+            )
+            assert "Address: 10.9.0.2" in output
             await found.stop()
             await found.remove()
             assert "front" not in bench.dockerd.docker("network", "ls")

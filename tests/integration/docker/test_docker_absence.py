@@ -12,31 +12,31 @@ import pytest
 
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.base.errors import Retry, StackdError, TaskFault
-from tests.support.builders.docker import IMAGE, a_context, shell, until_it_heeds
+from tests.support.builders.docker import IMAGE, a_context, shell, wait_for_signal_handler
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
 from tests.support.images.rootfs import busybox_archive
 
 if TYPE_CHECKING:
-    from tests.integration.docker.conftest import Bench
+    from tests.integration.docker.conftest import DockerHarness
 
 pytestmark = [pytest.mark.needs("root", "docker")]
 Run = Callable[..., None]
 
 
-async def until_it_answers(executor: DockerExecutor, answers: bool = True) -> None:
+async def wait_for_docker(executor: DockerExecutor, answers: bool = True) -> None:
     async with asyncio.timeout(20):
-        while (await executor.trouble() is None) is not answers:
+        while (await executor.check_health() is None) is not answers:
             await asyncio.sleep(0.02)
 
 
-def test_restarted_daemon_adopts_a_running_container_and_sees_its_exit(bench: Bench, run: Run) -> None:
+def test_restarted_daemon_adopts_a_running_container_and_sees_its_exit(bench: DockerHarness, run: Run) -> None:
     context = a_context()
 
     async def scenario() -> None:
         async with bench.task(context) as task:
             await task.prepare()
             handle = await task.start()
-            await until_it_heeds(task)
+            await wait_for_signal_handler(task)
         async with bench.executor() as executor:
             assert await executor.known_tasks() == (context.id,)
             task = executor.controller(context)
@@ -50,7 +50,7 @@ def test_restarted_daemon_adopts_a_running_container_and_sees_its_exit(bench: Be
     run(scenario)
 
 
-def test_restarted_daemon_adopts_and_starts_a_prepared_container(bench: Bench, run: Run) -> None:
+def test_restarted_daemon_adopts_and_starts_a_prepared_container(bench: DockerHarness, run: Run) -> None:
     context = a_context()
 
     async def scenario() -> None:
@@ -65,14 +65,14 @@ def test_restarted_daemon_adopts_and_starts_a_prepared_container(bench: Bench, r
     run(scenario)
 
 
-def test_container_exit_while_the_daemon_was_down_is_reported_with_its_code(bench: Bench, run: Run) -> None:
+def test_container_exit_while_the_daemon_was_down_is_reported_with_its_code(bench: DockerHarness, run: Run) -> None:
     context = a_context(shell("trap 'exit 4' TERM; sleep 1000000 & wait"))
 
     async def scenario() -> None:
         async with bench.task(context) as task:
             await task.prepare()
             handle = await task.start()
-            await until_it_heeds(task)
+            await wait_for_signal_handler(task)
         await asyncio.to_thread(bench.dockerd.docker, "stop", handle.container_id)
         async with bench.task(context) as task:
             found = await task.adopt()
@@ -84,7 +84,7 @@ def test_container_exit_while_the_daemon_was_down_is_reported_with_its_code(benc
     run(scenario)
 
 
-def test_exited_container_is_not_started_a_second_time(bench: Bench, run: Run) -> None:
+def test_exited_container_is_not_started_a_second_time(bench: DockerHarness, run: Run) -> None:
     context = a_context(shell("echo once"))
 
     async def scenario() -> None:
@@ -134,7 +134,7 @@ def test_docker_executor_raises_a_retryable_fault_when_dockerd_is_down(tmp_path:
         executor = DockerExecutor(f"unix://{tmp_path}/none.sock", tmp_path / "docker")
         await executor.start()
         try:
-            assert (await executor.trouble()).unattended
+            assert (await executor.check_health()).unattended
             assert (await executor.describe()).executors == ("docker", "container")
             with pytest.raises(TaskFault, match="Docker Engine is unavailable") as raised:
                 await executor.controller(a_context()).prepare()
@@ -160,10 +160,10 @@ def test_docker_executor_starts_even_if_dockerd_hangs(mortal: PrivateDockerd, tm
         try:
             async with asyncio.timeout(10):
                 await executor.start()
-                assert (await executor.trouble()).unattended
+                assert (await executor.check_health()).unattended
         finally:
             mortal.signal(signal.SIGCONT)
-        await until_it_answers(executor)
+        await wait_for_docker(executor)
         await executor.close()
 
     run(scenario)
@@ -180,7 +180,7 @@ def test_docker_controller_wait_survives_a_dockerd_restart(mortal: PrivateDocker
             await running.start()
             waiting = asyncio.ensure_future(running.wait())
             await asyncio.to_thread(getattr(mortal, how))
-            await until_it_answers(executor, False)
+            await wait_for_docker(executor, False)
             with pytest.raises(TaskFault) as raised:
                 await prepared.start()
             assert raised.value.retry is Retry.LATER
@@ -188,7 +188,7 @@ def test_docker_controller_wait_survives_a_dockerd_restart(mortal: PrivateDocker
                 assert not waiting.done()
             await asyncio.to_thread(mortal.start)
             ended = await waiting
-            await until_it_answers(executor)
+            await wait_for_docker(executor)
             assert mortal.inspect((await running.prepare()).container_id)["State"]["ExitCode"] == ended.code
             await prepared.start()
             assert await prepared.pid() > 0

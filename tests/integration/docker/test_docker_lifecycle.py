@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from stackd.agent.executor.base import TaskEnded
+from stackd.agent.executor.base import TaskExitedError
 from stackd.agent.executor.docker.engine.engine import LANE_THREADS, Lane
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import FileRef, Healthcheck, Mount, MountType, Port, PublishMode, Resources
-from tests.support.builders.docker import SERVING, a_context, shell, until_it_heeds
+from tests.support.builders.docker import SERVING, a_context, shell, wait_for_signal_handler
 
 if TYPE_CHECKING:
-    from tests.integration.docker.conftest import Bench
+    from tests.integration.docker.conftest import DockerHarness
 
 pytestmark = [pytest.mark.needs("root", "docker")]
 Run = Callable[..., None]
@@ -37,7 +37,7 @@ async def read_log(controller: object) -> list[tuple[str, bytes]]:
     return [(line.stream, line.line) async for block in controller.logs(follow=False, tail=-1, since=0) for line in block]  # type: ignore[attr-defined]
 
 
-def test_docker_task_is_prepared_started_stopped_and_removed_completely(bench: Bench, run: Run) -> None:
+def test_docker_task_is_prepared_started_stopped_and_removed_completely(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context()) as task:
             assert await task.adopt() is None
@@ -48,7 +48,7 @@ def test_docker_task_is_prepared_started_stopped_and_removed_completely(bench: B
             assert running.container_id == prepared.container_id
             assert running.pid == await task.pid() > 0
             assert Path(f"/proc/{running.pid}").exists()
-            await until_it_heeds(task)
+            await wait_for_signal_handler(task)
             waiting = asyncio.ensure_future(task.wait())
             stopped = await task.stop()
             assert stopped is not None
@@ -61,7 +61,7 @@ def test_docker_task_is_prepared_started_stopped_and_removed_completely(bench: B
     run(scenario)
 
 
-def test_container_has_the_name_and_labels_of_its_task(bench: Bench, run: Run) -> None:
+def test_container_has_the_name_and_labels_of_its_task(bench: DockerHarness, run: Run) -> None:
     context = a_context(labels=(("team", "shop"),))
 
     async def scenario() -> None:
@@ -76,7 +76,7 @@ def test_container_has_the_name_and_labels_of_its_task(bench: Bench, run: Run) -
     run(scenario)
 
 
-def test_docker_controller_prepare_and_start_are_idempotent(bench: Bench, run: Run) -> None:
+def test_docker_controller_prepare_and_start_are_idempotent(bench: DockerHarness, run: Run) -> None:
     context = a_context()
 
     async def scenario() -> None:
@@ -90,7 +90,9 @@ def test_docker_controller_prepare_and_start_are_idempotent(bench: Bench, run: R
 
 
 @pytest.mark.parametrize(("line", "code", "error"), [("exit 0", 0, ""), ("exit 7", 7, "task: non-zero exit (7)")])
-def test_container_exit_is_reported_with_its_exit_code(bench: Bench, run: Run, line: str, code: int, error: str) -> None:
+def test_container_exit_is_reported_with_its_exit_code(
+    bench: DockerHarness, run: Run, line: str, code: int, error: str
+) -> None:
     async def scenario() -> None:
         before = time.time_ns()
         async with bench.task(a_context(shell(line))) as task:
@@ -106,7 +108,7 @@ def test_container_exit_is_reported_with_its_exit_code(bench: Bench, run: Run, l
     run(scenario)
 
 
-def test_docker_controller_notices_an_external_docker_kill(bench: Bench, run: Run) -> None:
+def test_docker_controller_notices_an_external_docker_kill(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context()) as task:
             handle = await task.prepare()
@@ -118,7 +120,7 @@ def test_docker_controller_notices_an_external_docker_kill(bench: Bench, run: Ru
     run(scenario)
 
 
-def test_externally_removed_container_counts_as_failed(bench: Bench, run: Run) -> None:
+def test_externally_removed_container_counts_as_failed(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context()) as task:
             handle = await task.prepare()
@@ -133,7 +135,7 @@ def test_externally_removed_container_counts_as_failed(bench: Bench, run: Run) -
     run(scenario)
 
 
-def test_missing_command_fails_the_start_with_dockers_error_message(bench: Bench, run: Run) -> None:
+def test_missing_command_fails_the_start_with_dockers_error_message(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(("no-such-command",))) as task:
             await task.prepare()
@@ -146,7 +148,7 @@ def test_missing_command_fails_the_start_with_dockers_error_message(bench: Bench
 
 
 @pytest.mark.parametrize("image", ["nowhere.invalid/shop:1", "Not A Name", "sha256:" + "0" * 64])
-def test_unavailable_image_is_a_permanent_fault(bench: Bench, run: Run, image: str) -> None:
+def test_unavailable_image_is_a_permanent_fault(bench: DockerHarness, run: Run, image: str) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(image=image)) as task:
             with pytest.raises(TaskFault) as raised:
@@ -158,7 +160,7 @@ def test_unavailable_image_is_a_permanent_fault(bench: Bench, run: Run, image: s
     run(scenario)
 
 
-def test_image_given_by_id_is_used_without_a_registry(bench: Bench, run: Run) -> None:
+def test_image_given_by_id_is_used_without_a_registry(bench: DockerHarness, run: Run) -> None:
     image = bench.dockerd.docker("images", "--quiet", "--no-trunc", "busybox:1").split()[0]
 
     async def scenario() -> None:
@@ -168,7 +170,7 @@ def test_image_given_by_id_is_used_without_a_registry(bench: Bench, run: Run) ->
     run(scenario)
 
 
-def test_bind_mount_of_a_missing_path_fails_during_prepare(bench: Bench, run: Run) -> None:
+def test_bind_mount_of_a_missing_path_fails_during_prepare(bench: DockerHarness, run: Run) -> None:
     mount = Mount(type=MountType.BIND, source="/no/such/path", target="/data")
 
     async def scenario() -> None:
@@ -180,7 +182,7 @@ def test_bind_mount_of_a_missing_path_fails_during_prepare(bench: Bench, run: Ru
     run(scenario)
 
 
-def test_host_mode_port_is_reachable_and_a_second_task_on_it_fails(bench: Bench, run: Run) -> None:
+def test_host_mode_port_is_reachable_and_a_second_task_on_it_fails(bench: DockerHarness, run: Run) -> None:
     ports = {"ports": (Port(target=8080, published=a_port(), mode=PublishMode.HOST),)}
     serve = shell("while true; do echo hello | nc -l -p 8080; done")
 
@@ -202,7 +204,7 @@ def test_host_mode_port_is_reachable_and_a_second_task_on_it_fails(bench: Bench,
     run(scenario)
 
 
-def test_published_port_is_free_as_soon_as_the_task_has_stopped(bench: Bench, run: Run) -> None:
+def test_published_port_is_free_as_soon_as_the_task_has_stopped(bench: DockerHarness, run: Run) -> None:
     ports = {"ports": (Port(target=8080, published=a_port()),)}
 
     async def scenario() -> None:
@@ -216,7 +218,7 @@ def test_published_port_is_free_as_soon_as_the_task_has_stopped(bench: Bench, ru
     run(scenario)
 
 
-def test_container_over_its_memory_limit_is_reported_as_oom_killed(bench: Bench, run: Run) -> None:
+def test_container_over_its_memory_limit_is_reported_as_oom_killed(bench: DockerHarness, run: Run) -> None:
     grow = shell("x=x; while true; do x=$x$x; done")
 
     async def scenario() -> None:
@@ -234,7 +236,7 @@ def check(line: str, **settings: int) -> Healthcheck:
     return Healthcheck(test=("CMD-SHELL", line), interval_ns=Duration(SECOND // 10), **settings)  # type: ignore[arg-type]
 
 
-def test_docker_controller_start_waits_until_the_health_check_passes(bench: Bench, run: Run) -> None:
+def test_docker_controller_start_waits_until_the_health_check_passes(bench: DockerHarness, run: Run) -> None:
     command = shell("usleep 300000; touch /tmp/up; sleep 1000")
 
     async def scenario() -> None:
@@ -246,31 +248,31 @@ def test_docker_controller_start_waits_until_the_health_check_passes(bench: Benc
     run(scenario)
 
 
-def test_container_that_never_becomes_healthy_fails_with_the_health_check_output(bench: Bench, run: Run) -> None:
+def test_container_that_never_becomes_healthy_fails_with_the_health_check_output(bench: DockerHarness, run: Run) -> None:
     never = check("echo connection refused; exit 1", retries=2)
 
     async def scenario() -> None:
         async with bench.task(a_context(healthcheck=never)) as task:
             await task.prepare()
-            with pytest.raises(TaskEnded, match="unhealthy container: connection refused"):
+            with pytest.raises(TaskExitedError, match="unhealthy container: connection refused"):
                 await task.start()
             assert await task.pid() == 0
 
     run(scenario)
 
 
-def test_container_that_exits_before_it_is_healthy_fails_its_start(bench: Bench, run: Run) -> None:
+def test_container_that_exits_before_it_is_healthy_fails_its_start(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(shell("exit 5"), healthcheck=check("true", start_period_ns=SECOND))) as task:
             await task.prepare()
-            with pytest.raises(TaskEnded, match=r"non-zero exit \(5\)") as raised:
+            with pytest.raises(TaskExitedError, match=r"non-zero exit \(5\)") as raised:
                 await task.start()
             assert raised.value.exit.code == 5
 
     run(scenario)
 
 
-def test_container_that_becomes_unhealthy_is_stopped_with_the_health_check_output(bench: Bench, run: Run) -> None:
+def test_container_that_becomes_unhealthy_is_stopped_with_the_health_check_output(bench: DockerHarness, run: Run) -> None:
     turning = check("test -e /tmp/up || { echo lost it; exit 1; }", retries=1)
 
     async def scenario() -> None:
@@ -285,7 +287,7 @@ def test_container_that_becomes_unhealthy_is_stopped_with_the_health_check_outpu
     run(scenario)
 
 
-def test_docker_controller_stop_sends_the_configured_stop_signal(bench: Bench, run: Run) -> None:
+def test_docker_controller_stop_sends_the_configured_stop_signal(bench: DockerHarness, run: Run) -> None:
     command = shell("trap 'exit 9' USR1; touch /tmp/up; sleep 1000000 & wait")
     context = a_context(command, stop_signal="SIGUSR1", healthcheck=check("test -e /tmp/up", retries=50))
 
@@ -300,7 +302,7 @@ def test_docker_controller_stop_sends_the_configured_stop_signal(bench: Bench, r
     run(scenario)
 
 
-def test_container_that_ignores_its_stop_signal_is_killed_after_the_grace_period(bench: Bench, run: Run) -> None:
+def test_container_that_ignores_its_stop_signal_is_killed_after_the_grace_period(bench: DockerHarness, run: Run) -> None:
     context = a_context(shell("trap '' TERM; sleep 1000"), stop_grace_ns=Duration(SECOND // 2))
 
     async def scenario() -> None:
@@ -316,7 +318,7 @@ def test_container_that_ignores_its_stop_signal_is_killed_after_the_grace_period
     run(scenario)
 
 
-def test_docker_controller_stop_can_be_cancelled_and_repeated(bench: Bench, run: Run) -> None:
+def test_docker_controller_stop_can_be_cancelled_and_repeated(bench: DockerHarness, run: Run) -> None:
     context = a_context(shell("trap '' TERM; sleep 1000"), stop_grace_ns=Duration(SECOND))
 
     async def scenario() -> None:
@@ -332,7 +334,7 @@ def test_docker_controller_stop_can_be_cancelled_and_repeated(bench: Bench, run:
     run(scenario)
 
 
-def test_docker_controller_stop_waits_for_a_cancelled_start_to_finish(bench: Bench, run: Run) -> None:
+def test_docker_controller_stop_waits_for_a_cancelled_start_to_finish(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         for pause in (0.0, 0.01, 0.05):
             async with bench.task(a_context(stop_grace_ns=Duration(SECOND))) as task:
@@ -348,7 +350,7 @@ def test_docker_controller_stop_waits_for_a_cancelled_start_to_finish(bench: Ben
     run(scenario)
 
 
-def test_stopping_a_container_that_never_started_returns_no_exit_status(bench: Bench, run: Run) -> None:
+def test_stopping_a_container_that_never_started_returns_no_exit_status(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context()) as task:
             await task.prepare()
@@ -357,7 +359,7 @@ def test_stopping_a_container_that_never_started_returns_no_exit_status(bench: B
     run(scenario)
 
 
-def test_container_gets_its_configs_and_secrets_and_secrets_are_never_written_to_disk(bench: Bench, run: Run) -> None:
+def test_container_gets_its_configs_and_secrets_and_secrets_are_never_written_to_disk(bench: DockerHarness, run: Run) -> None:
     def ref(target: str, digest: str, mode: int) -> FileRef:
         return FileRef(source="s", target=target, uid="65534", gid="65534", mode=mode, digest=BlobDigest(digest))
 
@@ -383,7 +385,7 @@ def test_container_gets_its_configs_and_secrets_and_secrets_are_never_written_to
     run(scenario)
 
 
-def test_removing_a_task_keeps_named_volumes_and_deletes_anonymous_ones(bench: Bench, run: Run) -> None:
+def test_removing_a_task_keeps_named_volumes_and_deletes_anonymous_ones(bench: DockerHarness, run: Run) -> None:
     name = f"shop_{bench.state_dir.parent.name}"
     mounts = (Mount(type=MountType.VOLUME, source=name, target="/data"), Mount(type=MountType.VOLUME, target="/scratch"))
 
@@ -407,7 +409,7 @@ def test_removing_a_task_keeps_named_volumes_and_deletes_anonymous_ones(bench: B
         bench.dockerd.docker("volume", "rm", "--force", name)
 
 
-def test_container_logs_separate_stdout_from_stderr_and_split_long_lines(bench: Bench, run: Run) -> None:
+def test_container_logs_separate_stdout_from_stderr_and_split_long_lines(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(shell("echo one; echo two >&2; head -c 40000 /dev/zero | tr '\\0' x; echo"))) as task:
             await task.prepare()
@@ -421,7 +423,7 @@ def test_container_logs_separate_stdout_from_stderr_and_split_long_lines(bench: 
     run(scenario)
 
 
-def test_following_container_logs_continues_until_the_task_exits(bench: Bench, run: Run) -> None:
+def test_following_container_logs_continues_until_the_task_exits(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         command = shell("trap 'echo last; exit 0' TERM; echo first; sleep 1000000 & wait")
         async with bench.task(a_context(command)) as task:
@@ -436,7 +438,7 @@ def test_following_container_logs_continues_until_the_task_exits(bench: Bench, r
     run(scenario)
 
 
-def test_closing_a_followed_container_log_frees_its_thread(bench: Bench, run: Run) -> None:
+def test_closing_a_followed_container_log_frees_its_thread(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(shell("while true; do echo line; done"))) as task:
             await task.prepare()
@@ -449,12 +451,12 @@ def test_closing_a_followed_container_log_frees_its_thread(bench: Bench, run: Ru
     run(scenario)
 
 
-def test_docker_executor_runs_many_tasks_concurrently(bench: Bench, run: Run) -> None:
+def test_docker_executor_runs_many_tasks_concurrently(bench: DockerHarness, run: Run) -> None:
     async def life(executor: object, context: object) -> int:
         task = executor.controller(context)  # type: ignore[attr-defined]
         await task.prepare()
         await task.start()
-        await until_it_heeds(task)
+        await wait_for_signal_handler(task)
         ended = await task.stop()
         await task.remove()
         return int(ended.code)
@@ -473,15 +475,15 @@ def eventually(answer: Callable[[], bytes]) -> bytes:
     deadline = time.monotonic() + 5
     while True:
         try:
-            if said := answer():
-                return said
+            if response := answer():
+                return response
         except (OSError, urllib.error.URLError):
             pass
         assert time.monotonic() < deadline, "no answer"
         time.sleep(0.05)
 
 
-def test_paused_container_stops_writing_to_its_volume_until_it_is_resumed(bench: Bench, run: Run) -> None:
+def test_paused_container_stops_writing_to_its_volume_until_it_is_resumed(bench: DockerHarness, run: Run) -> None:
     mount = Mount(type=MountType.VOLUME, source="paused_data", target="/data")
     context = a_context(
         shell("while :; do date >> /data/file; sleep 0.01; done"), mounts=(mount,), stop_grace_ns=Duration(SECOND)

@@ -17,7 +17,7 @@ from stackd.spec.stack import NetworkAttachment, NetworkSpec, Port
 from tests.support.builders.docker import SERVING, a_context
 
 if TYPE_CHECKING:
-    from tests.integration.docker.conftest import Bench
+    from tests.integration.docker.conftest import DockerHarness
 
 pytestmark = [pytest.mark.needs("root", "docker")]
 Run = Callable[..., None]
@@ -50,12 +50,12 @@ async def running(executor: DockerExecutor, context: TaskContext) -> tuple[Contr
     return task, (await task.start()).container_id
 
 
-def networks_of(bench: Bench) -> list[str]:
-    told = bench.dockerd.docker("network", "ls", "--filter", f"label=stackd.data={bench.data_id}", "--format", "{{.Name}}")
-    return sorted(name.removeprefix(f"stackd-{bench.data_id[:8]}-") for name in told.split())
+def networks_of(bench: DockerHarness) -> list[str]:
+    output = bench.dockerd.docker("network", "ls", "--filter", f"label=stackd.data={bench.data_id}", "--format", "{{.Name}}")
+    return sorted(name.removeprefix(f"stackd-{bench.data_id[:8]}-") for name in output.split())
 
 
-def reaches(bench: Bench, container: str, name: str) -> bool:
+def reaches(bench: DockerHarness, container: str, name: str) -> bool:
     try:
         bench.dockerd.docker("exec", container, "ping", "-c", "1", "-W", "2", name)
     except RuntimeError:
@@ -63,43 +63,43 @@ def reaches(bench: Bench, container: str, name: str) -> bool:
     return True
 
 
-def test_service_names_resolve_only_for_containers_on_the_same_docker_network(bench: Bench, run: Run) -> None:
+def test_service_names_resolve_only_for_containers_on_the_same_docker_network(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             _, web = await running(executor, on(FRONT, alias="web"))
             db = on(FRONT, BACK, alias="db")
             await running(executor, db)
-            _, stranger = await running(executor, on(BACK, alias="stranger"))
+            _, outsider = await running(executor, on(BACK, alias="stranger"))
             for name in ("db", "tasks.db", "shop_web", "tasks.shop_web", db.assignment.name):
                 assert reaches(bench, web, name), name
-            assert reaches(bench, stranger, "db")
+            assert reaches(bench, outsider, "db")
             assert not reaches(bench, web, "stranger")
-            assert not reaches(bench, stranger, "web")
+            assert not reaches(bench, outsider, "web")
 
     run(scenario)
 
 
-def test_short_name_shared_by_two_stacks_resolves_to_the_containers_own_stack(bench: Bench, run: Run) -> None:
+def test_short_name_shared_by_two_stacks_resolves_to_the_containers_own_stack(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             theirs, ours = of_stack("one", on(FRONT, alias="db")), of_stack("two", on(FRONT, alias="db"))
             app, other = of_stack("two", on(FRONT, alias="app"), "app"), of_stack("three", on(FRONT, alias="app"), "app")
             executor.controller(ours)  # registered now, but created after the task that looks it up
-            _, looking = await running(executor, app)
-            _, stranger = await running(executor, other)
+            _, client = await running(executor, app)
+            _, outsider = await running(executor, other)
             await running(executor, theirs)
-            assert not reaches(bench, looking, "db")
-            assert reaches(bench, looking, "one_db")
-            assert reaches(bench, stranger, "db")
+            assert not reaches(bench, client, "db")
+            assert reaches(bench, client, "one_db")
+            assert reaches(bench, outsider, "db")
             _, db = await running(executor, ours)
             (network,) = bench.dockerd.inspect(db)["NetworkSettings"]["Networks"].values()
             for _ in range(5):
-                assert f"({network['IPAddress']})" in bench.dockerd.docker("exec", looking, "ping", "-c", "1", "db")
+                assert f"({network['IPAddress']})" in bench.dockerd.docker("exec", client, "ping", "-c", "1", "db")
 
     run(scenario)
 
 
-def test_docker_network_is_created_for_its_first_task_and_removed_after_its_last(bench: Bench, run: Run) -> None:
+def test_docker_network_is_created_for_its_first_task_and_removed_after_its_last(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             first, _ = await running(executor, on(FRONT))
@@ -113,7 +113,7 @@ def test_docker_network_is_created_for_its_first_task_and_removed_after_its_last
     run(scenario)
 
 
-def test_restarted_daemon_recovers_which_tasks_use_each_docker_network(bench: Bench, run: Run) -> None:
+def test_restarted_daemon_recovers_which_tasks_use_each_docker_network(bench: DockerHarness, run: Run) -> None:
     kept, lost = on(FRONT), on(BACK)
 
     async def scenario() -> None:
@@ -132,7 +132,7 @@ def test_restarted_daemon_recovers_which_tasks_use_each_docker_network(bench: Be
     run(scenario)
 
 
-def test_repeated_prepare_connects_the_container_to_its_missing_networks(bench: Bench, run: Run) -> None:
+def test_repeated_prepare_connects_the_container_to_its_missing_networks(bench: DockerHarness, run: Run) -> None:
     context = on(FRONT, BACK)
 
     async def scenario() -> None:
@@ -145,7 +145,7 @@ def test_repeated_prepare_connects_the_container_to_its_missing_networks(bench: 
     run(scenario)
 
 
-def test_host_none_and_bridge_networks_map_to_dockers_network_modes(bench: Bench, run: Run) -> None:
+def test_host_none_and_bridge_networks_map_to_dockers_network_modes(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             for name in ("host", "none", "bridge"):
@@ -156,7 +156,7 @@ def test_host_none_and_bridge_networks_map_to_dockers_network_modes(bench: Bench
     run(scenario)
 
 
-def test_container_with_only_internal_networks_joins_the_bridge_to_publish_a_port(bench: Bench, run: Run) -> None:
+def test_container_with_only_internal_networks_joins_the_bridge_to_publish_a_port(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             _, container = await running(executor, on(BACK, ports=(Port(target=80),)))
@@ -167,7 +167,7 @@ def test_container_with_only_internal_networks_joins_the_bridge_to_publish_a_por
     run(scenario)
 
 
-def test_users_docker_network_with_the_same_name_is_left_alone(bench: Bench, run: Run) -> None:
+def test_users_docker_network_with_the_same_name_is_left_alone(bench: DockerHarness, run: Run) -> None:
     bench.dockerd.docker("network", "create", "shop_front")
 
     async def scenario() -> None:
@@ -183,7 +183,7 @@ def test_users_docker_network_with_the_same_name_is_left_alone(bench: Bench, run
         bench.dockerd.docker("network", "rm", "shop_front")
 
 
-def test_ipv6_docker_network_without_a_pool_gets_a_unique_local_subnet(bench: Bench, run: Run) -> None:
+def test_ipv6_docker_network_without_a_pool_gets_a_unique_local_subnet(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             _, container = await running(executor, on(NetworkSpec(name="six", ipv6=True)))
@@ -193,7 +193,7 @@ def test_ipv6_docker_network_without_a_pool_gets_a_unique_local_subnet(bench: Be
     run(scenario)
 
 
-def test_externally_removed_docker_network_is_recreated_for_the_next_task(bench: Bench, run: Run) -> None:
+def test_externally_removed_docker_network_is_recreated_for_the_next_task(bench: DockerHarness, run: Run) -> None:
     async def scenario() -> None:
         async with bench.executor() as executor:
             first = executor.controller(on(FRONT))

@@ -11,12 +11,12 @@ from tests.support.builders.docker import a_context
 from tests.support.contracts.task_access_contract import is_open
 
 if TYPE_CHECKING:
-    from tests.integration.docker.conftest import Bench
+    from tests.integration.docker.conftest import DockerHarness
 
 pytestmark = [pytest.mark.needs("root", "docker")]
 
 
-def test_docker_controller_serves_archive_top_and_stats_requests(bench: Bench, run: Callable[..., None]) -> None:
+def test_docker_controller_serves_archive_top_and_stats_requests(bench: DockerHarness, run: Callable[..., None]) -> None:
     async def scenario() -> None:
         async with bench.task(a_context()) as task:
             await task.prepare()

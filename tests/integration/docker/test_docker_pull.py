@@ -18,7 +18,7 @@ from tests.support.builders.docker import a_context
 from tests.support.images.rootfs import busybox_archive
 
 if TYPE_CHECKING:
-    from tests.integration.docker.conftest import Bench
+    from tests.integration.docker.conftest import DockerHarness
 
 pytestmark = [pytest.mark.needs("root", "docker")]
 Run = Callable[..., None]
@@ -74,7 +74,7 @@ class Registry:
         self._thread.join()
         self._server.server_close()
 
-    def answer(self, path: str) -> tuple[str, bytes] | None:
+    def respond(self, path: str) -> tuple[str, bytes] | None:
         kind, _, name = path.removeprefix("/v2/").removeprefix("shop/").partition("/")
         if kind == "manifests" and name in self._manifests:
             return MANIFEST, self._manifests[name]
@@ -94,7 +94,7 @@ class Registry:
                 self.wfile.write(self._reply())
 
             def _reply(self) -> bytes:
-                found = registry.answer(self.path)
+                found = registry.respond(self.path)
                 status, kind, body = (
                     (200, *found) if found else (404, "application/json", b'{"errors":[{"code":"MANIFEST_UNKNOWN"}]}')
                 )
@@ -120,7 +120,7 @@ def registry() -> Iterator[Registry]:
         registry.close()
 
 
-def test_concurrent_tasks_share_one_pull_of_a_missing_image(bench: Bench, registry: Registry, run: Run) -> None:
+def test_concurrent_tasks_share_one_pull_of_a_missing_image(bench: DockerHarness, registry: Registry, run: Run) -> None:
     image = f"{registry.address}/shop:1"
 
     async def scenario() -> None:
@@ -135,7 +135,9 @@ def test_concurrent_tasks_share_one_pull_of_a_missing_image(bench: Bench, regist
     run(scenario)
 
 
-def test_task_pulls_its_pinned_digest_or_falls_back_to_the_local_tag(bench: Bench, registry: Registry, run: Run) -> None:
+def test_task_pulls_its_pinned_digest_or_falls_back_to_the_local_tag(
+    bench: DockerHarness, registry: Registry, run: Run
+) -> None:
     tag, gone = f"{registry.address}/shop:1", f"sha256:{'0' * 64}"
 
     async def scenario() -> None:
@@ -151,7 +153,9 @@ def test_task_pulls_its_pinned_digest_or_falls_back_to_the_local_tag(bench: Benc
     run(scenario)
 
 
-def test_unknown_image_tag_is_a_permanent_fault_with_the_registrys_message(bench: Bench, registry: Registry, run: Run) -> None:
+def test_unknown_image_tag_is_a_permanent_fault_with_the_registrys_message(
+    bench: DockerHarness, registry: Registry, run: Run
+) -> None:
     async def scenario() -> None:
         async with bench.task(a_context(image=f"{registry.address}/shop:2")) as task:
             with pytest.raises(TaskFault, match="manifest unknown") as raised:
@@ -161,7 +165,7 @@ def test_unknown_image_tag_is_a_permanent_fault_with_the_registrys_message(bench
     run(scenario)
 
 
-def test_cancelling_prepare_does_not_cancel_the_image_pull(bench: Bench, registry: Registry, run: Run) -> None:
+def test_cancelling_prepare_does_not_cancel_the_image_pull(bench: DockerHarness, registry: Registry, run: Run) -> None:
     image = f"{registry.address}/shop:1"
 
     async def scenario() -> None:

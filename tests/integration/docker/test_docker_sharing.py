@@ -23,7 +23,7 @@ from tests.support.builders.docker import a_context, shell
 from tests.support.hosts.node import free_port
 
 if TYPE_CHECKING:
-    from tests.integration.docker.conftest import Bench
+    from tests.integration.docker.conftest import DockerHarness
 
 pytestmark = pytest.mark.needs("root", "docker")
 
@@ -49,7 +49,7 @@ def greeting(port: int, host: str = "127.0.0.1") -> str:
         return str(answer.read().decode().strip())
 
 
-async def greeters(port: int, expected: set[str]) -> None:
+async def expect_backends(port: int, expected: set[str]) -> None:
     """Send requests until every `expected` server has responded, and assert that no other server does."""
     seen: set[str] = set()
     async with asyncio.timeout(10):
@@ -62,19 +62,19 @@ async def greeters(port: int, expected: set[str]) -> None:
             assert seen <= expected
 
 
-def test_shared_port_balances_across_all_running_containers_of_a_service(bench: Bench, run: Run) -> None:
+def test_shared_port_balances_across_all_running_containers_of_a_service(bench: DockerHarness, run: Run) -> None:
     port = free_port()
 
     async def scenario() -> None:
         async with bench.executor() as executor:
             assert "ports-shared" in (await executor.describe()).features
             first = await up(executor, a_greeter("a", port))
-            await greeters(port, {"a"})
+            await expect_backends(port, {"a"})
             second = await up(executor, a_greeter("b", port))
-            await greeters(port, {"a", "b"})
+            await expect_backends(port, {"a", "b"})
             assert greeting(port, "[::1]") in "ab"
             await first.stop()
-            await greeters(port, {"b"})
+            await expect_backends(port, {"b"})
             await second.stop()
             with pytest.raises(urllib.error.URLError, match="refused"):
                 greeting(port)
@@ -84,14 +84,14 @@ def test_shared_port_balances_across_all_running_containers_of_a_service(bench: 
     run(scenario)
 
 
-def test_shared_port_sends_traffic_to_a_container_only_once_it_is_healthy(bench: Bench, run: Run) -> None:
+def test_shared_port_sends_traffic_to_a_container_only_once_it_is_healthy(bench: DockerHarness, run: Run) -> None:
     port = free_port()
     check = Healthcheck(test=("CMD", "test", "-e", "/healthy"), interval_ns=Duration(SECOND // 5), retries=100)
 
     async def scenario() -> None:
         async with bench.executor() as executor:
             await up(executor, a_greeter("a", port))
-            await greeters(port, {"a"})
+            await expect_backends(port, {"a"})
             new = executor.controller(a_greeter("b", port, healthcheck=check))
             container = (await new.prepare()).container_id
             starting = asyncio.create_task(new.start())
@@ -99,12 +99,12 @@ def test_shared_port_sends_traffic_to_a_container_only_once_it_is_healthy(bench:
             assert {greeting(port) for _ in range(6)} == {"a"}
             await asyncio.to_thread(bench.dockerd.docker, "exec", container, "touch", "/healthy")
             await starting
-            await greeters(port, {"a", "b"})
+            await expect_backends(port, {"a", "b"})
 
     run(scenario)
 
 
-def test_shared_port_keeps_its_backends_across_a_daemon_restart(bench: Bench, run: Run) -> None:
+def test_shared_port_keeps_its_backends_across_a_daemon_restart(bench: DockerHarness, run: Run) -> None:
     port = free_port()
 
     async def scenario() -> None:
@@ -112,47 +112,47 @@ def test_shared_port_keeps_its_backends_across_a_daemon_restart(bench: Bench, ru
         async with bench.executor() as executor:
             for context in contexts:
                 await up(executor, context)
-            await greeters(port, {"a", "b"})
-        await greeters(port, {"a", "b"})
+            await expect_backends(port, {"a", "b"})
+        await expect_backends(port, {"a", "b"})
         async with bench.executor() as executor:
-            await greeters(port, {"a", "b"})
+            await expect_backends(port, {"a", "b"})
             old = executor.controller(contexts[0])
             assert await old.adopt() is not None
             await old.stop()
-            await greeters(port, {"b"})
+            await expect_backends(port, {"b"})
 
     run(scenario)
 
 
-def test_node_does_not_share_ports_while_a_container_from_an_older_version_runs(bench: Bench, run: Run) -> None:
+def test_node_does_not_share_ports_while_a_container_from_an_older_version_runs(bench: DockerHarness, run: Run) -> None:
     port = free_port()
 
     async def scenario() -> None:
         context = a_greeter("a", port)
         async with bench.executor() as executor:
-            executor._host.front.home = None  # behave like a version without port sharing
+            executor._host.ports.engine_network = None  # behave like a version without port sharing
             await up(executor, context)
-            await greeters(port, {"a"})
+            await expect_backends(port, {"a"})
         async with bench.executor() as executor:
             assert "ports-shared" not in (await executor.describe()).features
             old = executor.controller(context)
             await old.adopt()
-            await greeters(port, {"a"})
+            await expect_backends(port, {"a"})
             await old.stop()
             assert "ports-shared" in (await executor.describe()).features
             await up(executor, a_greeter("b", port))
-            await greeters(port, {"b"})
+            await expect_backends(port, {"b"})
 
     run(scenario)
 
 
-def test_host_mode_port_is_published_by_docker_for_a_single_container(bench: Bench, run: Run) -> None:
+def test_host_mode_port_is_published_by_docker_for_a_single_container(bench: DockerHarness, run: Run) -> None:
     port = free_port()
 
     async def scenario() -> None:
         async with bench.executor() as executor:
             first = await up(executor, a_greeter("a", port, PublishMode.HOST))
-            await greeters(port, {"a"})
+            await expect_backends(port, {"a"})
             assert "ports-shared" in (await executor.describe()).features
             for mode in PublishMode:
                 second = executor.controller(a_greeter("b", port, mode))

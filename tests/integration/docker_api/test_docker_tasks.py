@@ -18,16 +18,16 @@ import pytest
 from stackd.base.time import SECOND
 from tests.support.builders.live_manager import a_log_line
 from tests.support.fakes.docker_socket import SECONDS, DockerHost, with_docker
-from tests.support.fakes.exec_node import PlainTasks, visits
+from tests.support.fakes.exec_node import FakeExecNode, exec_helper_pids
 
 pytestmark = pytest.mark.needs("docker", "root")
 
 
 @asynccontextmanager
-async def a_task(host: DockerHost, root: Path | None = None) -> AsyncIterator[tuple[PlainTasks, str]]:
+async def a_task(host: DockerHost, root: Path | None = None) -> AsyncIterator[tuple[FakeExecNode, str]]:
     """Run a task on a node without Docker, and yield the node and the task's container name."""
     async with asyncio.TaskGroup() as group:
-        node = PlainTasks(group, root)
+        node = FakeExecNode(group, root)
         host.manager.logs.commands = node.session
         made = await host.docker("service", "create", "--detach", "--no-resolve-image", "--name", "web", "alpine", "sleep", "9")
         assert made.code == 0, made.err
@@ -135,10 +135,10 @@ def test_docker_exec_ends_with_its_client_or_node_unless_detached(tmp_path: Path
     async def scenario(host: DockerHost) -> None:
         async with a_task(host) as (node, name):
             left = await host.start_docker("exec", name, "sleep", "1000")
-            await until(visits)
+            await until(exec_helper_pids)
             left.kill()
             await left.wait()
-            await until(lambda: not visits())
+            await until(lambda: not exec_helper_pids())
 
             script = f"while [ ! -e {tmp_path}/go ]; do sleep 0.05; done; echo done > {tmp_path}/done"
             assert await host.docker("exec", "--detach", name, "sh", "-c", script) == (0, "", "")
@@ -148,9 +148,9 @@ def test_docker_exec_ends_with_its_client_or_node_unless_detached(tmp_path: Path
             assert (missing.code != 0, "not found in $PATH" in missing.err) == (True, True)
 
             lost = asyncio.create_task(host.docker("exec", name, "sh", "-c", "echo begun; exec sleep 1000"))
-            await until(visits)
-            node.lose()
+            await until(exec_helper_pids)
+            node.disconnect()
             assert (await lost).code == 126
-            await until(lambda: not visits())
+            await until(lambda: not exec_helper_pids())
 
     with_docker(scenario)

@@ -16,7 +16,7 @@ from docker.types import ConfigReference, EndpointSpec, Resources, SecretReferen
 from stackd.base.time import SECOND
 from tests.support.builders.live_manager import a_log_line
 from tests.support.fakes.docker_socket import DockerHost, with_docker
-from tests.support.fakes.exec_node import PlainTasks
+from tests.support.fakes.exec_node import FakeExecNode
 
 pytestmark = pytest.mark.needs("docker")
 
@@ -166,7 +166,7 @@ def test_docker_py_manages_services_with_networks_configs_and_secrets() -> None:
 def test_docker_exec_runs_a_command_in_a_task_on_another_node() -> None:
     async def scenario(host: DockerHost) -> None:
         async with asyncio.TaskGroup() as group:
-            host.manager.logs.commands = PlainTasks(group).session
+            host.manager.logs.commands = FakeExecNode(group).session
             await done(host, "service create --detach --no-resolve-image --name web alpine")
             await host.manager.until(lambda: host.manager.running_tasks("web") == 1, seconds=20)
             (task,) = host.manager.tasks("web")

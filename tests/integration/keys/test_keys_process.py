@@ -13,7 +13,7 @@ import pytest
 
 from stackd.agent.executor.process.plan.build import make_plan
 from stackd.agent.executor.process.prepare import Place
-from stackd.agent.executor.templates import expanded
+from stackd.agent.executor.templates import expand_templates
 from tests.support.contracts.key_runner import a_task_of, at, fault_of, fields, groups, outputs, refused, shared_directory
 from tests.support.contracts.key_table import Key, Limit, Planned, Probe, keys
 from tests.support.hosts.process_host import Bench, drive
@@ -48,7 +48,7 @@ def test_process_executor_applies_or_rejects_every_setting_in_the_key_table(tmp_
             gateway="10.213.0.1",
             publishing=bench.executor._host.network().publishing,
         )
-        plan = fields(make_plan(expanded(context, node), node, place))
+        plan = fields(make_plan(expand_templates(context, node), node, place))
         group = await asyncio.to_thread(Path(f"/proc/{await task.pid()}/cgroup").read_text)
         for key, output in zip(together, said, strict=True):
             match key.process:

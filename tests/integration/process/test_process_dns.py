@@ -185,7 +185,7 @@ def test_service_name_resolves_to_its_virtual_ip_on_an_overlay_network(tmp_path:
         web, client = on_cluster("10.0.0.2"), on_cluster("10.0.0.3")
         member = NetworkMember(task_id=web.id, node_id=NodeId("node"), slot=1, v4="10.0.0.2")
         front = a_network(a_service("shop", "web", member, v4="10.0.0.9"))
-        bench.executor.networks.heed(NodeNetworks(generation=1, complete=True, networks=(front,)))
+        bench.executor.networks.apply(NodeNetworks(generation=1, complete=True, networks=(front,)))
         asking = await bench.running(client)
         assert await ask(asking, "web") == ["10.0.0.9"]
         assert await ask(asking, "tasks.web") == []
@@ -202,7 +202,7 @@ def test_virtual_ips_resolve_during_and_after_a_daemon_restart(tmp_path: Path) -
     async def script(bench: Bench) -> None:
         client = on_cluster("10.0.0.3")
         front = a_network(a_service("shop", "web", v4="10.0.0.9"))
-        bench.executor.networks.heed(NodeNetworks(generation=1, complete=True, networks=(front,)))
+        bench.executor.networks.apply(NodeNetworks(generation=1, complete=True, networks=(front,)))
         asking = await bench.running(client)
         await bench.executor.close()
         assert await ask(asking, "web") == ["10.0.0.9"]

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from stackd.agent.executor.base import TaskEnded
+from stackd.agent.executor.base import TaskExitedError
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.base.errors import TaskFault
 from stackd.base.time import SECOND, Duration
@@ -200,7 +200,7 @@ def test_start_reports_the_exit_code_of_a_task_that_exits_before_it_is_healthy(t
     async def script(bench: Bench) -> None:
         task = bench.controller(sh("sleep 0.2; exit 9", healthcheck=Healthcheck(test=("CMD", "false"))))
         await task.prepare()
-        with pytest.raises(TaskEnded) as fault:
+        with pytest.raises(TaskExitedError) as fault:
             await task.start()
         assert fault.value.exit.code == 9
 
@@ -230,7 +230,7 @@ def test_health_check_that_times_out_is_killed_and_counts_as_failed(tmp_path: Pa
         check = Healthcheck(test=("CMD", "sleep", "63.5"), interval_ns=quick, timeout_ns=quick, retries=1)
         task = bench.controller(a_task("sleep", "60", healthcheck=check))
         await task.prepare()
-        with pytest.raises(TaskEnded, match="no answer within"):
+        with pytest.raises(TaskExitedError, match="no answer within"):
             await task.start()
         assert not _running("63.5")
 

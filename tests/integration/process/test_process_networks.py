@@ -74,7 +74,7 @@ def test_overlay_interface_exists_before_the_task_command_starts(tmp_path: Path)
 def test_service_virtual_ip_accepts_connections_only_while_a_task_runs(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "one"), "10.9.0.2")
-        bench.executor.networks.heed(intent(web=web))
+        bench.executor.networks.apply(intent(web=web))
         client = await bench.running(on_front(a_task("python3", "-c", CLIENT), "10.9.0.3"))
         await until_logged(client, "ConnectionRefusedError")
         server = await bench.running(web)
@@ -104,7 +104,7 @@ def test_overlay_subnet_that_overlaps_the_node_bridge_is_rejected(tmp_path: Path
 def test_restarted_daemon_restores_the_overlay_networks_of_its_tasks(tmp_path: Path) -> None:
     async def script(bench: Bench) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "one"), "10.9.0.2")
-        bench.executor.networks.heed(intent(web=web))
+        bench.executor.networks.apply(intent(web=web))
         await until_logged(await bench.running(web), "listens")
         await bench.a_later_daemon()
         client = await bench.running(on_front(a_task("python3", "-c", CLIENT), "10.9.0.3"))
@@ -120,7 +120,7 @@ def test_virtual_ip_reaches_a_task_that_has_no_overlay_address(tmp_path: Path) -
 
     async def script(bench: Bench) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "old"), "10.9.0.2")
-        bench.executor.networks.heed(intent(web=web))
+        bench.executor.networks.apply(intent(web=web))
         earlier = replace(
             web,
             assignment=msgspec.structs.replace(web.assignment, attachments=()),

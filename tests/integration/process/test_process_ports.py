@@ -264,9 +264,9 @@ def test_executor_repairs_external_changes_to_the_bridge_and_its_nftables_rules(
             ("ip", "link", "set", bridge, "down"),
             ("ip", "link", "delete", bridge),
         ):
-            before = bench.executor.networks.mended
+            before = bench.executor.networks.repair_count
             await asyncio.to_thread(subprocess.run, harm, check=True)
-            await until(lambda: bench.executor.networks.mended > before, f"{' '.join(harm)} is noticed")  # noqa: B023
+            await until(lambda: bench.executor.networks.repair_count > before, f"{' '.join(harm)} is noticed")  # noqa: B023
             await until(lambda: answers(port), f"{' '.join(harm)} is mended")
 
     with no_traces(tmp_path):

@@ -112,9 +112,9 @@ def test_tasks_can_connect_to_each_other_only_on_shared_networks(tmp_path: Path)
             assert there == expected, client
 
         open_up = ("nsenter", f"--net={namespaces['one']}", "nft", "flush", "chain", "inet", "stackd", "gate")
-        before = bench.executor.networks.mended
+        before = bench.executor.networks.repair_count
         await asyncio.to_thread(subprocess.run, open_up, check=True)
-        await until(lambda: bench.executor.networks.mended > before, "the flushed isolation filter is restored")
+        await until(lambda: bench.executor.networks.repair_count > before, "the flushed isolation filter is restored")
         assert await asyncio.to_thread(inside, namespaces["two"], lambda: reached(own["one"], "eth0", set())) == set()
 
     with no_traces(tmp_path):

@@ -103,7 +103,7 @@ async def until(predicate: Callable[[], bool], seconds: float = 120.0) -> None:
             await asyncio.sleep(0.01)
 
 
-class ManagerEnd:
+class ScriptedManager:
     """A manager that a test scripts. It records every reported status, and acknowledges heartbeats while `renews` is set."""
 
     def __init__(self) -> None:
@@ -161,7 +161,7 @@ class ManagerEnd:
 
 
 @asynccontextmanager
-async def an_agent(host: FakeHost, manager: ManagerEnd, clock: VirtualClock | None = None) -> Any:
+async def an_agent(host: FakeHost, manager: ScriptedManager, clock: VirtualClock | None = None) -> Any:
     """Run an agent inside the block, and cancel it at the end as if it were killed. The host keeps its state."""
     clock = clock or VirtualClock()
     agent = Agent(NODE, FakeExecutor(host, clock), manager.connect, host.states, clock, random.Random(7))

@@ -26,7 +26,7 @@ SERVING = ("sh", "-c", "trap 'exit 0' TERM; sleep 1000000 & wait")
 _numbers = itertools.count(1)
 
 
-async def until_it_heeds(task: Controller, number: signal.Signals = signal.SIGTERM) -> None:
+async def wait_for_signal_handler(task: Controller, number: signal.Signals = signal.SIGTERM) -> None:
     """Wait until the task's program has installed a handler for the signal. Until then, PID 1 of a container ignores it."""
     async with asyncio.timeout(30):
         status = Path(f"/proc/{await task.pid()}/status")

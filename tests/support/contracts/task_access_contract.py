@@ -9,11 +9,11 @@ import tarfile
 from collections.abc import Awaitable, Callable
 
 from stackd.agent.executor.base import Controller
-from stackd.agent.executor.exec import Command, Running
+from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.api.agent.task_request import HEAD, TaskResponseHead, read_head, read_request
 
 
-async def said(running: Running, given: bytes = b"") -> tuple[TaskResponseHead, bytes]:
+async def said(running: ExecSession, given: bytes = b"") -> tuple[TaskResponseHead, bytes]:
     """Send `given` as the request body, and return the complete response head and body."""
 
     async def feed() -> None:
@@ -47,11 +47,11 @@ async def is_open(task: Controller) -> None:
     """
 
     async def ask(text: str, given: bytes = b"") -> tuple[int, bytes]:
-        head, body = await said(await task.answer(read_request(text)), given)
+        head, body = await said(await task.handle_request(read_request(text)), given)
         return head.status, body
 
     async def run(line: str, **more: object) -> bytes:
-        running = await task.run(Command(argv=("sh", "-c", line), **more))  # type: ignore[arg-type]
+        running = await task.run(ExecCommand(argv=("sh", "-c", line), **more))  # type: ignore[arg-type]
         try:
             return b"".join([data async for _, data in running.output()])
         finally:

@@ -41,7 +41,7 @@ class FakeEngine:
     """The credentials that were sent with each pull."""
     loads: int = 0
 
-    def answer(self, method: str, path: str, login: str) -> tuple[int, Any]:
+    def respond(self, method: str, path: str, login: str) -> tuple[int, Any]:
         path, _, query = path.removeprefix("/v1.44").partition("?")
         match method, path:
             case "GET", "/version":
@@ -85,7 +85,7 @@ def fake_engine(path: Path) -> Iterator[FakeEngine]:
             self._reply()
 
         def _reply(self) -> None:
-            status, content = engine.answer(self.command, self.path, self.headers.get("X-Registry-Auth", ""))
+            status, content = engine.respond(self.command, self.path, self.headers.get("X-Registry-Auth", ""))
             body = json.dumps(content).encode()
             self.send_response(status)
             self.send_header("Content-Type", "application/json")

@@ -9,8 +9,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from stackd.agent.exec import Commands as AgentCommands
-from stackd.agent.executor.exec import Command, Running
+from stackd.agent.exec import ExecHandler as AgentCommands
+from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.monitor.plan import Plan, RightsPlan
 from stackd.agent.executor.process.container_api import Subject, answer_of
 from stackd.agent.executor.process.exec import Visit
@@ -20,7 +20,7 @@ from stackd.base.time import Instant
 from stackd.manager.dispatcher.exec_streams import ExecStreams
 
 
-class PlainTasks:
+class FakeExecNode:
     """The agent's exec handler, wired directly to the manager's side of the session.
 
     Commands get the environment variable TASK. The task's files are in `root`, and its log consists of `LINES`.
@@ -47,14 +47,14 @@ class PlainTasks:
         self.running -= message.is_over
         self.session.on_message(message)
 
-    def lose(self) -> None:
+    def disconnect(self) -> None:
         """Simulate a lost session: the manager fails its exec sessions, and the node cancels them."""
         self.session.fail_all()
         for task in asyncio.all_tasks():
             if task.get_name().startswith("command in "):
                 task.cancel()
 
-    async def run(self, command: Command) -> Running:
+    async def run(self, command: ExecCommand) -> ExecSession:
         self.running += 1
         env = (f"PATH={os.environ['PATH']}", "TASK=1", *command.env)
         rights = RightsPlan(no_new_privileges=False)
@@ -69,7 +69,7 @@ class PlainTasks:
         )
         return await Visit.begin(os.getpid(), plan, command.rows, command.columns)
 
-    async def answer(self, request: TaskRequest) -> Running:
+    async def handle_request(self, request: TaskRequest) -> ExecSession:
         self.running += 1
         return answer_of(
             request,
@@ -96,12 +96,12 @@ class PlainTasks:
         return 3
 
 
-def visits() -> list[str]:
+def exec_helper_pids() -> list[str]:
     """Return the PIDs of the exec helper processes that this process has started."""
-    return [pid for pid in Path(f"/proc/self/task/{os.getpid()}/children").read_text().split() if _is_visit(pid)]
+    return [pid for pid in Path(f"/proc/self/task/{os.getpid()}/children").read_text().split() if _is_exec_helper(pid)]
 
 
-def _is_visit(pid: str) -> bool:
+def _is_exec_helper(pid: str) -> bool:
     try:
         return b"monitor/exec.py" in Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:

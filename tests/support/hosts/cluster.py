@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from stackd.agent.executor.network.proxy_namespace import OWNER, PLACE, forget
+from stackd.agent.executor.network.proxy_namespace import OWNER_FILE, PROXIES_DIR, remove_proxy_dir
 from stackd.api.cluster import JOIN_TOKEN, JoinTokenRequest
 from stackd.api.control.service import NODES, TASKS, ListRequest
 from stackd.api.node import INIT_CLUSTER, JOIN_CLUSTER, LOCAL_NODE, InitRequest, JoinClusterRequest
@@ -28,7 +28,7 @@ from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
 from stackd.ingress.reconciler import stop_proxy
 from stackd.net.overlay.wireguard import WireGuard
-from tests.support.hosts.dockerd import NAMED, PrivateDockerd
+from tests.support.hosts.dockerd import WITH_HOSTNAME, PrivateDockerd
 from tests.support.hosts.namespaces import Host, Network, network_of_hosts
 from tests.support.hosts.node import WAIT_SECONDS, RunningNode, alive, looked_for
 
@@ -86,7 +86,7 @@ class ClusterNode(RunningNode):
             daemon += ["--docker-host", self.engine.url]
         with self.log.open("ab") as log:
             return subprocess.Popen(
-                [*self.host_of.enter, *NAMED, self.name, *self.program, *daemon],
+                [*self.host_of.enter, *WITH_HOSTNAME, self.name, *self.program, *daemon],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -167,10 +167,10 @@ class ClusterNode(RunningNode):
 
     def _end_proxy(self) -> None:
         """Stop the ingress proxy. It is not the daemon's child, and its command line doesn't name the data directory."""
-        for path in PLACE.glob(f"*/{OWNER}"):
+        for path in PROXIES_DIR.glob(f"*/{OWNER_FILE}"):
             if path.read_text() == str((self.data / self.executor).resolve()):
                 stop_proxy(path.parent)
-                forget(path.parent)
+                remove_proxy_dir(path.parent)
 
     def _end_encryption(self) -> None:
         """Stop wireguard-go by deleting its device. It outlives the daemon, and would keep the network namespace alive."""

@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import Any
 
 PATH = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
-NAMED = ("unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"')
+WITH_HOSTNAME = ("unshare", "--uts", "sh", "-c", 'hostname "$0" && exec "$@"')
 """A command prefix that runs a program with the host name given as the next argument. Network namespaces don't have their
 own.
 """
@@ -79,7 +79,7 @@ class PrivateDockerd:
             place = arguments.index(option) + 1
             arguments[place] = str(self.directory / arguments[place])
         enter = ["nsenter", f"--net=/run/netns/{self._namespace}"] if self._namespace else []
-        enter += [*NAMED, self._hostname] if self._hostname else []
+        enter += [*WITH_HOSTNAME, self._hostname] if self._hostname else []
         with (self.directory / "dockerd.log").open("ab") as log:
             self._process = subprocess.Popen(
                 [*enter, "dockerd", *arguments],
@@ -89,7 +89,7 @@ class PrivateDockerd:
                 env={**os.environ, "PATH": PATH},
                 start_new_session=True,
             )
-        wait_until(self._answers, START_SECONDS, f"dockerd did not start, see {self.directory}/dockerd.log")
+        wait_until(self._responds, START_SECONDS, f"dockerd did not start, see {self.directory}/dockerd.log")
 
     @property
     def group(self) -> str:
@@ -166,11 +166,11 @@ class PrivateDockerd:
         place = os.fsencode(self.directory)
         for path in Path("/proc").glob("[0-9]*/cmdline"):
             with contextlib.suppress(OSError):
-                words = path.read_bytes().split(b"\0")
-                if os.path.basename(words[0]).startswith(b"containerd-shim") and any(word.startswith(place) for word in words):
+                argv = path.read_bytes().split(b"\0")
+                if os.path.basename(argv[0]).startswith(b"containerd-shim") and any(word.startswith(place) for word in argv):
                     os.kill(int(path.parent.name), signal.SIGKILL)
 
-    def _answers(self) -> bool:
+    def _responds(self) -> bool:
         if self._process is None or self._process.poll() is not None:
             raise RuntimeError(f"dockerd has exited: {(self.directory / 'dockerd.log').read_text()[-2000:]}")
         with contextlib.suppress(RuntimeError, subprocess.TimeoutExpired):

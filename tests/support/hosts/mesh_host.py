@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from stackd.agent.routing_mesh import holders
+from stackd.agent.routing_mesh import find_port_holders
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts
 from stackd.net.routing_mesh.reconciler import RoutingMeshReconciler
 
@@ -36,7 +36,7 @@ def parse_update(text: str) -> NodeMeshPorts:
 
 
 if __name__ == "__main__":
-    mesh = RoutingMeshReconciler(Path(sys.argv[1]), holders)
+    mesh = RoutingMeshReconciler(Path(sys.argv[1]), find_port_holders)
     why = mesh.open()
     assert not why, why
     mesh.submit(parse_update(sys.argv[2]))

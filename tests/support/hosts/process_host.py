@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.agent.executor.base import Exit, LogLine, TaskContext
+from stackd.agent.executor.base import ExitStatus, LogLine, TaskContext
 from stackd.agent.executor.process import ProcessExecutor
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.api.agent.messages import Assignment
@@ -135,7 +135,7 @@ class Bench:
         await made.start()
         return made
 
-    async def ended(self, context: TaskContext) -> tuple[Exit, str]:
+    async def ended(self, context: TaskContext) -> tuple[ExitStatus, str]:
         """Run a task to completion and return its exit status and output."""
         made = await self.running(context)
         ended = await made.wait()

@@ -17,19 +17,29 @@ from stackd.base.time import Duration, Instant, seconds
 from stackd.engine.state.taskstate import TaskState
 from stackd.simulation.host import FakeHost
 from stackd.simulation.loop import VirtualClock, run
-from tests.support.builders.agent import NODE, ManagerEnd, a_host, a_spec, an_agent, an_assignment, assignments, desiring, until
+from tests.support.builders.agent import (
+    NODE,
+    ScriptedManager,
+    a_host,
+    a_spec,
+    an_agent,
+    an_assignment,
+    assignments,
+    desiring,
+    until,
+)
 
 T1 = TaskId("t1")
 
 
-def scenario(main: Callable[[FakeHost, ManagerEnd], Awaitable[None]]) -> None:
+def scenario(main: Callable[[FakeHost, ScriptedManager], Awaitable[None]]) -> None:
     async def whole() -> None:
-        await main(a_host(), ManagerEnd())
+        await main(a_host(), ScriptedManager())
 
     run(whole())
 
 
-async def listening(group: asyncio.TaskGroup, manager: ManagerEnd) -> asyncio.Task[None]:
+async def listening(group: asyncio.TaskGroup, manager: ScriptedManager) -> asyncio.Task[None]:
     async def listen() -> None:
         try:
             await manager.listen()
@@ -40,21 +50,21 @@ async def listening(group: asyncio.TaskGroup, manager: ManagerEnd) -> asyncio.Ta
 
 
 def test_agent_runs_an_assigned_task_and_reports_its_states() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: bool(manager.reports) and manager.last().state == TaskState.RUNNING)
             assert manager.hellos[0].node_id == NODE
             assert manager.hellos[0].description.executors == ("fake",)
             assert manager.states() == sorted(manager.states())
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
 
 def test_agent_reconnects_after_unexpected_connection_errors_without_affecting_tasks() -> None:
-    class Treacherous(ManagerEnd):
+    class Treacherous(ScriptedManager):
         """A manager whose first connection raises an unexpected exception, and whose second raises one on close."""
 
         def __init__(self) -> None:
@@ -87,40 +97,40 @@ def test_agent_reconnects_after_unexpected_connection_errors_without_affecting_t
 
 
 def test_restarted_agent_reports_missed_exits_and_starts_no_task_twice() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         crashing = a_spec("img:exits-7-after-30s")
         tasks = [an_assignment("t1"), an_assignment("t2", spec=crashing)]
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(*tasks, specs=[a_spec(), crashing])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: host.starts.total() == 2)
             await asyncio.sleep(1)
-            ear.cancel()
+            listener.cancel()
         await asyncio.sleep(60)
         manager.reports.clear()
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             known = [an_assignment("t1", state=TaskState.RUNNING), an_assignment("t2", spec=crashing, state=TaskState.RUNNING)]
             await manager.accept(*known, specs=[a_spec(), crashing])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: bool(manager.states("t2")))
             assert manager.last("t2").state == TaskState.FAILED
             assert manager.last("t2").exit_code == 7
             await asyncio.sleep(60)
-            ear.cancel()
+            listener.cancel()
         assert host.starts == {"t1": 1, "t2": 1}
 
     scenario(main)
 
 
 def test_agent_adopts_its_tasks_without_a_manager() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         spec = a_spec("img:exits-3-after-30s")
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(spec=spec), specs=[spec])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: host.starts.total() == 1)
             await asyncio.sleep(1)
-            ear.cancel()
+            listener.cancel()
         manager.reachable = False
         async with an_agent(host, manager):
             await until(lambda: host.states.load()[0].status.state == TaskState.FAILED)
@@ -130,7 +140,7 @@ def test_agent_adopts_its_tasks_without_a_manager() -> None:
 
 @pytest.mark.parametrize("turns", range(8))
 def test_agent_stops_when_cancelled_just_as_its_manager_disconnects(turns: int) -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with asyncio.timeout(120), an_agent(host, manager):
             await manager.accept(an_assignment(), specs=[a_spec()])
             await asyncio.sleep(1)
@@ -142,7 +152,7 @@ def test_agent_stops_when_cancelled_just_as_its_manager_disconnects(turns: int) 
 
 
 def test_agent_keeps_tasks_running_and_resends_statuses_after_a_lost_connection() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
             await listening(group, manager)
@@ -154,17 +164,17 @@ def test_agent_keeps_tasks_running_and_resends_statuses_after_a_lost_connection(
             status = manager.last()
             manager.reports.clear()
             await manager.accept(desiring(an_assignment(), TaskState.RUNNING), specs=[a_spec()])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: bool(manager.reports))
             assert manager.last() == status, "the missed status is resent unchanged"
-            ear.cancel()
+            listener.cancel()
         assert host.starts[T1] == 1
 
     scenario(main)
 
 
 def test_agent_does_not_resend_statuses_that_the_manager_already_has() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
             await listening(group, manager)
@@ -174,10 +184,10 @@ def test_agent_does_not_resend_statuses_that_the_manager_already_has() -> None:
             manager.reports.clear()
             again = an_assignment()
             await manager.accept(type(again)(**{**_fields(again), "status": known}), specs=[a_spec()])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await asyncio.sleep(60)
             assert manager.reports == []
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
@@ -187,68 +197,68 @@ def _fields(record: object) -> dict[str, object]:
 
 
 def test_agent_removes_a_task_that_is_missing_from_a_complete_assignment_set() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment("t1"), an_assignment("t2"), specs=[a_spec()])
             await listening(group, manager)
             await until(lambda: host.starts.total() == 2)
             await manager.hang_up()
             await manager.accept(an_assignment("t2"), specs=[a_spec()])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: list(host.containers) == ["t2"])
             await until(lambda: len(host.states.load()) == 1)
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
 
 def test_agent_removes_unassigned_leftover_containers() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         host.create(TaskId("left-over"))
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await asyncio.sleep(5)
             assert "left-over" in host.containers, "nothing is removed before the first assignments"
             await manager.accept(an_assignment(), specs=[a_spec()])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: "left-over" not in host.containers and T1 in host.containers)
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
 
 def test_gap_in_assignment_sequence_numbers_restarts_the_session() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept()
             await manager.send(assignments(3, an_assignment(), specs=[a_spec()], complete=False))
             await manager.accept(an_assignment(), specs=[a_spec()])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: host.starts.total() == 1)
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
 
 def test_task_starts_when_its_secret_arrives_and_the_secret_is_never_saved() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         spec = a_spec(secrets=[b"key"])
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(spec=spec), specs=[spec])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: bool(manager.reports) and "1 configs or secrets" in manager.last().message)
             await manager.send(assignments(2, files=[b"key"], complete=False))
             await until(lambda: host.starts.total() == 1)
-            ear.cancel()
+            listener.cancel()
         assert b"key" not in repr(host.states.load()).encode()
 
     scenario(main)
 
 
 def test_agent_sends_heartbeats_and_includes_the_description_when_it_changes() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept()
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await asyncio.sleep(16)
             assert [msgspec.structs.replace(beat, at=Instant(0)) for beat in manager.others] == [
                 Heartbeat(number=number) for number in (2, 3, 4)
@@ -257,27 +267,27 @@ def test_agent_sends_heartbeats_and_includes_the_description_when_it_changes() -
             await asyncio.sleep(30)
             described = [beat.description for beat in manager.others if beat.description]
             assert [one.hostname for one in described] == ["renamed"]
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
 
 def test_agent_describes_the_node_once_docker_becomes_available() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         host.engine_up = False
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept()
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             assert manager.hellos[0].description.executors == ()
             host.engine_up = True
             await until(lambda: any(beat.description for beat in manager.others), seconds=6)
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
 
 def test_agent_reconnects_after_the_manager_sends_goodbye() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager):
             await manager.accept()
             await manager.send(Goodbye(reason="the manager is stopping"))
@@ -288,7 +298,7 @@ def test_agent_reconnects_after_the_manager_sends_goodbye() -> None:
 
 
 def test_agent_retries_connecting_forever_with_bounded_backoff() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         manager.reachable = False
         attempts: list[float] = []
         connect = manager.connect
@@ -308,10 +318,10 @@ def test_agent_retries_connecting_forever_with_bounded_backoff() -> None:
 
 
 def test_log_stream_respects_its_flow_control_window_and_can_be_cancelled() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: host.starts.total() == 1)
             host.containers[T1].lines = [(Instant(n + 1), b"line") for n in range(2 * LOG_WINDOW)]
             await manager.send(LogRequest(request=4, task_id=T1, follow=True))
@@ -325,16 +335,16 @@ def test_log_stream_respects_its_flow_control_window_and_can_be_cancelled() -> N
             await asyncio.sleep(1)
             chunks = [chunk for chunk in manager.others if isinstance(chunk, LogChunk) and chunk.request == 5]
             assert [chunk.end for chunk in chunks] == [False, False, True]
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
 
 def test_log_stream_sends_batches_to_a_manager_that_supports_them() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: host.starts.total() == 1)
             host.containers[T1].lines = [(Instant(n + 1), b"line") for n in range(LOG_WINDOW + 100)]
             await manager.send(LogRequest(request=4, task_id=T1, blocks=True))
@@ -344,37 +354,37 @@ def test_log_stream_sends_batches_to_a_manager_that_supports_them() -> None:
             await asyncio.sleep(1)
             assert [len(block.lines) for block in manager.others[:2]] == [LOG_WINDOW, 100]
             assert manager.others[2].end
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
 
 def test_log_stream_of_an_unknown_task_ends_with_an_error() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept()
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await manager.send(LogRequest(request=1, task_id=TaskId("nobody")))
             await until(lambda: bool(manager.others))
             assert manager.others[0].end
             assert "not on this node" in manager.others[0].error
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
 
 def test_partitioned_node_stops_its_fenced_tasks_when_its_lease_expires() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         fenced = msgspec.structs.replace(a_spec(), fence=True)
         tasks = [an_assignment("t1", spec=fenced), an_assignment("t2")]
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(*tasks, specs=[fenced, a_spec()])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: manager.states("t1")[-1:] == manager.states("t2")[-1:] == [TaskState.RUNNING])
             await asyncio.sleep(60)
             assert manager.last("t1").state == TaskState.RUNNING, "a manager that answers renews the lease"
             manager.reachable = False
-            ear.cancel()
+            listener.cancel()
             await manager.hang_up()
             since = asyncio.get_running_loop().time()
             await until(lambda: host.states.load()[0].status.state == TaskState.FAILED)
@@ -388,15 +398,15 @@ def test_partitioned_node_stops_its_fenced_tasks_when_its_lease_expires() -> Non
 
 
 def test_lease_expires_if_a_connected_manager_does_not_acknowledge_heartbeats() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         fenced = msgspec.structs.replace(a_spec(), fence=True)
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(spec=fenced), specs=[fenced])
             manager.renews = False
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: [task.status.state for task in host.states.load()] == [TaskState.FAILED], 16)
             assert "fenced" in host.states.load()[0].status.error
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
@@ -404,15 +414,15 @@ def test_lease_expires_if_a_connected_manager_does_not_acknowledge_heartbeats() 
 FENCED = msgspec.structs.replace(a_spec(), fence=True)
 
 
-async def run_fenced(host: FakeHost, manager: ManagerEnd) -> None:
+async def run_fenced(host: FakeHost, manager: ScriptedManager) -> None:
     """Run a fenced task, then kill the agent and make the manager unreachable."""
     async with an_agent(host, manager), asyncio.TaskGroup() as group:
         await manager.accept(an_assignment(spec=FENCED), specs=[FENCED])
-        ear = await listening(group, manager)
+        listener = await listening(group, manager)
         await until(lambda: TaskState.RUNNING in manager.states())
         await asyncio.sleep(60)
         manager.reachable = False
-        ear.cancel()
+        listener.cancel()
 
 
 def states(host: FakeHost) -> list[TaskState]:
@@ -420,7 +430,7 @@ def states(host: FakeHost) -> list[TaskState]:
 
 
 def test_agent_restart_during_a_partition_does_not_extend_the_lease() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         await run_fenced(host, manager)
         await asyncio.sleep(16)
         async with an_agent(host, manager):
@@ -431,7 +441,7 @@ def test_agent_restart_during_a_partition_does_not_extend_the_lease() -> None:
 
 
 def test_agent_restart_keeps_fenced_tasks_running_until_the_lease_expires() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         await run_fenced(host, manager)
         await asyncio.sleep(3)
         async with an_agent(host, manager):
@@ -443,8 +453,8 @@ def test_agent_restart_keeps_fenced_tasks_running_until_the_lease_expires() -> N
 
 
 def test_agent_reports_a_docker_outage_or_full_disk_within_seconds() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
-        def told() -> tuple[str, bool]:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
+        def reported() -> tuple[str, bool]:
             beats = [message for message in manager.others if isinstance(message, Heartbeat)]
             trouble = beats[-1].trouble if beats else None
             return (trouble.reason, trouble.lasting) if trouble is not None else ("", False)
@@ -452,30 +462,30 @@ def test_agent_reports_a_docker_outage_or_full_disk_within_seconds() -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept()
             assert manager.hellos[-1].trouble is None
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             host.engine_up = False
-            await until(lambda: told() == ("no answer from its engine", False), 4)
-            await until(lambda: told() == ("no answer from its engine", True), 15)
+            await until(lambda: reported() == ("no answer from its engine", False), 4)
+            await until(lambda: reported() == ("no answer from its engine", True), 15)
             host.engine_up = True
-            await until(lambda: told() == ("", False), 12)
+            await until(lambda: reported() == ("", False), 12)
             host.states.full = True
-            await until(lambda: "data directory" in told()[0], 4)
-            ear.cancel()
+            await until(lambda: "data directory" in reported()[0], 4)
+            listener.cancel()
 
     scenario(main)
 
 
 def test_lease_that_could_not_be_saved_is_expired_after_an_agent_restart() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(spec=FENCED), specs=[FENCED])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: TaskState.RUNNING in manager.states())
             host.states.full = True
             await asyncio.sleep(60)
             assert states(host) == [TaskState.RUNNING]
             host.states.full = manager.reachable = False
-            ear.cancel()
+            listener.cancel()
         async with an_agent(host, manager):
             await until(lambda: states(host) == [TaskState.FAILED], 2)
 
@@ -483,7 +493,7 @@ def test_lease_that_could_not_be_saved_is_expired_after_an_agent_restart() -> No
 
 
 def test_fenced_task_does_not_start_after_a_reboot_until_a_manager_grants_a_lease() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         await run_fenced(host, manager)
         prepared = an_assignment("t2", spec=FENCED, state=TaskState.READY)
         host.states.save(StoredTask(assignment=prepared, spec=FENCED, status=prepared.status))
@@ -496,9 +506,9 @@ def test_fenced_task_does_not_start_after_a_reboot_until_a_manager_grants_a_leas
             assert host.starts == {T1: 1}
             manager.reachable = True
             await manager.accept(prepared, specs=[FENCED])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: manager.states("t2")[-1:] == [TaskState.RUNNING])
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
@@ -510,13 +520,13 @@ def test_fenced_task_is_stopped_when_the_host_resumes_from_suspend_after_its_lea
         def elapsed(self) -> Duration:
             return Duration(super().elapsed() + seconds(self.slept_seconds))
 
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         clock = SleepyClock()
         async with an_agent(host, manager, clock), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(spec=FENCED), specs=[FENCED])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: TaskState.RUNNING in manager.states())
-            ear.cancel()
+            listener.cancel()
             clock.slept_seconds = 3600.0
             await until(lambda: states(host) == [TaskState.FAILED], 2)
 
@@ -524,22 +534,22 @@ def test_fenced_task_is_stopped_when_the_host_resumes_from_suspend_after_its_lea
 
 
 def test_agent_reconnects_if_the_manager_goes_silent_on_an_open_connection() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
             manager.renews = False
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             async with asyncio.timeout(17):
                 await manager.accept(an_assignment(), specs=[a_spec()])
             assert len(manager.hellos) == 2
             assert host.starts == {T1: 1}
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)
 
 
 def test_agent_reports_tasks_blocked_on_secrets_after_a_reboot_without_a_manager() -> None:
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         spec = a_spec(secrets=[b"key"])
         prepared = an_assignment(spec=spec, state=TaskState.READY)
         status = msgspec.structs.replace(prepared.status, state=TaskState.READY)
@@ -552,10 +562,10 @@ def test_agent_reports_tasks_blocked_on_secrets_after_a_reboot_without_a_manager
             manager.reachable = True
             async with asyncio.TaskGroup() as group:
                 await manager.accept(prepared, specs=[spec], files=[b"key"])
-                ear = await listening(group, manager)
+                listener = await listening(group, manager)
                 await until(lambda: host.starts.total() == 1)
                 assert agent.message == ""
-                ear.cancel()
+                listener.cancel()
 
     scenario(main)
 
@@ -564,10 +574,10 @@ def test_new_task_waits_for_an_abandoned_task_in_the_same_slot_to_stop() -> None
     """This happens when a node is removed from the cluster and joins again while its old tasks are still stopping."""
     slow = a_spec("img:stops-in-8s")
 
-    async def main(host: FakeHost, manager: ManagerEnd) -> None:
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(spec=slow), specs=[slow])
-            ear = await listening(group, manager)
+            listener = await listening(group, manager)
             await until(lambda: bool(manager.reports) and manager.last().state == TaskState.RUNNING)
             await manager.send(assignments(2, an_assignment("t2", spec=slow), removed=["t1"]))
             await until(lambda: manager.states("t2")[-1:] == [TaskState.READY])
@@ -575,6 +585,6 @@ def test_new_task_waits_for_an_abandoned_task_in_the_same_slot_to_stop() -> None
             assert host.containers[T1].running
             await until(lambda: manager.last("t2").state == TaskState.RUNNING)
             assert T1 not in host.containers
-            ear.cancel()
+            listener.cancel()
 
     scenario(main)

@@ -23,7 +23,7 @@ def test_agent_reports_certificate_changes_and_passes_on_the_node_config() -> No
     async def main() -> None:
         host, clock = a_host(), VirtualClock()
         ends: list[Stream[FromAgent, FromManager]] = []
-        heard: list[NodeConfig] = []
+        received: list[NodeConfig] = []
         shown = [FIRST]
 
         async def connect() -> Stream[FromManager, FromAgent]:
@@ -39,7 +39,7 @@ def test_agent_reports_certificate_changes_and_passes_on_the_node_config() -> No
             clock,
             random.Random(1),
             certificate=lambda: shown[-1],
-            heed=heard.append,
+            on_config=received.append,
         )
         life = asyncio.create_task(agent.run())
         while not ends:
@@ -47,15 +47,15 @@ def test_agent_reports_certificate_changes_and_passes_on_the_node_config() -> No
         hello: Any = await ends[0].receive()
         assert isinstance(hello, Hello)
         assert hello.certificate == FIRST
-        told = NodeConfig(managers=("a:2377",), roots=b"r")
-        await ends[0].send(Welcome(session="1", heartbeat_ns=Duration(SECOND), standing=told))
+        config = NodeConfig(managers=("a:2377",), roots=b"r")
+        await ends[0].send(Welcome(session="1", heartbeat_ns=Duration(SECOND), standing=config))
         assert await beat(ends[0]) is None
         shown.append(SECOND_ONE)
         assert await beat(ends[0]) == SECOND_ONE
         assert await beat(ends[0]) is None
         await ends[0].send(NodeConfig(renew_within_ns=Duration(0)))
         await asyncio.sleep(0.1)
-        assert heard == [told, NodeConfig(renew_within_ns=Duration(0))]
+        assert received == [config, NodeConfig(renew_within_ns=Duration(0))]
         life.cancel()
         await asyncio.wait([life])
 

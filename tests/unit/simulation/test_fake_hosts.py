@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from stackd.agent.executor.base import TaskContext, TaskEnded
+from stackd.agent.executor.base import TaskContext, TaskExitedError
 from stackd.base.ids import ServiceId, TaskId
 from stackd.simulation.executor import FakeController, FakeExecutor
 from stackd.simulation.fences import EXCUSED_SECONDS, Fences
@@ -79,7 +79,7 @@ def test_fake_container_with_a_health_check_can_exit_before_it_is_healthy() -> N
         assert host.containers[TaskId("t1")].running
         assert not starting.done()
         host.end(host.containers[TaskId("t1")], 1)
-        with pytest.raises(TaskEnded) as ended:
+        with pytest.raises(TaskExitedError) as ended:
             await starting
         assert ended.value.exit.code == 1
 

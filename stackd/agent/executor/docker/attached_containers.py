@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from stackd.agent.executor.docker.adoption.foreign_containers import ForeignContainers
-from stackd.agent.executor.docker.engine.client import EngineRefused
+from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, Body
-from stackd.agent.executor.docker.engine.records import Container, ContainerEvent, container_of
-from stackd.agent.executor.docker.network.overlay import TaskNetworks
+from stackd.agent.executor.docker.engine.records import ContainerEvent, ContainerInfo, parse_container
+from stackd.agent.executor.docker.network.overlay import ContainerNetworks
 from stackd.base.errors import NotFound, Refused, TaskFault, Unavailable
 from stackd.base.ids import NetworkId, TaskId
 from stackd.base.time import Instant
@@ -38,47 +38,47 @@ CLOSE_SECONDS = 5.0
 _WATCHED = ("start", "die", "destroy")
 
 
-class Guests:
+class AttachedContainers:
     """The attached containers of one Docker Engine. Not thread-safe: use it only from the event loop."""
 
-    def __init__(self, containers: ForeignContainers, networks: TaskNetworks) -> None:
+    def __init__(self, containers: ForeignContainers, networks: ContainerNetworks) -> None:
         self.report: Callable[[TaskStatus], None] = lambda _status: None
         self._containers = containers
         self._networks = networks
-        self._wanted: dict[TaskId, AttachedContainer] = {}
-        self._due: dict[TaskId, None] = {}
+        self._desired: dict[TaskId, AttachedContainer] = {}
+        self._queue: dict[TaskId, None] = {}
         self._faults: dict[TaskId, TaskFault] = {}
-        self._is_due = asyncio.Event()
-        self._looked = asyncio.Condition()
-        self._keeping: asyncio.Task[None] | None = None
+        self._wakeup = asyncio.Event()
+        self._reconciled = asyncio.Condition()
+        self._loop_task: asyncio.Task[None] | None = None
 
     def open(self) -> None:
-        self._keeping = asyncio.get_running_loop().create_task(self._keep(), name="guests")
+        self._loop_task = asyncio.get_running_loop().create_task(self._reconcile_loop(), name="guests")
 
     async def close(self) -> None:
         """Finish pending work and stop reconciling. The containers stay on their networks."""
-        if self._keeping is None:
+        if self._loop_task is None:
             return
         with suppress(TimeoutError):
-            async with asyncio.timeout(CLOSE_SECONDS), self._looked:
-                await self._looked.wait_for(lambda: not self._due)
-        self._keeping.cancel()
-        await asyncio.wait([self._keeping])
+            async with asyncio.timeout(CLOSE_SECONDS), self._reconciled:
+                await self._reconciled.wait_for(lambda: not self._queue)
+        self._loop_task.cancel()
+        await asyncio.wait([self._loop_task])
 
-    def heed(self, message: NodeNetworks) -> None:
+    def apply(self, message: NodeNetworks) -> None:
         """Apply the manager's list of attached containers."""
         if message.guests is not None:
-            before, self._wanted = self._wanted, {guest.id: guest for guest in message.guests}
-            self._look_at((*before, *self._wanted, *self._networks.guests()))
+            before, self._desired = self._desired, {attached.id: attached for attached in message.guests}
+            self._enqueue((*before, *self._desired, *self._networks.attached_containers()))
 
     def event(self, event: ContainerEvent) -> None:
         """Reconcile an attached container after Docker reports that it started, exited or was removed."""
-        if event.action in _WATCHED and event.container_id in self._wanted:
-            self._look_at([TaskId(event.container_id)])
+        if event.action in _WATCHED and event.container_id in self._desired:
+            self._enqueue([TaskId(event.container_id)])
 
-    def look_at_all(self) -> None:
+    def reconcile_all(self) -> None:
         """Reconcile all attached containers, for example after a reconnect to Docker."""
-        self._look_at(self._wanted)
+        self._enqueue(self._desired)
 
     # Used by `stackd network attach`
 
@@ -86,20 +86,20 @@ class Guests:
         """Return the ID and name of a container that can be attached. Raises NotFound, Refused or Unavailable."""
         try:
             found = await self._containers.inspect(name)
-        except (EngineRefused, TaskFault) as error:
+        except (DockerApiError, TaskFault) as error:
             raise Unavailable("network.attach.engine", f"cannot inspect container {name}: {error}") from error
         if not found:
             hint = "run this command on the container's node; `docker ps` lists a node's containers"
             raise NotFound("network.container.unknown", f'no container named "{name}" on this node', hint=hint)
-        if why := why_not(found):
-            raise Refused("network.attach.refused", why[0], hint=why[1] or None)
+        if refusal := attach_refusal(found):
+            raise Refused("network.attach.refused", refusal[0], hint=refusal[1] or None)
         return TaskId(found["Id"]), found["Name"].removeprefix("/")
 
-    async def wait_until_on(self, id: TaskId, network: NetworkId) -> None:
+    async def wait_connected(self, id: TaskId, network: NetworkId) -> None:
         """Wait until the container has an interface on `network`. Raises Refused on failure, and Unavailable on timeout."""
         try:
-            async with asyncio.timeout(JOIN_SECONDS), self._looked:
-                await self._looked.wait_for(lambda: id in self._faults or self._networks.has_on(id, network))
+            async with asyncio.timeout(JOIN_SECONDS), self._reconciled:
+                await self._reconciled.wait_for(lambda: id in self._faults or self._networks.is_connected(id, network))
         except TimeoutError:
             text = "the container has an address, but its network interface is not ready yet"
             raise Unavailable("network.attach.slow", text, hint="the node keeps retrying; check its log for errors") from None
@@ -108,57 +108,57 @@ class Guests:
 
     # Reconciliation
 
-    def _look_at(self, ids: Iterable[TaskId]) -> None:
-        self._due |= dict.fromkeys(ids)
-        self._is_due.set()
+    def _enqueue(self, ids: Iterable[TaskId]) -> None:
+        self._queue |= dict.fromkeys(ids)
+        self._wakeup.set()
 
-    async def _keep(self) -> None:
+    async def _reconcile_loop(self) -> None:
         while True:
-            await self._is_due.wait()
-            self._is_due.clear()
-            for id in list(self._due):
+            await self._wakeup.wait()
+            self._wakeup.clear()
+            for id in list(self._queue):
                 try:
-                    is_done = await self._see_to(id)
-                except (TaskFault, EngineRefused) as error:
+                    is_done = await self._reconcile(id)
+                except (TaskFault, DockerApiError) as error:
                     is_done = False
                     log.info("failed to attach a container: container=%s reason=%s", id, error)
                 except Exception:
                     is_done = False
                     log.exception("failed to attach a container: container=%s", id)
-                del self._due[id]
+                del self._queue[id]
                 if not is_done:
-                    asyncio.get_running_loop().call_later(RETRY_SECONDS, self._look_at, [id])
-            async with self._looked:
-                self._looked.notify_all()
+                    asyncio.get_running_loop().call_later(RETRY_SECONDS, self._enqueue, [id])
+            async with self._reconciled:
+                self._reconciled.notify_all()
 
-    async def _see_to(self, id: TaskId) -> bool:
+    async def _reconcile(self, id: TaskId) -> bool:
         """Connect or disconnect one container as needed. Return True if the manager's view of it is up to date."""
         found = await self._containers.inspect(id)
-        container = container_of(found) if found else None
-        guest = self._wanted.get(id)
-        if guest is None or container is None or not container.pid:
+        container = parse_container(found) if found else None
+        attached = self._desired.get(id)
+        if attached is None or container is None or not container.pid:
             self._faults.pop(id, None)
-            await self._networks.let_go(id, container)
+            await self._networks.detach(id, container)
         else:
             try:
-                await self._networks.take_in(guest, container)
+                await self._networks.attach(attached, container)
                 self._faults.pop(id, None)
             except TaskFault as fault:
                 self._faults[id] = fault
                 raise
-        return guest is None or self._say(guest, container)
+        return attached is None or self._report_state(attached, container)
 
-    def _say(self, guest: AttachedContainer, container: Container | None) -> bool:
+    def _report_state(self, attached: AttachedContainer, container: ContainerInfo | None) -> bool:
         """Report the container's state if the manager's view is out of date. Return True if no report was needed."""
         runs = container is not None and bool(container.pid)
-        if container is not None and runs is guest.runs:
+        if container is not None and runs is attached.runs:
             return True
         state = TaskState.REMOVE if container is None else TaskState.RUNNING if runs else TaskState.COMPLETE
-        self.report(TaskStatus(id=guest.id, state=state, at=Instant(0)))
+        self.report(TaskStatus(id=attached.id, state=state, at=Instant(0)))
         return False
 
 
-def why_not(found: Body) -> tuple[str, str] | None:
+def attach_refusal(found: Body) -> tuple[str, str] | None:
     """Return a message and a hint if the container with the inspect data `found` can't be attached, else None."""
     name, mode = found["Name"].removeprefix("/"), str((found.get("HostConfig") or {}).get("NetworkMode", ""))
     if TASK_LABEL in ((found.get("Config") or {}).get("Labels") or {}):

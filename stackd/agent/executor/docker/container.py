@@ -7,11 +7,11 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
-from stackd.agent.executor.docker.engine.client import EngineRefused
+from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, TASK_LABEL
-from stackd.agent.executor.docker.engine.errors import faults
-from stackd.agent.executor.docker.engine.events import Watched
-from stackd.agent.executor.docker.engine.records import Container
+from stackd.agent.executor.docker.engine.errors import translate_errors
+from stackd.agent.executor.docker.engine.events import WatchedContainer
+from stackd.agent.executor.docker.engine.records import ContainerInfo
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
@@ -22,7 +22,7 @@ KILL_SECONDS = 30.0
 """Timeout for a container to exit after SIGKILL (it may be stuck in the kernel), after which the stop is retried."""
 
 
-class OwnContainer:
+class TaskContainer:
     """The container of one task. `id` is "" until the container has been created or found."""
 
     def __init__(self, host: DockerHost, task_id: TaskId) -> None:
@@ -31,16 +31,16 @@ class OwnContainer:
         self._task_id = task_id
         self._pending: Future[Any] | None = None
 
-    async def look(self, watched: Watched) -> Container | None:
+    async def refresh(self, watched: WatchedContainer) -> ContainerInfo | None:
         """Inspect a watched container and update its state. Return None if it no longer exists."""
         container = await self._inspect(watched.container_id)
         if container is None:
-            watched.missing()
+            watched.mark_missing()
         else:
-            watched.seen(container)
+            watched.update(container)
         return container
 
-    async def find(self) -> Container | None:
+    async def find(self) -> ContainerInfo | None:
         """Return the task's container, whether created or adopted, or None if there is none."""
         for container_id in await self.ids():
             if container := await self._inspect(container_id):
@@ -49,26 +49,26 @@ class OwnContainer:
         self.id = ""
         return None
 
-    async def _inspect(self, container_id: str) -> Container | None:
+    async def _inspect(self, container_id: str) -> ContainerInfo | None:
         try:
             return await asyncio.wrap_future(self._host.engine.inspect(container_id))
-        except EngineRefused as refused:
-            if refused.status == 404:
+        except DockerApiError as error:
+            if error.status == 404:
                 return None
-            raise TaskFault("agent.docker.inspect", refused.words) from refused
+            raise TaskFault("agent.docker.inspect", error.message) from error
 
     async def ids(self) -> tuple[str, ...]:
         """Return the IDs of the task's containers. There is more than one only if another container copied its labels."""
         if self.id:
             return (self.id,)
-        if taken := self._host.adoption.ledger.of_task(self._task_id):
-            return (taken.container,)
+        if adopted := self._host.adoption.store.adopted_by(self._task_id):
+            return (adopted.container,)
         labels = {TASK_LABEL: self._task_id, DATA_LABEL: self._host.data_id}
-        with faults("agent.docker.list"):
+        with translate_errors("agent.docker.list"):
             found = await asyncio.wrap_future(self._host.engine.find(labels))
         return tuple(found)
 
-    async def kill(self, watched: Watched) -> None:
+    async def kill(self, watched: WatchedContainer) -> None:
         """Send SIGKILL and wait until the container has exited. Raises TaskFault."""
         if not await self.has_ended(watched):
             await self.signal(watched, "SIGKILL", KILL_SECONDS)
@@ -77,13 +77,13 @@ class OwnContainer:
                 "agent.docker.stop", f"the container is still running {KILL_SECONDS:.0f} s after SIGKILL", retry=Retry.LATER
             )
 
-    async def signal(self, watched: Watched, signal: str, seconds: float) -> None:
+    async def signal(self, watched: WatchedContainer, signal: str, seconds: float) -> None:
         """Send a signal, and wait up to `seconds` for the container to exit."""
         try:
             await self.call(self._host.engine.kill, watched.container_id, signal)
-        except EngineRefused as refused:
-            if refused.status not in (404, 409):
-                raise TaskFault("agent.docker.stop", refused.words) from refused
+        except DockerApiError as error:
+            if error.status not in (404, 409):
+                raise TaskFault("agent.docker.stop", error.message) from error
             watched.stale = True  # already removed or stopped: inspect it
         try:
             async with asyncio.timeout(seconds):
@@ -95,10 +95,10 @@ class OwnContainer:
         except TimeoutError:
             return
 
-    async def has_ended(self, watched: Watched) -> bool:
+    async def has_ended(self, watched: WatchedContainer) -> bool:
         """Return True if the container has exited. Inspect it first if events may have been missed."""
         if watched.stale and not watched.ended:
-            await self.look(watched)
+            await self.refresh(watched)
         return watched.ended
 
     async def call(self, operation: Callable[..., Future[T]], *arguments: Any) -> T:
@@ -107,15 +107,15 @@ class OwnContainer:
         self._pending = future
         return await asyncio.wrap_future(future)
 
-    async def settled(self) -> None:
+    async def wait_pending(self) -> None:
         """Wait for a Docker call that is still in flight from a cancelled operation."""
         if self._pending is not None and not self._pending.done():
             earlier = asyncio.wrap_future(self._pending)
-            earlier.add_done_callback(_noted)
+            earlier.add_done_callback(_retrieve_exception)
             await asyncio.wait([earlier])
 
 
-def _noted(future: asyncio.Future[Any]) -> None:
+def _retrieve_exception(future: asyncio.Future[Any]) -> None:
     """Retrieve the exception of an abandoned future, so that asyncio doesn't log it."""
     if not future.cancelled():
         future.exception()

@@ -14,24 +14,31 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from stackd.agent.executor.base import Exit, Found, Handle, TaskContext, TaskEnded, check_executor
-from stackd.agent.executor.docker import start_gate as entrance
-from stackd.agent.executor.docker.container import OwnContainer
-from stackd.agent.executor.docker.engine.client import EngineRefused
-from stackd.agent.executor.docker.engine.container_api import EngineAnswer
-from stackd.agent.executor.docker.engine.container_config import Body, FileMount, Joined, check_supported, create_body, fronted
-from stackd.agent.executor.docker.engine.errors import faults, says_no_such_image
-from stackd.agent.executor.docker.engine.events import Watched
-from stackd.agent.executor.docker.engine.exec import EngineCommand
-from stackd.agent.executor.docker.engine.log_frames import frames_of, terminal_frames
+from stackd.agent.executor.base import AdoptedTask, ExitStatus, TaskContext, TaskExitedError, TaskHandle, check_executor
+from stackd.agent.executor.docker import start_gate
+from stackd.agent.executor.docker.container import TaskContainer
+from stackd.agent.executor.docker.engine.client import DockerApiError
+from stackd.agent.executor.docker.engine.container_api import ContainerResponse
+from stackd.agent.executor.docker.engine.container_config import (
+    Body,
+    FileMount,
+    NetworkEndpoint,
+    check_supported,
+    create_body,
+    with_shared_ports,
+)
+from stackd.agent.executor.docker.engine.errors import is_missing_image, translate_errors
+from stackd.agent.executor.docker.engine.events import WatchedContainer
+from stackd.agent.executor.docker.engine.exec import DockerExec
+from stackd.agent.executor.docker.engine.log_frames import parse_frames, terminal_frames
 from stackd.agent.executor.docker.engine.logs import read_blocks
-from stackd.agent.executor.docker.engine.records import UNKNOWN_CODE, Container, exit_of
+from stackd.agent.executor.docker.engine.records import UNKNOWN_CODE, ContainerInfo, exit_of
 from stackd.agent.executor.docker.host import DockerHost
-from stackd.agent.executor.docker.network.attachments import engine_side
-from stackd.agent.executor.docker.prestart import is_probed_by_image, may_wait
-from stackd.agent.executor.exec import Command, Running
-from stackd.agent.executor.host_policy import check_host
-from stackd.agent.executor.templates import expanded
+from stackd.agent.executor.docker.network.attachments import spec_for_docker
+from stackd.agent.executor.docker.prestart import image_has_health_check, may_prestart
+from stackd.agent.executor.exec import ExecCommand, ExecSession
+from stackd.agent.executor.host_policy import check_host_access
+from stackd.agent.executor.templates import expand_templates
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
@@ -62,387 +69,393 @@ class DockerController:
         self._host = host
         self._engine = host.engine
         self._context = context
-        self._own = OwnContainer(host, context.id)
+        self._container = TaskContainer(host, context.id)
         self._fresh = False
         """True if this object created the container and hasn't started it, so its state is known without an inspect."""
-        self._cause = ""
+        self._stop_reason = ""
         """The reason why stackd stopped the container, which is added to its exit error."""
-        self._may_wait = False
+        self._may_prestart = False
         """True if the container may be prestarted and held at the start gate."""
-        self._readying: asyncio.Task[None] | None = None
-        self._inside: Container | None = None
+        self._prestart_task: asyncio.Task[None] | None = None
+        self._started_container: ContainerInfo | None = None
         """The container's inspect data from its last start or prestart. Its PID and addresses stay valid while it runs."""
 
-    async def adopt(self) -> Found | None:
-        await self._settled()
-        container = await self._own.find()
+    async def adopt(self) -> AdoptedTask | None:
+        await self._wait_pending()
+        container = await self._container.find()
         if container is None:
             return None
-        if not self._host.tasks.has_begun(container):
-            return Found(container.handle, running=False)
+        if not self._host.container_networks.has_run(container):
+            return AdoptedTask(container.handle, running=False)
         if container.ended:
-            await self._host.front.vacate(self._context.id)
+            await self._host.ports.release(self._context.id)
         else:
             task = self._context.assignment
-            await self._host.front.resume(task.id, task.service, self._context.spec, container)
-            await self._host.tasks.admit(self._context, container)
+            await self._host.ports.resume(task.id, task.service, self._context.spec, container)
+            await self._host.container_networks.connect_and_release(self._context, container)
             if container.health in ("", "healthy"):
-                await self._take_up(container)
-        return Found(container.handle, not container.ended, container.exit if container.ended else None)
+                await self._announce(container)
+        return AdoptedTask(container.handle, not container.ended, container.exit if container.ended else None)
 
-    async def prepare(self) -> Handle:
-        await self._settled()
+    async def prepare(self) -> TaskHandle:
+        await self._wait_pending()
         check_executor(self._context, "docker")
         node = self._host.describe()
         check_supported(self._context.spec, self._engine.api, node.os)
-        context = expanded(self._context, node)
-        await check_host(context, self._host.hidden)
-        files = self._host.files.lay_out(context, node)
-        if self._host.adoption.concerns(context) and (taken := await self._claim(context, files)):
-            return taken
-        home = self._host.front.home
-        if home is not None and home.supports_start_gate:
-            if connects := self._host.tasks.connects(context):
-                context = replace(context, spec=engine_side(context))
-            is_early = context.assignment.desired is TaskState.READY and entrance.program() is not None
-            shared = self._host.front.of(context.spec, context.assignment.service)
-            self._may_wait = is_early and may_wait(context.spec, shared)
-            if connects or self._may_wait:
-                files = (*files, *await asyncio.to_thread(self._host.tasks.lay_out, context))
+        context = expand_templates(self._context, node)
+        await check_host_access(context, self._host.hidden)
+        files = self._host.files.write(context, node)
+        if self._host.adoption.applies_to(context) and (adopted := await self._adopt_offered(context, files)):
+            return adopted
+        engine_network = self._host.ports.engine_network
+        if engine_network is not None and engine_network.supports_start_gate:
+            if connects := self._host.container_networks.uses_overlay(context):
+                context = replace(context, spec=spec_for_docker(context))
+            is_early = context.assignment.desired is TaskState.READY and start_gate.gate_binary() is not None
+            shared = self._host.ports.ports_to_share(context.spec, context.assignment.service)
+            self._may_prestart = is_early and may_prestart(context.spec, shared)
+            if connects or self._may_prestart:
+                files = (*files, *await asyncio.to_thread(self._host.container_networks.create_start_gate, context))
         joined = await self._host.networks.join(context)
         body = create_body(context, self._host.data_id, files, joined)
-        if home is not None and context.spec.ports:
-            body = fronted(body, self._host.front.of(context.spec, context.assignment.service), forwarded=home.forwards)
-        with self._networks_doubted():
+        if engine_network is not None and context.spec.ports:
+            body = with_shared_ports(
+                body,
+                self._host.ports.ports_to_share(context.spec, context.assignment.service),
+                forwarded=engine_network.forwards,
+            )
+        with self._reset_networks_on_failure():
             await self._create_with_image(context.spec.container, body)
             for network in joined[1:]:
                 await self._connect(network)
-        return Handle(container_id=self._own.id)
+        return TaskHandle(container_id=self._container.id)
 
-    async def _claim(self, context: TaskContext, files: Sequence[FileMount]) -> Handle | None:
+    async def _adopt_offered(self, context: TaskContext, files: Sequence[FileMount]) -> TaskHandle | None:
         """Adopt the container that was offered for this task, if it matches. It joins Docker networks, as it has no start
         gate.
         """
         joined = await self._host.networks.join(context)
         body = create_body(context, self._host.data_id, files, joined)
-        taken = await self._host.adoption.claim(context, body, joined)
-        if not taken:
+        adopted = await self._host.adoption.adopt(context, body, joined)
+        if not adopted:
             await self._host.networks.leave(context.id)
             return None
-        self._own.id = taken
-        return Handle(container_id=taken)
+        self._container.id = adopted
+        return TaskHandle(container_id=adopted)
 
-    async def stand_by(self) -> None:
+    async def prestart(self) -> None:
         """Prestart the container if possible. A prestart is never cancelled: later operations wait for it to finish."""
-        if self._may_wait and self._fresh:
-            await self._settled()
-            self._readying = asyncio.get_running_loop().create_task(self._start_ahead())
-            await asyncio.shield(self._readying)
+        if self._may_prestart and self._fresh:
+            await self._wait_pending()
+            self._prestart_task = asyncio.get_running_loop().create_task(self._prestart())
+            await asyncio.shield(self._prestart_task)
 
-    async def _start_ahead(self) -> None:
+    async def _prestart(self) -> None:
         """Start the container, hold it at the start gate, and connect it to its networks."""
         try:
-            await self._look_again()
+            await self._recheck_host()
             container = await self._start()
             if container is not None:
-                await self._host.tasks.connect(self._context, container)
-                self._inside = container
+                await self._host.container_networks.connect(self._context, container)
+                self._started_container = container
         except Exception as error:  # `start` will hit the same error and report it
             log.info("prestart failed, the task will start normally: task=%s error=%s", self._context.assignment.name, error)
 
-    async def start(self) -> Handle:
+    async def start(self) -> TaskHandle:
         """Start the container only if its program has never run, because Docker would restart an exited container."""
-        await self._settled()
-        container = self._waiting_inside()
+        await self._wait_pending()
+        container = self._waiting_at_gate()
         if container is None and (not self._fresh or self._context.spec.ports):
-            container = await self._own.find()
-        if not self._own.id:
+            container = await self._container.find()
+        if not self._container.id:
             raise TaskFault("agent.docker.gone", "the container was removed before it could be started")
-        if container is None or not self._host.tasks.has_begun(container):
-            container = await self._begin(container)
+        if container is None or not self._host.container_networks.has_run(container):
+            container = await self._reserve_and_start(container)
         if container is None:
-            return Handle(container_id=self._own.id)
-        await self._host.tasks.admit(self._context, container)
+            return TaskHandle(container_id=self._container.id)
+        await self._host.container_networks.connect_and_release(self._context, container)
         if container.health:
-            await self._healthy(self._host.watch.track(container.id))
+            await self._wait_healthy(self._host.watch.track(container.id))
         else:
-            await self._host.tasks.until_ready(self._context, container.pid)
-        await self._host.front.open(self._context.id, container)
-        await self._take_up(container)
+            await self._host.container_networks.wait_ready(self._context, container.pid)
+        await self._host.ports.open(self._context.id, container)
+        await self._announce(container)
         return container.handle
 
-    def _waiting_inside(self) -> Container | None:
+    def _waiting_at_gate(self) -> ContainerInfo | None:
         """Return the container if it was prestarted and is known to be still waiting at the start gate, else None."""
-        watched = self._host.watch.track(self._own.id) if self._inside is not None else None
-        return self._inside if watched is not None and not (watched.stale or watched.ended) else None
+        watched = self._host.watch.track(self._container.id) if self._started_container is not None else None
+        return self._started_container if watched is not None and not (watched.stale or watched.ended) else None
 
-    async def _take_up(self, container: Container) -> None:
+    async def _announce(self, container: ContainerInfo) -> None:
         """Add a running, healthy container to DNS and load balancing."""
-        if self._host.front.home is not None:
-            await self._host.tasks.take_up(self._context, container)
-        await self._host.tasks.announce(self._context.id)
+        if self._host.ports.engine_network is not None:
+            await self._host.container_networks.add_overlay(self._context, container)
+        await self._host.container_networks.announce(self._context.id)
 
-    async def _begin(self, container: Container | None) -> Container | None:
+    async def _reserve_and_start(self, container: ContainerInfo | None) -> ContainerInfo | None:
         """Start the container, unless it is already waiting at the start gate.
 
         Its ports are reserved first, so that a port conflict is detected before its program runs.
         """
-        front, task = self._host.front, self._context
+        ports, task = self._host.ports, self._context
         try:
-            await self._look_again()
-            await self._host.adoption.make_way(task.id)
-            await self._host.moves.make_way(task.assignment.service)
-            if container is not None and container.is_fronted:
-                await front.reserve(task.id, task.assignment.service, task.spec)
+            await self._recheck_host()
+            await self._host.adoption.stop_replaced(task.id)
+            await self._host.migration.wait_for_swarm_tasks(task.assignment.service)
+            if container is not None and container.has_shared_ports:
+                await ports.reserve(task.id, task.assignment.service, task.spec)
             if container is not None and container.ended:
                 self._host.watch.forget(container.id)  # it will be started again
             if container is None or not container.running:
-                with self._networks_doubted():
-                    self._inside = await self._start()
+                with self._reset_networks_on_failure():
+                    self._started_container = await self._start()
         except TaskFault as fault:
-            await front.vacate(task.id)
+            await ports.release(task.id)
             if fault.retry is Retry.NEVER:
-                self._host.tasks.turn_away(task.id)
+                self._host.container_networks.abort_start(task.id)
             raise
-        return self._inside or container
+        return self._started_container or container
 
-    async def _start(self) -> Container | None:
+    async def _start(self) -> ContainerInfo | None:
         """Start the container and return its inspect data."""
-        watched = self._host.watch.track(self._own.id)
+        watched = self._host.watch.track(self._container.id)
         self._fresh = False
-        with faults("agent.docker.start"):
-            await self._own.call(self._engine.start, self._own.id)
-        return await self._own.look(watched)
+        with translate_errors("agent.docker.start"):
+            await self._container.call(self._engine.start, self._container.id)
+        return await self._container.refresh(watched)
 
-    async def wait(self) -> Exit:
-        if not self._own.id and await self._own.find() is None:
+    async def wait(self) -> ExitStatus:
+        if not self._container.id and await self._container.find() is None:
             return _GONE
-        watched = self._host.watch.track(self._own.id)
+        watched = self._host.watch.track(self._container.id)
         while True:
             change = watched.next_change()
             try:
-                if await self._own.has_ended(watched):
-                    await self._reason_told(watched)
+                if await self._container.has_ended(watched):
+                    await self._wait_for_oom_event(watched)
                     return await self._exit(watched)
                 if watched.health == "unhealthy":
-                    return await self._end_unhealthy(watched)
+                    return await self._stop_unhealthy(watched)
             except TaskFault:
                 if self._engine.available:
                     raise
             await change.wait()
 
-    async def _reason_told(self, watched: Watched) -> None:
+    async def _wait_for_oom_event(self, watched: WatchedContainer) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(OOM_SECONDS):
                 while watched.exit_code == KILLED_CODE and self._context.spec.limits.memory_bytes and not watched.oom:
                     await watched.next_change().wait()
 
-    async def stop(self) -> Exit | None:
-        await self._settled()
-        container = None if self._is_released else self._inside or await self._own.find()
-        if container is None or not self._host.tasks.has_begun(container):
-            await self._host.front.vacate(self._context.id)
-            await self._dismiss(container)
+    async def stop(self) -> ExitStatus | None:
+        await self._wait_pending()
+        container = None if self._is_released else self._started_container or await self._container.find()
+        if container is None or not self._host.container_networks.has_run(container):
+            await self._host.ports.release(self._context.id)
+            await self._kill_prestarted(container)
             return None
         watched = self._host.watch.track(container.id)
-        if not await self._own.has_ended(watched):
-            patience_seconds = self._context.spec.drain_time_ns / SECOND
-            await self._host.front.turn_away(self._context.id)
-            await self._host.tasks.hide(self._context.id, container.pid, patience_seconds)
-            await self._host.front.see_off(self._context.id, container.pid, patience_seconds)
+        if not await self._container.has_ended(watched):
+            drain_seconds = self._context.spec.drain_time_ns / SECOND
+            await self._host.ports.stop_forwarding(self._context.id)
+            await self._host.container_networks.drain(self._context.id, container.pid, drain_seconds)
+            await self._host.ports.drain(self._context.id, container.pid, drain_seconds)
             grace_seconds = self._context.spec.container.stop_grace_ns / SECOND
-            await self._own.signal(watched, container.stop_signal, grace_seconds)
-        await self._own.kill(watched)
+            await self._container.signal(watched, container.stop_signal, grace_seconds)
+        await self._container.kill(watched)
         return await self._exit(watched)
 
-    async def _dismiss(self, container: Container | None) -> None:
+    async def _kill_prestarted(self, container: ContainerInfo | None) -> None:
         """Kill a prestarted container that is no longer needed."""
         if container is not None and container.started:
-            await self._own.kill(self._host.watch.track(container.id))
-            await self._host.tasks.withdraw(self._context.id)
+            await self._container.kill(self._host.watch.track(container.id))
+            await self._host.container_networks.withdraw(self._context.id)
 
     async def remove(self) -> None:
-        await self._settled()
-        for container_id in await self._own.ids():
+        await self._wait_pending()
+        for container_id in await self._container.ids():
             if self._is_released:
-                await self._host.adoption.give_back(self._context, self._host.networks.engine_name)
+                await self._host.adoption.release_container(self._context, self._host.networks.engine_name)
             else:
                 await self._remove_container(container_id)
             self._host.watch.forget(container_id)
-        await self._host.front.vacate(self._context.id)
-        await self._host.tasks.leave(self._context.id)
+        await self._host.ports.release(self._context.id)
+        await self._host.container_networks.leave(self._context.id)
         await self._host.networks.leave(self._context.id)
         self._host.files.remove(self._context.id)
-        self._own.id, self._inside = "", None
+        self._container.id, self._started_container = "", None
 
     async def _remove_container(self, container_id: str) -> None:
         try:
-            await self._own.call(self._engine.remove, container_id)
-        except EngineRefused as refused:
-            if refused.status not in (404, 409):  # 409: removal is already in progress
-                raise TaskFault("agent.docker.remove", refused.words) from refused
-        self._host.adoption.ledger.forget(container_id)
+            await self._container.call(self._engine.remove, container_id)
+        except DockerApiError as error:
+            if error.status not in (404, 409):  # 409: removal is already in progress
+                raise TaskFault("agent.docker.remove", error.message) from error
+        self._host.adoption.store.forget(container_id)
 
     @property
     def _is_released(self) -> bool:
         """Return True if the container was adopted and is to keep running after the task is removed."""
-        taken = self._host.adoption.ledger.of_task(self._context.id)
-        return taken is not None and taken.released
+        adopted = self._host.adoption.store.adopted_by(self._context.id)
+        return adopted is not None and adopted.released
 
     async def logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
-        container = await self._own.find()
+        container = await self._container.find()
         if container is None:
             return
         if follow and not container.started:
-            await self._started(self._host.watch.track(container.id))
-        with faults("agent.docker.logs"):
+            await self._wait_started(self._host.watch.track(container.id))
+        with translate_errors("agent.docker.logs"):
             stream = await asyncio.wrap_future(self._engine.open_logs(container.id, follow=follow, tail=tail, since=since))
-        frames = terminal_frames if self._context.spec.container.tty else frames_of
+        frames = terminal_frames if self._context.spec.container.tty else parse_frames
         async with contextlib.aclosing(read_blocks(self._engine, stream, frames)) as blocks:
             async for block in blocks:
                 yield block
 
-    async def run(self, command: Command) -> Running:
-        return await EngineCommand.begin(self._engine.address, await self._present(), command)
+    async def run(self, command: ExecCommand) -> ExecSession:
+        return await DockerExec.begin(self._engine.address, await self._existing_id(), command)
 
-    async def answer(self, request: TaskRequest) -> Running:
-        return await EngineAnswer.begin(self._engine.address, await self._present(), request)
+    async def handle_request(self, request: TaskRequest) -> ExecSession:
+        return await ContainerResponse.begin(self._engine.address, await self._existing_id(), request)
 
-    async def _present(self) -> str:
-        if (container := await self._own.find()) is None:
+    async def _existing_id(self) -> str:
+        if (container := await self._container.find()) is None:
             raise TaskFault("agent.docker.gone", "the container no longer exists")
         return container.id
 
     async def pause(self) -> None:
-        container = await self._own.find()
-        if container is None or container.status != "running" or not self._host.tasks.has_begun(container):
+        container = await self._container.find()
+        if container is None or container.status != "running" or not self._host.container_networks.has_run(container):
             raise TaskFault("agent.task.not_running", "the task is not running")
-        with faults("agent.docker.pause"):
-            await self._own.call(self._engine.pause, container.id)
+        with translate_errors("agent.docker.pause"):
+            await self._container.call(self._engine.pause, container.id)
 
     async def resume(self) -> None:
-        container = await self._own.find()
+        container = await self._container.find()
         if container is not None and container.status == "paused":
-            with faults("agent.docker.pause"):
-                await self._own.call(self._engine.unpause, container.id)
+            with translate_errors("agent.docker.pause"):
+                await self._container.call(self._engine.unpause, container.id)
 
     async def pid(self) -> int:
-        container = await self._own.find()
+        container = await self._container.find()
         return container.pid if container is not None else 0
 
-    async def _settled(self) -> None:
+    async def _wait_pending(self) -> None:
         """Wait for any prestart or Docker call that a cancelled operation left in flight."""
-        if self._readying is not None and not self._readying.done():
-            await asyncio.wait([self._readying])
-        await self._own.settled()
+        if self._prestart_task is not None and not self._prestart_task.done():
+            await asyncio.wait([self._prestart_task])
+        await self._container.wait_pending()
 
-    async def _look_again(self) -> None:
+    async def _recheck_host(self) -> None:
         """Recheck the host policy, and write the config and secret files again.
 
         Docker resolves symlinks only at container start, and they may have changed since `prepare`. A reboot loses the secret
         files, and a different daemon process may have prepared the task.
         """
         node = self._host.describe()
-        context = expanded(self._context, node)
-        await check_host(context, self._host.hidden)
-        self._host.files.lay_out(context, node)
+        context = expand_templates(self._context, node)
+        await check_host_access(context, self._host.hidden)
+        self._host.files.write(context, node)
 
     @contextlib.contextmanager
-    def _networks_doubted(self) -> Iterator[None]:
+    def _reset_networks_on_failure(self) -> Iterator[None]:
         """Clear the cache of existing Docker networks if the block fails, because a network may have been removed
         externally.
         """
         try:
             yield
         except TaskFault:
-            self._host.networks.forget()
+            self._host.networks.clear_cache()
             raise
 
     async def _create_with_image(self, spec: ContainerSpec, body: Body) -> None:
         """Create the container, pulling its image if it is missing or the pull policy requires it."""
-        with faults("agent.docker.image"):
+        with translate_errors("agent.docker.image"):
             await self._host.images.before_create(spec)
         missing = await self._create_unless_missing(spec, body)
         if missing is None:
             return
-        with faults("agent.docker.image"):
-            spec = await self._host.images.when_missing(spec, missing)
+        with translate_errors("agent.docker.image"):
+            spec = await self._host.images.pull_missing(spec, missing)
         if missing := await self._create_unless_missing(spec, {**body, "Image": spec.image}):
-            raise TaskFault("agent.docker.image", missing.words)
+            raise TaskFault("agent.docker.image", missing.message)
 
-    async def _create_unless_missing(self, spec: ContainerSpec, body: Body) -> EngineRefused | None:
+    async def _create_unless_missing(self, spec: ContainerSpec, body: Body) -> DockerApiError | None:
         """Create the container. If the image is missing, return Docker's error instead of raising it."""
-        with faults("agent.docker.create"):
+        with translate_errors("agent.docker.create"):
             try:
-                if self._host.tasks.has_entrance(self._context.id):
+                if self._host.container_networks.has_start_gate(self._context.id):
                     image = await asyncio.wrap_future(self._engine.image(spec.image))
-                    self._may_wait = self._may_wait and (spec.healthcheck is not None or not is_probed_by_image(image))
-                    body = entrance.entered(body, image)
+                    self._may_prestart = self._may_prestart and (
+                        spec.healthcheck is not None or not image_has_health_check(image)
+                    )
+                    body = start_gate.with_start_gate(body, image)
                 await self._create(body, spec.platform)
-            except EngineRefused as refused:
-                if not says_no_such_image(refused):
+            except DockerApiError as error:
+                if not is_missing_image(error):
                     raise
-                return refused
+                return error
         return None
 
-    async def _connect(self, network: Joined) -> None:
+    async def _connect(self, network: NetworkEndpoint) -> None:
         """Connect the container to an additional network, unless an earlier attempt already did."""
         try:
-            await self._own.call(self._engine.connect, network.name, self._own.id, network.endpoint)
-        except EngineRefused as refused:
-            if "already exists" not in refused.words:
-                raise TaskFault("agent.docker.network", refused.words) from refused
+            await self._container.call(self._engine.connect, network.name, self._container.id, network.endpoint)
+        except DockerApiError as error:
+            if "already exists" not in error.message:
+                raise TaskFault("agent.docker.network", error.message) from error
 
     async def _create(self, body: Body, platform: str) -> None:
         """Create the container, or reuse the task's existing one. That is safe because a task's spec never changes."""
         try:
-            self._own.id = await self._own.call(self._engine.create, self._context.assignment.name, body, platform)
+            self._container.id = await self._container.call(self._engine.create, self._context.assignment.name, body, platform)
             self._fresh = True
-        except EngineRefused as refused:
-            if refused.status != 409 or await self._own.find() is None:
+        except DockerApiError as error:
+            if error.status != 409 or await self._container.find() is None:
                 raise
 
-    async def _healthy(self, watched: Watched) -> None:
+    async def _wait_healthy(self, watched: WatchedContainer) -> None:
         """Wait until the health check passes. Raises TaskEnded if the container exits or becomes unhealthy first."""
         while True:
             change = watched.next_change()
-            if await self._own.has_ended(watched):
-                raise TaskEnded(await self._exit(watched))
+            if await self._container.has_ended(watched):
+                raise TaskExitedError(await self._exit(watched))
             if watched.health == "unhealthy":
-                raise TaskEnded(await self._end_unhealthy(watched))
+                raise TaskExitedError(await self._stop_unhealthy(watched))
             if watched.health == "healthy":
                 return
             await change.wait()
 
-    async def _started(self, watched: Watched) -> None:
+    async def _wait_started(self, watched: WatchedContainer) -> None:
         while True:
             change = watched.next_change()
-            if await self._own.has_ended(watched) or watched.started:
+            if await self._container.has_ended(watched) or watched.started:
                 return
             await change.wait()
 
-    async def _end_unhealthy(self, watched: Watched) -> Exit:
+    async def _stop_unhealthy(self, watched: WatchedContainer) -> ExitStatus:
         """Stop an unhealthy container. The exit error includes the last health check output, which would otherwise be lost."""
-        container = await self._own.look(watched)
+        container = await self._container.refresh(watched)
         probe = truncate_middle(container.last_probe, PROBE_CHARACTERS) if container is not None else ""
-        self._cause = f"unhealthy container: {probe}" if probe else "unhealthy container"
+        self._stop_reason = f"unhealthy container: {probe}" if probe else "unhealthy container"
         await self.stop()
         return await self._exit(watched)
 
-    async def _exit(self, watched: Watched) -> Exit:
+    async def _exit(self, watched: WatchedContainer) -> ExitStatus:
         """Release the container's ports and DNS names, and return its exit status.
 
         Docker sends the exit code about 50 ms before its cleanup ends, and inspect blocks until then. So the container is
         inspected only if its ports must be free or it may have been OOM-killed.
         """
-        await self._host.front.vacate(self._context.id)
-        await self._host.tasks.withdraw(self._context.id)
+        await self._host.ports.release(self._context.id)
+        await self._host.container_networks.withdraw(self._context.id)
         code, spec = watched.exit_code, self._context.spec
         lookup = code is None or bool(spec.ports) or (code == KILLED_CODE and spec.limits.memory_bytes > 0)
-        container = await self._own.look(watched) if lookup and not watched.gone else None
+        container = await self._container.refresh(watched) if lookup and not watched.gone else None
         if container is not None:
-            cause = container.error or self._cause
+            cause = container.error or self._stop_reason
             return exit_of(container.exit_code, at=container.finished_at, oom=container.oom or watched.oom, cause=cause)
         if code is None:
             return _GONE
-        return exit_of(code, at=watched.ended_at, oom=watched.oom, cause=self._cause)
+        return exit_of(code, at=watched.ended_at, oom=watched.oom, cause=self._stop_reason)

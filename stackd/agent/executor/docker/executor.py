@@ -18,25 +18,25 @@ import msgspec
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.docker.adoption.adoption import Adoption
 from stackd.agent.executor.docker.adoption.foreign_containers import ForeignContainers
-from stackd.agent.executor.docker.adoption.records import Ledger
-from stackd.agent.executor.docker.adoption.swarm_migration import Moves
-from stackd.agent.executor.docker.attached_containers import Guests
+from stackd.agent.executor.docker.adoption.records import AdoptionStore
+from stackd.agent.executor.docker.adoption.swarm_migration import SwarmMigration
+from stackd.agent.executor.docker.attached_containers import AttachedContainers
 from stackd.agent.executor.docker.controller import DockerController
-from stackd.agent.executor.docker.engine.client import PING_SECONDS, EngineRefused
-from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, FRONTED
+from stackd.agent.executor.docker.engine.client import PING_SECONDS, DockerApiError
+from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, PORTS_LABEL
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.events import ContainerWatch
-from stackd.agent.executor.docker.engine.host_network import why_not_ours
+from stackd.agent.executor.docker.engine.host_network import explain_unsupported
 from stackd.agent.executor.docker.engine.records import ContainerEvent
 from stackd.agent.executor.docker.host import DockerHost
-from stackd.agent.executor.docker.images import Images
-from stackd.agent.executor.docker.network.bridges import DockerNetworks
-from stackd.agent.executor.docker.network.overlay import TaskNetworks
-from stackd.agent.executor.docker.network.shared_ports import Front
+from stackd.agent.executor.docker.images import DockerImages
+from stackd.agent.executor.docker.network.bridges import BridgeNetworks
+from stackd.agent.executor.docker.network.overlay import ContainerNetworks
+from stackd.agent.executor.docker.network.shared_ports import SharedPorts
 from stackd.agent.executor.docker.network_backend import DockerNetworkBackend
-from stackd.agent.executor.docker.orphans import in_words
-from stackd.agent.executor.docker.registry_logins import EngineLogins
-from stackd.agent.executor.docker.secret_files import TaskFiles, memory_directory
+from stackd.agent.executor.docker.orphans import describe_orphans
+from stackd.agent.executor.docker.registry_logins import DockerLogins
+from stackd.agent.executor.docker.secret_files import ContainerFiles, memory_directory
 from stackd.agent.executor.docker.volumes import DockerVolumes
 from stackd.agent.executor.pid_limit import check_process_limit
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, REMOVES_VOLUMES
@@ -50,10 +50,10 @@ from stackd.spec.stack import CONTAINER, Resources
 from stackd.util.files import write_atomic
 from stackd.util.retry import wait_event
 
-THOROUGH_SECONDS = 30.0
+FULL_CHECK_INTERVAL_SECONDS = 30.0
 """Interval between health checks that include containerd. Each costs dockerd about 15 ms."""
 
-ROOM_BYTES = 4 * 1024**2
+MIN_FREE_BYTES = 4 * 1024**2
 """Minimum free space in Docker's data root. With less, Docker can't write the files for even a small container."""
 
 
@@ -67,160 +67,160 @@ class DockerExecutor:
     def __init__(self, base_url: str, state_dir: Path, *, hidden: Path | None = None) -> None:
         state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         data_id = _data_id(state_dir / "id")
-        self._own: Mapping[str, str] = {DATA_LABEL: data_id}
+        self._labels: Mapping[str, str] = {DATA_LABEL: data_id}
         self._engine = DockerEngine(base_url)
         self._base_url = base_url
         self._state_dir = state_dir.resolve()
         self._description: NodeDescription | None = None
         self._thorough_at = 0.0
         """Time of the next health check that includes containerd. After a failed ping it is due at once."""
-        self._strangers: str | None = None
+        self._orphan_warning: str | None = None
         """The last warning about orphaned containers, or None if they have to be listed again."""
         self._holds_ports: bool | None = None
         """True if containers hold ports that prevent port sharing, or None if this has to be checked again."""
         self._reached = asyncio.Event()
-        foreign, watch, front = ForeignContainers(self._engine), ContainerWatch(), Front(state_dir, data_id)
-        self.adoption = Adoption(foreign, Ledger(state_dir / "taken.json"), data_id)
+        foreign, watch, ports = ForeignContainers(self._engine), ContainerWatch(), SharedPorts(state_dir, data_id)
+        self.adoption = Adoption(foreign, AdoptionStore(state_dir / "taken.json"), data_id)
         self._host = DockerHost(
             engine=self._engine,
             watch=watch,
-            files=TaskFiles(state_dir / "configs", memory_directory(data_id)),
-            images=Images(self._engine, EngineLogins(data_id)),
-            networks=DockerNetworks(self._engine, data_id, self.adoption.users),
+            files=ContainerFiles(state_dir / "configs", memory_directory(data_id)),
+            images=DockerImages(self._engine, DockerLogins(data_id)),
+            networks=BridgeNetworks(self._engine, data_id, self.adoption.network_users),
             adoption=self.adoption,
-            front=front,
-            moves=Moves(foreign, watch, front, state_dir / "moves.json", data_id),
-            tasks=TaskNetworks(self._state_dir),
+            ports=ports,
+            migration=SwarmMigration(foreign, watch, ports, state_dir / "moves.json", data_id),
+            container_networks=ContainerNetworks(self._state_dir),
             data_id=data_id,
             describe=self._describe,
             hidden=hidden or state_dir,
         )
-        self.guests = Guests(ForeignContainers(self._engine), self._host.tasks)
-        self.networks = DockerNetworkBackend(self._host.tasks, self.guests)
+        self.attached_containers = AttachedContainers(ForeignContainers(self._engine), self._host.container_networks)
+        self.networks = DockerNetworkBackend(self._host.container_networks, self.attached_containers)
         self.volumes = DockerVolumes(self._engine)
         self.images = self._host.images
-        self.migration = self._host.moves
+        self.migration = self._host.migration
 
     @property
     def name(self) -> str:
         return "docker"
 
     async def start(self) -> None:
-        await asyncio.to_thread(self._host.front.reopen)
-        await self._host.tasks.open()
-        self.guests.open()
+        await asyncio.to_thread(self._host.ports.reopen)
+        await self._host.container_networks.open()
+        self.attached_containers.open()
         self._engine.watch(asyncio.get_running_loop(), self, self._state_dir)
         await wait_event(self._reached, PING_SECONDS)  # a dockerd that hangs is treated like one that is down
 
     async def describe(self) -> NodeDescription:
         """Return Docker's description of the host, or a locally gathered one until Docker has first responded."""
         if self._holds_ports is not False:
-            self._holds_ports = await self._look_for_held_ports()
+            self._holds_ports = await self._has_unshared_ports()
         return self._describe()
 
-    async def _look_for_held_ports(self) -> bool | None:
+    async def _has_unshared_ports(self) -> bool | None:
         """Return True if a task runs whose ports are published by Docker and so can't be shared, or None on error.
 
         Such containers were adopted, or created by an older stackd. The check runs after each connection, and repeats only
         while some exist.
         """
-        if any(not taken.released for taken in self.adoption.ledger.taken):
+        if any(not adopted.released for adopted in self.adoption.store.adopted):
             return True
         try:
-            containers = await asyncio.wrap_future(self._engine.labels_of_publishing(self._own))
-        except (EngineRefused, TaskFault):
+            containers = await asyncio.wrap_future(self._engine.labels_of_publishing(self._labels))
+        except (DockerApiError, TaskFault):
             return None
-        return any(FRONTED not in labels for labels in containers)
+        return any(PORTS_LABEL not in labels for labels in containers)
 
     @property
-    def why_no_guests(self) -> str:
+    def attach_unsupported_reason(self) -> str:
         """Return the reason why standalone containers can't join cluster networks on this node, or "" if they can."""
         if not self._engine.available:
             return "the Docker Engine is not responding"
-        why = why_not_ours(self._engine.home)
-        return why or ("" if self._host.tasks.features else "nftables is missing")
+        reason = explain_unsupported(self._engine.network)
+        return reason or ("" if self._host.container_networks.features else "nftables is missing")
 
-    async def trouble(self) -> NodeCondition | None:
+    async def check_health(self) -> NodeCondition | None:
         now = asyncio.get_running_loop().time()
         is_thorough = now >= self._thorough_at
         try:
             await asyncio.wrap_future(self._engine.ping(thorough=is_thorough))
-        except (EngineRefused, TaskFault):
+        except (DockerApiError, TaskFault):
             self._thorough_at = now
             # Managers, including older ones, match this text to choose a hint (`manager.views.hints`).
             return NodeCondition(reason="no answer from its Docker engine", unattended=True)
         if is_thorough:
-            self._thorough_at = now + THOROUGH_SECONDS
-        room = self._engine.room
-        if room is not None and room < ROOM_BYTES:
+            self._thorough_at = now + FULL_CHECK_INTERVAL_SECONDS
+        free_bytes = self._engine.free_bytes
+        if free_bytes is not None and free_bytes < MIN_FREE_BYTES:
             return NodeCondition(reason="no space left in Docker's data directory")
         return check_process_limit()
 
-    async def strangers(self) -> str:
+    async def orphan_warning(self) -> str:
         """Return the warning about orphaned containers. They are listed after each connection, and again only while some
         exist.
         """
-        if self._strangers != "":
+        if self._orphan_warning != "":
             try:
                 async with asyncio.timeout(PING_SECONDS):
                     containers = await asyncio.wrap_future(self._engine.labels_of_running(DATA_LABEL))
-                self._strangers = await asyncio.to_thread(in_words, containers, self._host.data_id, self._base_url)
-            except (EngineRefused, TaskFault, TimeoutError, RuntimeError):  # RuntimeError: no thread could be started
-                return self._strangers or ""
-        return self._strangers
+                self._orphan_warning = await asyncio.to_thread(describe_orphans, containers, self._host.data_id, self._base_url)
+            except (DockerApiError, TaskFault, TimeoutError, RuntimeError):  # RuntimeError: no thread could be started
+                return self._orphan_warning or ""
+        return self._orphan_warning
 
     def controller(self, context: TaskContext) -> Controller:
-        self._host.networks.expect(context)
+        self._host.networks.register(context)
         return DockerController(self._host, context)
 
     async def known_tasks(self) -> tuple[TaskId, ...]:
         try:
-            containers = await asyncio.wrap_future(self._engine.find(self._own))
-        except EngineRefused as refused:
-            raise TaskFault("agent.docker.list", refused.words) from refused
-        taken = (one.task for one in self.adoption.ledger.taken)
-        known = (*self._host.files.tasks(), *self._host.front.tasks(), *self._host.tasks.tasks())
-        return tuple(sorted({*containers.values(), *known, *taken}))
+            containers = await asyncio.wrap_future(self._engine.find(self._labels))
+        except DockerApiError as error:
+            raise TaskFault("agent.docker.list", error.message) from error
+        adopted = (one.task for one in self.adoption.store.adopted)
+        known = (*self._host.files.tasks(), *self._host.ports.tasks(), *self._host.container_networks.tasks())
+        return tuple(sorted({*containers.values(), *known, *adopted}))
 
     async def close(self) -> None:
-        await self.guests.close()
-        self._host.front.close()
-        self._host.tasks.close()
+        await self.attached_containers.close()
+        self._host.ports.close()
+        self._host.container_networks.close()
         await self._engine.close()
 
     def connected(self, description: NodeDescription) -> None:
         """Handle a new connection to Docker by discarding all cached state."""
         self._description = description
-        self._strangers = None
+        self._orphan_warning = None
         self._holds_ports = None
-        self._host.front.home = self._engine.home
-        asyncio.get_running_loop().run_in_executor(None, self._host.front.forward)
+        self._host.ports.engine_network = self._engine.network
+        asyncio.get_running_loop().run_in_executor(None, self._host.ports.reload_rules)
         self._reached.set()
         self._host.watch.reconnected()
-        self.guests.look_at_all()
-        self._host.networks.forget()
+        self.attached_containers.reconcile_all()
+        self._host.networks.clear_cache()
 
     def disconnected(self) -> None:
         self._reached.set()
 
     def _describe(self) -> NodeDescription:
         description = self._description or _local_description()
-        home = self._host.front.home
-        shares = home is not None and self._holds_ports is False
+        engine_network = self._host.ports.engine_network
+        shares = engine_network is not None and self._holds_ports is False
         # Always ask for network updates, because Docker may start later. Advertise overlay features only if containers can use
         # stackd's networks, since remote tasks can't reach them otherwise.
         networks = [
             one
-            for one in self._host.tasks.features
-            if one == CLUSTER_NETWORKS_FEATURE or (home is not None and home.supports_start_gate)
+            for one in self._host.container_networks.features
+            if one == CLUSTER_NETWORKS_FEATURE or (engine_network is not None and engine_network.supports_start_gate)
         ]
-        alone = [ON_ONE_ADDRESS] if shares and home is not None and home.default_ip else []
+        alone = [ON_ONE_ADDRESS] if shares and engine_network is not None and engine_network.default_ip else []
         own = (*([SHARES_PORTS] if shares else []), *alone, *networks, SWARM_MIGRATION_FEATURE)
         return msgspec.structs.replace(description, features=(*description.features, *own))
 
     def event(self, event: ContainerEvent) -> None:
         self._host.watch.event(event)
-        self.guests.event(event)
+        self.attached_containers.event(event)
 
 
 def _data_id(path: Path) -> str:

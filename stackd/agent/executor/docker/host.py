@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from stackd.agent.executor.docker.adoption.adoption import Adoption
-from stackd.agent.executor.docker.adoption.swarm_migration import Moves
+from stackd.agent.executor.docker.adoption.swarm_migration import SwarmMigration
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.events import ContainerWatch
-from stackd.agent.executor.docker.images import Images
-from stackd.agent.executor.docker.network.bridges import DockerNetworks
-from stackd.agent.executor.docker.network.overlay import TaskNetworks
-from stackd.agent.executor.docker.network.shared_ports import Front
-from stackd.agent.executor.docker.secret_files import TaskFiles
+from stackd.agent.executor.docker.images import DockerImages
+from stackd.agent.executor.docker.network.bridges import BridgeNetworks
+from stackd.agent.executor.docker.network.overlay import ContainerNetworks
+from stackd.agent.executor.docker.network.shared_ports import SharedPorts
+from stackd.agent.executor.docker.secret_files import ContainerFiles
 from stackd.engine.state.values import NodeDescription
 
 
@@ -24,13 +24,13 @@ class DockerHost:
 
     engine: DockerEngine
     watch: ContainerWatch
-    files: TaskFiles
-    images: Images
-    networks: DockerNetworks
+    files: ContainerFiles
+    images: DockerImages
+    networks: BridgeNetworks
     adoption: Adoption
-    front: Front
-    moves: Moves
-    tasks: TaskNetworks
+    ports: SharedPorts
+    migration: SwarmMigration
+    container_networks: ContainerNetworks
     data_id: str
     describe: Callable[[], NodeDescription]
     hidden: Path

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 
-from stackd.agent.executor.docker.engine.client import EngineRefused
+from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.engine import DockerEngine
-from stackd.agent.executor.docker.engine.errors import faults
-from stackd.agent.executor.docker.registry_logins import EngineLogins
-from stackd.agent.executor.pull_policy import Pulls, by_tag
+from stackd.agent.executor.docker.engine.errors import translate_errors
+from stackd.agent.executor.docker.registry_logins import DockerLogins
+from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
@@ -18,10 +18,10 @@ from stackd.spec.stack import ContainerSpec
 log = logging.getLogger(__name__)
 
 
-class Images:
+class DockerImages:
     """The images of one Docker Engine. Pulls use the cluster's `logins`, or else the daemon user's Docker credentials."""
 
-    def __init__(self, engine: DockerEngine, logins: EngineLogins) -> None:
+    def __init__(self, engine: DockerEngine, logins: DockerLogins) -> None:
         self.logins = logins
         self.pushed = PushedImages()
         self._engine = engine
@@ -29,7 +29,7 @@ class Images:
         """Name and content digest of each archive that this daemon has loaded. Some Docker versions report a different image ID
         than the archive has.
         """
-        self._pulls = Pulls(lambda image, platform: engine.pull(image, platform, logins.credentials(image)))
+        self._pulls = ImagePulls(lambda image, platform: engine.pull(image, platform, logins.credentials(image)))
 
     async def before_create(self, spec: ContainerSpec) -> None:
         """Load the image if it was pushed to the cluster, or pull it if the pull policy requires that.
@@ -42,15 +42,15 @@ class Images:
             raise TaskFault("agent.docker.unsupported", str(error)) from error
         if (pushed := self.pushed.find(spec.image)) is not None:
             try:
-                await self.take(pushed)
+                await self.load_pushed(pushed)
             except StackdError as error:
                 raise TaskFault(error.code, error.message, hint=error.hint, retry=error.retry) from error
         elif is_due:
             await self._pulls.pull(spec)
 
-    async def take(self, image: PushedImage) -> None:
+    async def load_pushed(self, image: PushedImage) -> None:
         """Load the latest pushed version of an image into Docker, unless it is already there. Raises StackdError."""
-        with faults("agent.docker.image"):
+        with translate_errors("agent.docker.image"):
             if await self._has(image):
                 return
             async with self.pushed.archive(image) as archive:
@@ -62,7 +62,7 @@ class Images:
         id = await asyncio.wrap_future(self._engine.image_id(image.name))
         return bool(id) and (id.removeprefix("sha256:") in image.ids or f"{image.name} {image.content}" in self._loaded)
 
-    async def when_missing(self, spec: ContainerSpec, missing: EngineRefused) -> ContainerSpec:
+    async def pull_missing(self, spec: ContainerSpec, missing: DockerApiError) -> ContainerSpec:
         """Pull a missing image, and return the spec to use. Re-raise `missing` if the pull policy forbids pulling.
 
         If a pull by digest fails but the tag exists locally, the returned spec uses the tag.
@@ -71,10 +71,10 @@ class Images:
             raise missing
         try:
             await self._pulls.pull(spec)
-        except (EngineRefused, StackdError) as error:
-            written = by_tag(spec)
-            if written is None or not await asyncio.wrap_future(self._engine.image_id(written.image)):
+        except (DockerApiError, StackdError) as error:
+            tagged = unpin_image_digest(spec)
+            if tagged is None or not await asyncio.wrap_future(self._engine.image_id(tagged.image)):
                 raise
-            log.warning("pull failed, using the local image with this tag: image=%s reason=%s", written.image, error)
-            return written
+            log.warning("pull failed, using the local image with this tag: image=%s reason=%s", tagged.image, error)
+            return tagged
         return spec

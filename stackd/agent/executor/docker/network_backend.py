@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from stackd.agent.executor.docker.attached_containers import Guests
-from stackd.agent.executor.docker.network.overlay import TaskNetworks
+from stackd.agent.executor.docker.attached_containers import AttachedContainers
+from stackd.agent.executor.docker.network.overlay import ContainerNetworks
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
@@ -15,23 +15,23 @@ from stackd.net.desired_state import NetworkObservation, NodeNetworks
 class DockerNetworkBackend:
     """Applies network updates to task containers and to attached containers. Implements `NetworkBackend`."""
 
-    def __init__(self, containers: TaskNetworks, attached: Guests) -> None:
+    def __init__(self, containers: ContainerNetworks, attached: AttachedContainers) -> None:
         self._containers = containers
         self._attached = attached
 
     @property
-    def mended(self) -> int:
-        return self._containers.overlay.mended
+    def repair_count(self) -> int:
+        return self._containers.overlay.repair_count
 
-    def heed(self, message: NodeNetworks) -> None:
-        self._containers.heed(message)
-        self._attached.heed(message)
+    def apply(self, message: NodeNetworks) -> None:
+        self._containers.apply(message)
+        self._attached.apply(message)
 
-    async def settle(self) -> None:
-        await self._containers.overlay.settle()
+    async def wait_applied(self) -> None:
+        await self._containers.overlay.wait_applied()
 
-    async def sights(self) -> tuple[NetworkObservation, ...]:
-        return await self._containers.overlay.sights()
+    async def observe(self) -> tuple[NetworkObservation, ...]:
+        return await self._containers.overlay.observe()
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
         return self._containers.overlay.connect_proxy(attachments)

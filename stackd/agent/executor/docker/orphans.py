@@ -14,21 +14,21 @@ from pathlib import Path
 
 from stackd.agent.executor.docker.engine.container_config import DATA_LABEL
 
-_USUAL_ENGINE = ("unix:///var/run/docker.sock", "unix:///run/docker.sock")
+_DEFAULT_DOCKER_HOSTS = ("unix:///var/run/docker.sock", "unix:///run/docker.sock")
 
 
-def in_words(containers: Iterable[Mapping[str, str]], own_id: str, base_url: str) -> str:
+def describe_orphans(containers: Iterable[Mapping[str, str]], own_id: str, base_url: str) -> str:
     """Return a warning about the orphans among these running containers (given by their labels), or "" if there are none."""
     counts = Counter(labels.get(DATA_LABEL, "") for labels in containers)
     del counts[own_id], counts[""]
     if not counts:
         return ""
-    living = _living()
-    left = [(data_id, number) for data_id, number in sorted(counts.items()) if data_id not in living]
-    if not left:
+    active = _active_data_ids()
+    orphans = [(data_id, number) for data_id, number in sorted(counts.items()) if data_id not in active]
+    if not orphans:
         return ""
-    data_id, number = left[0]
-    docker = "docker" if base_url in _USUAL_ENGINE else f"docker -H {base_url}"
+    data_id, number = orphans[0]
+    docker = "docker" if base_url in _DEFAULT_DOCKER_HOSTS else f"docker -H {base_url}"
     what = "1 container" if number == 1 else f"{number} containers"
     return (
         f"found {what} from an earlier installation or another stackd on this node; to remove orphans, run `{docker} rm "
@@ -36,20 +36,20 @@ def in_words(containers: Iterable[Mapping[str, str]], own_id: str, base_url: str
     )
 
 
-def _living() -> set[str]:
+def _active_data_ids() -> set[str]:
     """Return the IDs of the data directories that are in use on this host. Each daemon keeps its lock file open."""
     found = set()
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # the process has exited, or belongs to another user
             if b"stackd" in (process / "cmdline").read_bytes():
-                found |= {data_id for file in (process / "fd").iterdir() if (data_id := _id_beside(process, file))}
+                found |= {data_id for file in (process / "fd").iterdir() if (data_id := _data_id_of_lock(process, file))}
     return found
 
 
-def _id_beside(process: Path, file: Path) -> str:
+def _data_id_of_lock(process: Path, file: Path) -> str:
     """Return the data directory's ID if the open `file` is a data directory's lock, else ""."""
     with contextlib.suppress(OSError):
-        place = Path(os.readlink(file))
-        if place.name == "lock":
-            return (process / "root" / place.parent.relative_to("/") / "docker/id").read_text().strip()
+        path = Path(os.readlink(file))
+        if path.name == "lock":
+            return (process / "root" / path.parent.relative_to("/") / "docker/id").read_text().strip()
     return ""

@@ -14,31 +14,31 @@ from stackd.engine.allocate.networks import PREDEFINED
 from stackd.spec.stack import Healthcheck, Mount, MountType, Port, TaskSpec
 
 
-def may_wait(spec: TaskSpec, shared: Collection[Port]) -> bool:
+def may_prestart(spec: TaskSpec, shared: Collection[Port]) -> bool:
     """Return True if a container with this spec, as given to Docker, may be prestarted.
 
     At the start, Docker binds the ports that aren't `shared`, and registers the container on its user-defined networks.
     """
     return (
-        not _is_probed(spec.container.healthcheck)
+        not _has_health_check(spec.container.healthcheck)
         and all(port in shared for port in spec.ports)
         and all(one.network in PREDEFINED for one in spec.networks)
-        and all(_is_own(mount) for mount in spec.container.mounts)
+        and all(_is_safe_to_mount_early(mount) for mount in spec.container.mounts)
         and not spec.container.runtime
     )
 
 
-def is_probed_by_image(image: Body) -> bool:
+def image_has_health_check(image: Body) -> bool:
     """Return True if the image defines a health check, which Docker would run as soon as the container starts."""
     test = (image.get("Healthcheck") or {}).get("Test") or ["NONE"]
     return bool(test[0] != "NONE")
 
 
-def _is_probed(check: Healthcheck | None) -> bool:
+def _has_health_check(check: Healthcheck | None) -> bool:
     return check is not None and check.test[:1] != ("NONE",)
 
 
-def _is_own(mount: Mount) -> bool:
+def _is_safe_to_mount_early(mount: Mount) -> bool:
     """Return True if a mount is safe to set up early.
 
     A volume driver may allow only one container at a time, and a host path may change before the container's turn.

@@ -15,7 +15,7 @@ CERTIFICATES = Path("/etc/docker/certs.d")
 """The directory from which Docker reads registry CA certificates at each pull."""
 
 
-class EngineLogins(RegistryLogins):
+class DockerLogins(RegistryLogins):
     """Registry logins for one Docker Engine. `owner` goes into file names, to keep them apart from other certificate files."""
 
     def __init__(self, owner: str, certificates: Path = CERTIFICATES) -> None:
@@ -23,15 +23,15 @@ class EngineLogins(RegistryLogins):
         self._certificates = certificates
         self._file = f"stackd-{owner}.crt"
 
-    def replace_all(self, given: tuple[RegistryLogin, ...]) -> None:
-        super().replace_all(given)
-        trusted = {one.registry: one.authority for one in given if one.authority}
+    def replace_all(self, logins: tuple[RegistryLogin, ...]) -> None:
+        super().replace_all(logins)
+        trusted = {one.registry: one.authority for one in logins if one.authority}
         try:
             for file in self._certificates.glob(f"*/{self._file}"):
                 if file.parent.name not in trusted:
                     file.unlink()
-            for registry, authority in trusted.items():
-                _write(self._certificates / registry / self._file, authority)
+            for registry, certificate in trusted.items():
+                _write(self._certificates / registry / self._file, certificate)
         except OSError as error:
             log.warning("failed to install registry CA certificates for Docker: error=%s", error)
 

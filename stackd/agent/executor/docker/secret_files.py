@@ -15,7 +15,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.engine.container_config import FileMount
-from stackd.agent.executor.templates import content_of
+from stackd.agent.executor.templates import render_file
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import NodeDescription
@@ -23,14 +23,14 @@ from stackd.spec.stack import FileRef
 from stackd.util.files import write_atomic
 
 
-class TaskFiles:
+class ContainerFiles:
     """The config and secret files of all tasks. Secrets are stored under `memory`, which is None if the host has no tmpfs."""
 
     def __init__(self, configs: Path, memory: Path | None) -> None:
         self._configs = configs
         self._secrets = memory
 
-    def lay_out(self, context: TaskContext, node: NodeDescription) -> tuple[FileMount, ...]:
+    def write(self, context: TaskContext, node: NodeDescription) -> tuple[FileMount, ...]:
         """Write any missing config and secret files of an expanded task, and return their mounts.
 
         Raises TaskFault, with Retry.LATER if the manager hasn't sent a file's content yet.
@@ -40,7 +40,7 @@ class TaskFiles:
         secrets = [(ref, f"secret-{number}", "/run/secrets/") for number, ref in enumerate(container.secrets)]
         # As in Docker, a relative target is resolved against the default directory for configs or secrets.
         return tuple(
-            FileMount(str(self._laid_out(context, ref, name, node)), os.path.join(base, ref.target))
+            FileMount(str(self._write_file(context, ref, name, node)), os.path.join(base, ref.target))
             for ref, name, base in (*configs, *secrets)
         )
 
@@ -61,12 +61,12 @@ class TaskFiles:
         if self._secrets is not None:
             yield self._secrets
 
-    def _laid_out(self, context: TaskContext, ref: FileRef, name: str, node: NodeDescription) -> Path:
+    def _write_file(self, context: TaskContext, ref: FileRef, name: str, node: NodeDescription) -> Path:
         """Return the path of one config or secret, and write the file if its content is available."""
-        content = content_of(context, ref, node)
+        content = render_file(context, ref, node)
         if content is None:
-            places = (root / context.id / name for root in self._roots())
-            known = next((path for path in places if path.exists()), None)
+            paths = (root / context.id / name for root in self._roots())
+            known = next((path for path in paths if path.exists()), None)
             if known is None:
                 text = f"the manager has not sent the content of {ref.source} yet"
                 raise TaskFault("agent.docker.content_missing", text, retry=Retry.LATER)
@@ -91,7 +91,7 @@ def _write_once(path: Path, data: bytes, ref: FileRef) -> None:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         if not (path.exists() and path.read_bytes() == data):
             write_atomic(path, data)
-        _own(path, ref)
+        _set_owner(path, ref)
         path.chmod(ref.mode)
     except OSError as error:
         raise TaskFault(
@@ -99,7 +99,7 @@ def _write_once(path: Path, data: bytes, ref: FileRef) -> None:
         ) from error
 
 
-def _own(path: Path, ref: FileRef) -> None:
+def _set_owner(path: Path, ref: FileRef) -> None:
     """Set the file's owner. Without root this is impossible, so the file must be world-readable or belong to the daemon's
     user.
     """

@@ -15,44 +15,44 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from stackd.agent.executor.docker.engine.container_config import ENTER, ENTRANCE, Body, FileMount
+from stackd.agent.executor.docker.engine.container_config import START_GATE_DIR, START_GATE_PATH, Body, FileMount
 
 ARRIVAL_SECONDS = 30.0
 """Timeout for a started container to reach the start gate, allowing for a loaded machine."""
 
-_BECOME_SECONDS = 10.0
+_EXEC_SECONDS = 10.0
 """Timeout for the start gate to execute the container's program."""
 
 _PROGRAMS = Path(__file__).with_name("gate_binaries")
 _OPEN, _REFUSED = "open", "refused"
-_PAUSES_SECONDS = (0.0005, 0.01)
+_POLL_SECONDS = (0.0005, 0.01)
 """Initial and maximum interval between checks whether a container has reached the start gate."""
 
 
-def program() -> Path | None:
+def gate_binary() -> Path | None:
     """Return the start gate binary for this host's architecture, or None if there is none."""
     path = _PROGRAMS / f"enter-{platform.machine()}"
     return path if path.exists() else None
 
 
-def lay_out(directory: Path) -> FileMount:
+def create_gate(directory: Path) -> FileMount:
     """Create the start gate's binary and FIFOs for one container, and return their mount. Raises OSError."""
-    source = program()
+    source = gate_binary()
     if source is None:
         raise OSError(errno.ENOEXEC, os.strerror(errno.ENOEXEC), platform.machine())
     directory.mkdir(mode=0o755, exist_ok=True)
     directory.chmod(0o755)  # the container may run as any user
-    enter = directory / Path(ENTER).name
+    enter = directory / Path(START_GATE_PATH).name
     enter.write_bytes(source.read_bytes())
     enter.chmod(0o755)
     for name, mode in ((_OPEN, 0o644), (_REFUSED, 0o622)):
         if not (directory / name).exists():
             os.mkfifo(directory / name)
             (directory / name).chmod(mode)
-    return FileMount(str(directory), ENTRANCE)
+    return FileMount(str(directory), START_GATE_DIR)
 
 
-def entered(body: Body, image: Body) -> Body:
+def with_start_gate(body: Body, image: Body) -> Body:
     """Return a copy of `body` with the start gate before the entrypoint.
 
     The entrypoint and command default to the image's. As in Docker, the image's command is used only with the image's
@@ -63,10 +63,10 @@ def entered(body: Body, image: Body) -> Body:
     command = body.get("Cmd") or (list(image.get("Cmd") or ()) if given is None else [])
     if not (entrypoint or command):
         return body  # Docker will reject this with its own error
-    return {**body, "Entrypoint": [ENTER, *entrypoint], "Cmd": command}
+    return {**body, "Entrypoint": [START_GATE_PATH, *entrypoint], "Cmd": command}
 
 
-def let_in(directory: Path, is_alive: Callable[[], bool], begins: Callable[[], None] = lambda: None) -> int:
+def open_gate(directory: Path, is_alive: Callable[[], bool], on_open: Callable[[], None] = lambda: None) -> int:
     """Open the start gate, and block until the container has executed its program. Idempotent.
 
     Return 0 on success or if the container has exited, else the errno of the failed exec. `on_open` is called just before the
@@ -74,13 +74,13 @@ def let_in(directory: Path, is_alive: Callable[[], bool], begins: Callable[[], N
     """
     refused = os.open(directory / _REFUSED, os.O_RDONLY | os.O_NONBLOCK)
     try:
-        gate = _gate(directory, is_alive)
+        gate = _wait_for_reader(directory, is_alive)
         if gate is None:
             return 0
         try:
-            begins()
+            on_open()
             os.write(gate, b"\1")
-            _until_left(gate)
+            _wait_for_exec(gate)
         finally:
             os.close(gate)
         reason = os.read(refused, 1)
@@ -91,7 +91,7 @@ def let_in(directory: Path, is_alive: Callable[[], bool], begins: Callable[[], N
         os.close(refused)
 
 
-def turn_away(directory: Path) -> None:
+def abort_gate(directory: Path) -> None:
     """Make a container that waits at the start gate exit. Does nothing if none is waiting."""
     try:
         os.close(os.open(directory / _OPEN, os.O_WRONLY | os.O_NONBLOCK))
@@ -99,10 +99,10 @@ def turn_away(directory: Path) -> None:
         pass  # no container is waiting
 
 
-def _gate(directory: Path, is_alive: Callable[[], bool]) -> int | None:
+def _wait_for_reader(directory: Path, is_alive: Callable[[], bool]) -> int | None:
     """Wait until the container reads from the gate's FIFO, and return the write end. Return None on exit or timeout."""
     deadline = time.monotonic() + ARRIVAL_SECONDS
-    pause, longest = _PAUSES_SECONDS
+    pause, longest = _POLL_SECONDS
     while True:
         try:
             return os.open(directory / _OPEN, os.O_WRONLY | os.O_NONBLOCK)
@@ -115,18 +115,18 @@ def _gate(directory: Path, is_alive: Callable[[], bool]) -> int | None:
         pause = min(1.2 * pause, longest)
 
 
-def _until_left(gate: int) -> None:
+def _wait_for_exec(gate: int) -> None:
     """Wait until the read end of the FIFO is closed, which happens automatically on exec."""
     waiting = select.poll()
     waiting.register(gate, 0)
-    waiting.poll(_BECOME_SECONDS * 1000)
+    waiting.poll(_EXEC_SECONDS * 1000)
 
 
-def in_words(reason: int, command: Sequence[str]) -> str:
+def exec_error_message(reason: int, command: Sequence[str]) -> str:
     """Return Docker's error message for a program that failed to execute with the errno `reason`."""
     name = command[0] if command else ""
     if reason == errno.ENOENT:
-        words = f"stat {name}: no such file or directory" if "/" in name else "executable file not found in $PATH"
+        message = f"stat {name}: no such file or directory" if "/" in name else "executable file not found in $PATH"
     else:
-        words = os.strerror(reason).lower()
-    return f'exec: "{name}": {words}'
+        message = os.strerror(reason).lower()
+    return f'exec: "{name}": {message}'

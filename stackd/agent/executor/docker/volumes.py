@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from stackd.agent.executor.docker.engine.client import EngineRefused
+from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.engine import DockerEngine
-from stackd.agent.executor.docker.engine.errors import faults
+from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.base.errors import TaskFault
 
 
@@ -20,11 +20,11 @@ class DockerVolumes:
     async def remove_volume(self, name: str) -> None:
         try:
             await asyncio.wrap_future(self._engine.remove_volume(name))
-        except EngineRefused as refused:
-            raise TaskFault("agent.docker.volume", refused.words) from refused
+        except DockerApiError as error:
+            raise TaskFault("agent.docker.volume", error.message) from error
 
     async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
-        with faults("agent.docker.volume"):
+        with translate_errors("agent.docker.volume"):
             volume = await asyncio.wrap_future(self._engine.volume(name, make=make))
         if volume is None:
             return None

@@ -15,9 +15,8 @@ import threading
 from pathlib import Path
 
 from stackd.agent.executor.monitor.dns_sockets import NAMES_FILE
-from stackd.agent.executor.network.dns_sockets import borrow, lend
-from stackd.agent.executor.network.hosts_files import Member as Neighbour
-from stackd.agent.executor.network.hosts_files import Neighbours
+from stackd.agent.executor.network.dns_sockets import fetch_sockets, hand_over_sockets
+from stackd.agent.executor.network.hosts_files import HostsEntry, HostsFiles
 from stackd.agent.executor.task_dir import HOSTS_FILE, NetworkRecord, TaskDirectory, TaskRecord
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.net.desired_state import DesiredNetworks, NetworkMember, NetworkService, NodeNetworks
@@ -29,52 +28,54 @@ from stackd.net.dns.table_files import DnsTableFiles
 log = logging.getLogger(__name__)
 
 
-class Resolving:
+class TaskResolver:
     """Name resolution for the tasks of one node. The synchronous methods are thread-safe."""
 
     def __init__(self, tables_dir: Path) -> None:
         """Create the resolver. `tables_dir` is the directory for the on-disk DNS tables."""
-        self._files = Neighbours()
+        self._hosts_files = HostsFiles()
         self._cluster, self._node = NodeDnsTables(), NodeDnsTables()
-        self._cluster_notes, self._node_notes = DnsTableFiles(tables_dir / "cluster"), DnsTableFiles(tables_dir / "node")
+        self._cluster_files, self._node_files = DnsTableFiles(tables_dir / "cluster"), DnsTableFiles(tables_dir / "node")
         self._server = DnsServer()
         self._records: dict[TaskId, TaskRecord] = {}
-        self._lent: dict[TaskId, socket.socket] = {}
+        self._monitor_connections: dict[TaskId, socket.socket] = {}
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
 
-    def enter(self, task_id: TaskId, record: TaskRecord, directory: Path) -> None:
+    def register(self, task_id: TaskId, record: TaskRecord, directory: Path) -> None:
         """Register a task that is being prepared or was adopted."""
         names = {network.network: (*network.names, record.name) for network in record.networks}
-        hosts = directory / HOSTS_FILE
-        if record.resolver is not None and not hosts.exists():
-            hosts.write_text(record.hosts)
-            notes = self._cluster_notes if record.attachments else self._node_notes
+        hosts_file = directory / HOSTS_FILE
+        if record.resolver is not None and not hosts_file.exists():
+            hosts_file.write_text(record.hosts)
+            notes = self._cluster_files if record.attachments else self._node_files
             paths = [f"{os.path.relpath(notes.path(network), directory)}\n" for network in _networks(record)]
             (directory / NAMES_FILE).write_text(f".{record.stack}\n{''.join(paths)}")
-        file = hosts if record.resolver is None else None
+        file = hosts_file if record.resolver is None else None
         addresses = {network.network: network.address for network in record.networks if network.address}
-        self._files.enter(task_id, Neighbour(record.stack, record.address, names, file, record.hosts, addresses=addresses))
+        self._hosts_files.register(
+            task_id, HostsEntry(record.stack, record.address, names, file, record.hosts, addresses=addresses)
+        )
         with self._lock:
             self._records[task_id] = record
-        self._show(task_id, present=False)
+        self._set_visible(task_id, present=False)
 
-    def heed(self, known: DesiredNetworks) -> None:
+    def apply(self, known: DesiredNetworks) -> None:
         """Replace the DNS tables of the overlay networks."""
         with self._lock:
             self._cluster.apply(NodeNetworks(generation=0, complete=True, networks=tuple(known.values())))
             for id, table in self._cluster.items():
-                self._cluster_notes.save(id, table)
+                self._cluster_files.save(id, table)
 
     def announce(self, task_id: TaskId) -> None:
         """Add a running task to DNS and to the hosts files."""
-        self._show(task_id, present=True)
-        self._files.announce(task_id)
+        self._set_visible(task_id, present=True)
+        self._hosts_files.announce(task_id)
 
     def hide(self, task_id: TaskId) -> None:
         """Remove a stopping task from DNS and from the hosts files. It can still resolve other names until it exits."""
-        self._show(task_id, present=False)
-        self._files.withdraw(task_id)
+        self._set_visible(task_id, present=False)
+        self._hosts_files.withdraw(task_id)
 
     def withdraw(self, task_id: TaskId) -> None:
         """Remove an exited task from DNS, and stop answering its queries."""
@@ -82,7 +83,7 @@ class Resolving:
             self._loop.call_soon_threadsafe(self._forget, task_id)
         self.hide(task_id)
 
-    def leave(self, task_id: TaskId) -> None:
+    def unregister(self, task_id: TaskId) -> None:
         """Delete all DNS state of a removed task."""
         self.withdraw(task_id)
         with self._lock:
@@ -90,8 +91,8 @@ class Resolving:
             for network in record.networks if record else ():
                 id = NetworkId(network.network)
                 self._node.table(id).remove(ServiceId(task_id))
-                self._node_notes.save(id, self._node.table(id))
-        self._files.leave(task_id)
+                self._node_files.save(id, self._node.table(id))
+        self._hosts_files.unregister(task_id)
 
     async def serve(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory, namespace: str) -> None:
         """Serve DNS in a prepared task's network namespace, and give its monitor the sockets for when the daemon is down.
@@ -99,39 +100,41 @@ class Resolving:
         Raises OSError or NftFailed.
         """
         self._loop = asyncio.get_running_loop()
-        sockets = await self._server.serve(task_id, namespace, self.view(record), _elsewhere(record))
+        sockets = await self._server.serve(task_id, namespace, self.view(record), _upstream_config(record))
         held = [sockets.datagrams, sockets.stream]
-        if way_out := await asyncio.to_thread(_way_out, sockets, _elsewhere(record)):
-            held.append(way_out)
+        if upstream_socket := await asyncio.to_thread(_upstream_socket, sockets, _upstream_config(record)):
+            held.append(upstream_socket)
         try:
-            self._lent[task_id] = await asyncio.to_thread(lend, directory, held, _elsewhere(record).servers)
+            self._monitor_connections[task_id] = await asyncio.to_thread(
+                hand_over_sockets, directory, held, _upstream_config(record).servers
+            )
         finally:
-            if way_out:
-                way_out.close()
+            if upstream_socket:
+                upstream_socket.close()
 
     async def resume(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory) -> bool:
         """Resume serving DNS on the sockets of a previous daemon. Return False if those sockets are gone."""
         self._loop = asyncio.get_running_loop()
         try:
-            self._lent[task_id], (datagrams, stream, *others) = await asyncio.to_thread(borrow, directory)
+            self._monitor_connections[task_id], (datagrams, stream, *others) = await asyncio.to_thread(fetch_sockets, directory)
         except OSError as error:
             log.warning("failed to serve DNS for a task: task=%s error=%s", task_id, error)
             return False
         for other in others:
             other.close()
-        await self._server.resume(task_id, DnsSockets(datagrams, stream), self.view(record), _elsewhere(record))
+        await self._server.resume(task_id, DnsSockets(datagrams, stream), self.view(record), _upstream_config(record))
         return True
 
     def close(self) -> None:
         """Stop serving DNS, so that the task monitors take over."""
         self._server.close()
-        for connection in self._lent.values():
+        for connection in self._monitor_connections.values():
             connection.close()
-        self._lent.clear()
+        self._monitor_connections.clear()
 
     def _forget(self, task_id: TaskId) -> None:
         self._server.forget(task_id)
-        if connection := self._lent.pop(task_id, None):
+        if connection := self._monitor_connections.pop(task_id, None):
             connection.close()
 
     def view(self, record: TaskRecord) -> TaskDnsView:
@@ -139,14 +142,14 @@ class Resolving:
         tables = self._cluster if record.attachments else self._node
         return TaskDnsView(record.stack, tuple(map(tables.table, _networks(record))))
 
-    def _show(self, task_id: TaskId, *, present: bool) -> None:
+    def _set_visible(self, task_id: TaskId, *, present: bool) -> None:
         with self._lock:
             record = self._records.get(task_id)
             for network in record.networks if record else ():
                 assert record is not None
                 id = NetworkId(network.network)
                 self._node.table(id).put(_entry(task_id, record, network, present=present))
-                self._node_notes.save(id, self._node.table(id))
+                self._node_files.save(id, self._node.table(id))
 
 
 def _networks(record: TaskRecord) -> list[NetworkId]:
@@ -156,25 +159,25 @@ def _networks(record: TaskRecord) -> list[NetworkId]:
 
 def _entry(task_id: TaskId, record: TaskRecord, network: NetworkRecord, *, present: bool) -> NetworkService:
     """Return a DNS entry that treats one task as a whole service. The slot is taken from the task's name."""
-    place = record.name.removeprefix(f"{record.service}.").removesuffix(f".{task_id}")
+    slot = record.name.removeprefix(f"{record.service}.").removesuffix(f".{task_id}")
     member = NetworkMember(
-        task_id=task_id, node_id=NodeId(place), slot=0, v4=record.address, balanced=present, hostname=record.hostname
+        task_id=task_id, node_id=NodeId(slot), slot=0, v4=record.address, balanced=present, hostname=record.hostname
     )
     aliases = tuple(name for name in network.names if not name.startswith("tasks."))
     return NetworkService(id=ServiceId(task_id), name=record.service, stack=record.stack, aliases=aliases, members=(member,))
 
 
-def _elsewhere(record: TaskRecord) -> UpstreamConfig:
+def _upstream_config(record: TaskRecord) -> UpstreamConfig:
     resolver = record.resolver
     return UpstreamConfig(resolver.reaches_out, resolver.servers) if resolver else UpstreamConfig()
 
 
-def _way_out(sockets: DnsSockets, elsewhere: UpstreamConfig) -> socket.socket | None:
+def _upstream_socket(sockets: DnsSockets, upstream: UpstreamConfig) -> socket.socket | None:
     """Return the socket from which a monitor queries upstream DNS servers, or None if the task has no outbound access."""
-    if elsewhere.servers:
-        family = socket.AF_INET6 if ":" in elsewhere.servers[0] else socket.AF_INET
+    if upstream.servers:
+        family = socket.AF_INET6 if ":" in upstream.servers[0] else socket.AF_INET
         made = socket_in_same_namespace(sockets.datagrams, family, socket.SOCK_DGRAM)
-    elif elsewhere.use_host_resolvers:
+    elif upstream.use_host_resolvers:
         made = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     else:
         return None

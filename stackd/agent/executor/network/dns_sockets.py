@@ -9,36 +9,38 @@ from stackd.agent.executor.monitor.dns_sockets import receive_with, send_with
 from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.net.control_socket import control_address
 
-_SECONDS = 5.0
-_ANSWER_BYTES = 1024
+_TIMEOUT_SECONDS = 5.0
+_RESPONSE_BYTES = 1024
 
 
-def lend(directory: TaskDirectory, sockets: Sequence[socket.socket], resolvers: Sequence[str]) -> socket.socket:
+def hand_over_sockets(directory: TaskDirectory, sockets: Sequence[socket.socket], resolvers: Sequence[str]) -> socket.socket:
     """Give the monitor copies of `sockets`, and return the control connection. Blocks briefly. Raises OSError.
 
     The monitor starts answering queries only after that connection is closed.
     """
-    connection, _ = _ask(directory, " ".join(("lend", *resolvers)), sockets)
+    connection, _ = _request(directory, " ".join(("lend", *resolvers)), sockets)
     return connection
 
 
-def borrow(directory: TaskDirectory) -> tuple[socket.socket, list[socket.socket]]:
+def fetch_sockets(directory: TaskDirectory) -> tuple[socket.socket, list[socket.socket]]:
     """Return a control connection and the sockets that a previous daemon gave to the monitor. Raises OSError if there are
     none.
     """
-    return _ask(directory, "borrow", ())
+    return _request(directory, "borrow", ())
 
 
-def _ask(directory: TaskDirectory, request: str, sockets: Sequence[socket.socket]) -> tuple[socket.socket, list[socket.socket]]:
+def _request(
+    directory: TaskDirectory, request: str, sockets: Sequence[socket.socket]
+) -> tuple[socket.socket, list[socket.socket]]:
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        connection.settimeout(_SECONDS)
+        connection.settimeout(_TIMEOUT_SECONDS)
         with control_address(directory.path) as address:
             connection.connect(address)
         send_with(connection, request.encode() + b"\n", sockets)
-        answer, held = receive_with(connection, _ANSWER_BYTES)
-        if answer != b"held\n":
-            raise ConnectionError(f"the monitor holds no DNS sockets: {answer!r}")
+        response, held = receive_with(connection, _RESPONSE_BYTES)
+        if response != b"held\n":
+            raise ConnectionError(f"the monitor holds no DNS sockets: {response!r}")
     except BaseException:
         connection.close()
         raise

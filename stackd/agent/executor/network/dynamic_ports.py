@@ -23,7 +23,7 @@ _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 
 
 def choose_ports(
-    spec: TaskSpec, lasting: Iterable[Port], own: Container[Listener], others: Container[Listener], is_free: IsFree
+    spec: TaskSpec, stable: Iterable[Port], own: Container[Listener], others: Container[Listener], is_free: IsFree
 ) -> tuple[TaskSpec, tuple[Port, ...]]:
     """Return `spec` with a host port for each unnumbered port, and the list of ports that were assigned.
 
@@ -32,35 +32,35 @@ def choose_ports(
     """
     if all(port.published for port in spec.ports) or any(one.network == "host" for one in spec.networks):
         return spec, ()
-    offered = {(port.protocol, port.target): port.published for port in lasting}
+    offered = {(port.protocol, port.target): port.published for port in stable}
     ports: list[Port] = []
     chosen: list[Port] = []
     for port in spec.ports:
         if not port.published:
             used = {(one.protocol, one.published) for one in ports}
-            number = _number(port.protocol, offered.get((port.protocol, port.target), 0), used, own, others, is_free)
+            number = _pick_port(port.protocol, offered.get((port.protocol, port.target), 0), used, own, others, is_free)
             port = msgspec.structs.replace(port, published=number)
             chosen += (port,) if number else ()
         ports.append(port)
     return msgspec.structs.replace(spec, ports=tuple(ports)), tuple(chosen)
 
 
-def _number(
+def _pick_port(
     protocol: str,
-    lasting: int,
+    stable: int,
     used: Container[Listener],
     own: Container[Listener],
     others: Container[Listener],
     is_free: IsFree,
 ) -> int:
-    for number in chain((lasting,), range(DYNAMIC_LAST, DYNAMIC_FIRST - 1, -1)):
+    for number in chain((stable,), range(DYNAMIC_LAST, DYNAMIC_FIRST - 1, -1)):
         listener: Listener = (protocol, number)
         if number and listener not in used and listener not in others and (listener in own or is_free(listener)):
             return number
     return 0
 
 
-def listens_nobody(listener: Listener) -> bool:
+def is_port_free(listener: Listener) -> bool:
     """Return True if a socket can be bound to this host port."""
     protocol, number = listener
     if protocol not in _KINDS:

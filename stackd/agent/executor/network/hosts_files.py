@@ -26,26 +26,26 @@ _LOOPBACK = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n"
 
 _SYSTEMD_RESOLV = Path("/run/systemd/resolve/resolv.conf")
 
-MANY_LINES = 1000
+MAX_HOSTS_LINES = 1000
 """Maximum number of entries in a hosts file. Resolvers read the whole file for every lookup."""
 
 
-def own_hosts(hostname: str, address: str, further: Iterable[str]) -> str:
+def static_hosts(hostname: str, address: str, extra_hosts: Iterable[str]) -> str:
     """Return the static part of a hosts file: loopback, the task's own name, and the extra hosts from its spec."""
     own = f"{address}\t{hostname}\n" if address else ""
-    return _LOOPBACK + own + "".join(f"{line.replace(' ', chr(9), 1)}\n" for line in further)
+    return _LOOPBACK + own + "".join(f"{line.replace(' ', chr(9), 1)}\n" for line in extra_hosts)
 
 
-def resolver(servers: tuple[str, ...], search: tuple[str, ...], options: tuple[str, ...], host: str) -> str:
+def build_resolv_conf(servers: tuple[str, ...], search: tuple[str, ...], options: tuple[str, ...], host: str) -> str:
     """Return a resolv.conf based on the host's, in which any given servers, search domains and options replace the host's."""
     given = {"nameserver": servers, "search": search, "options": options}
     kept = [line for line in host.splitlines() if not given.get(_kind(line))]
     own = [f"nameserver {server}" for server in servers]
-    own += [f"{kind} {' '.join(words)}" for kind, words in (("search", search), ("options", options)) if words]
+    own += [f"{kind} {' '.join(fields)}" for kind, fields in (("search", search), ("options", options)) if fields]
     return "\n".join([*own, *kept]) + "\n"
 
 
-def own_resolver(address: str, search: tuple[str, ...], options: tuple[str, ...], host: str) -> str:
+def stackd_resolv_conf(address: str, search: tuple[str, ...], options: tuple[str, ...], host: str) -> str:
     """Return a resolv.conf that points at stackd's DNS server at `address`.
 
     As in Docker, `ndots:0` is the default, so service names resolve at once and before any wildcard in a search domain.
@@ -53,7 +53,7 @@ def own_resolver(address: str, search: tuple[str, ...], options: tuple[str, ...]
     given = options or tuple(word for line in host.splitlines() if _kind(line) == "options" for word in line.split()[1:])
     if not any(option.startswith("ndots:") for option in given):
         given = (*given, "ndots:0")
-    return resolver((address,), search, given, host)
+    return build_resolv_conf((address,), search, given, host)
 
 
 def _kind(line: str) -> str:
@@ -61,24 +61,28 @@ def _kind(line: str) -> str:
     return "search" if word == "domain" else word
 
 
-def host_resolver(*, reachable: bool, path: Path = Path("/etc/resolv.conf"), behind: Path = _SYSTEMD_RESOLV) -> str:
+def host_resolv_conf(*, reachable: bool, path: Path = Path("/etc/resolv.conf"), upstream_path: Path = _SYSTEMD_RESOLV) -> str:
     """Return the host's resolv.conf. Unless loopback is `reachable`, replace a local stub resolver with its upstream
     servers.
     """
     text = path.read_text() if path.exists() else ""
     lines = text.splitlines()
     if not reachable and any(_is_loopback(line) for line in lines):
-        lines = behind.read_text().splitlines() if behind.exists() else [line for line in lines if not _is_loopback(line)]
+        lines = (
+            upstream_path.read_text().splitlines()
+            if upstream_path.exists()
+            else [line for line in lines if not _is_loopback(line)]
+        )
     return "\n".join(lines) + "\n"
 
 
 def _is_loopback(line: str) -> bool:
-    words = line.split()
-    return len(words) >= 2 and words[0] == "nameserver" and (words[1].startswith("127.") or words[1] == "::1")
+    fields = line.split()
+    return len(fields) >= 2 and fields[0] == "nameserver" and (fields[1].startswith("127.") or fields[1] == "::1")
 
 
 @dataclass(slots=True)
-class Member:
+class HostsEntry:
     """A task in the hosts files, with its names on each network.
 
     `file` is its hosts file (None if it uses DNS), and `own` is that file's static part. `address` is its address on the node's
@@ -96,58 +100,58 @@ class Member:
     addresses: Mapping[str, str] = field(default_factory=dict)
 
 
-class Neighbours:
+class HostsFiles:
     """Maintains the hosts files of the local tasks that have an address. Thread-safe.
 
     Every method is idempotent. After an OSError for a full disk some files are out of date, and the call must be repeated.
     """
 
     def __init__(self) -> None:
-        self._members: dict[TaskId, Member] = {}
+        self._members: dict[TaskId, HostsEntry] = {}
         self._lock = threading.Lock()
 
-    def enter(self, task_id: TaskId, member: Member) -> None:
+    def register(self, task_id: TaskId, member: HostsEntry) -> None:
         """Register a task that is being prepared or was adopted, and write its hosts file."""
         with self._lock:
-            before = self._claims(member.stack)
+            before = self._own_names(member.stack)
             self._members[task_id] = member
             self._write(member)
-            self._mark_misled(member.stack, before)
+            self._mark_shadowed(member.stack, before)
             self._write_stale()
 
     def announce(self, task_id: TaskId) -> None:
         """Add a running task to the other tasks' hosts files."""
-        self._show(task_id, present=True)
+        self._set_visible(task_id, present=True)
 
     def withdraw(self, task_id: TaskId) -> None:
         """Remove a stopping task from the other tasks' hosts files."""
-        self._show(task_id, present=False)
+        self._set_visible(task_id, present=False)
 
-    def leave(self, task_id: TaskId) -> None:
+    def unregister(self, task_id: TaskId) -> None:
         """Forget a removed task."""
         self.withdraw(task_id)
         with self._lock:
             member = self._members.get(task_id)
             if member is not None:
-                before = self._claims(member.stack)
+                before = self._own_names(member.stack)
                 del self._members[task_id]
-                self._mark_misled(member.stack, before)
+                self._mark_shadowed(member.stack, before)
             self._write_stale()
 
-    def _claims(self, stack: str) -> set[tuple[str, str]]:
+    def _own_names(self, stack: str) -> set[tuple[str, str]]:
         """Return the (network, name) pairs that belong to the stack's own services."""
         own = (member.names for member in self._members.values() if member.stack == stack)
         return {(network, name) for networks in own for network, names in networks.items() for name in names}
 
-    def _mark_misled(self, stack: str, before: set[tuple[str, str]]) -> None:
+    def _mark_shadowed(self, stack: str, before: set[tuple[str, str]]) -> None:
         """Mark the stack's hosts files as stale if it gained or lost a name, since `before`, that another stack also has."""
-        changed = self._claims(stack) ^ before
+        changed = self._own_names(stack) ^ before
         others = [member.names for member in self._members.values() if member.stack != stack]
         if any(name in names.get(network, ()) for network, name in changed for names in others):
             for member in self._members.values():
                 member.stale = member.stale or member.stack == stack
 
-    def _show(self, task_id: TaskId, *, present: bool) -> None:
+    def _set_visible(self, task_id: TaskId, *, present: bool) -> None:
         with self._lock:
             member = self._members.get(task_id)
             if member is None:
@@ -163,15 +167,15 @@ class Neighbours:
             if member.stale:
                 self._write(member)
 
-    def _write(self, member: Member) -> None:
+    def _write(self, member: HostsEntry) -> None:
         """Rewrite a hosts file in place, because it is bind-mounted. A single write keeps partial lines short-lived."""
         if member.file is None:
             member.stale = False
             return
-        claims = {name for network, name in self._claims(member.stack) if network in member.names}
+        claims = {name for network, name in self._own_names(member.stack) if network in member.names}
         present = (other for other in self._members.values() if other.present)
         lines = [line for other in present for line in _lines(other, member, claims if other.stack != member.stack else ())]
-        data = (member.own + "".join(lines[:MANY_LINES])).encode()
+        data = (member.own + "".join(lines[:MAX_HOSTS_LINES])).encode()
         try:
             descriptor = os.open(member.file, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o644)
         except OSError as error:
@@ -188,7 +192,7 @@ class Neighbours:
         member.stale = False
 
 
-def _lines(other: Member, member: Member, claimed: Collection[str]) -> list[str]:
+def _lines(other: HostsEntry, member: HostsEntry, claimed: Collection[str]) -> list[str]:
     """Return the lines for `other` in the hosts file of `member`, omitting names that are `claimed` by the member's stack."""
     found: dict[str, str] = {}
     for network in (one for one in other.names if one in member.names):

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from pathlib import Path
 
 from stackd.agent.executor.task_dir import TaskDirectory, TaskRecord
-from stackd.net.kernel import sock_diag as listening
+from stackd.net.kernel import sock_diag
 from stackd.net.kernel.conntrack import LOOPBACKS
 from stackd.spec.stack import Port
 
@@ -25,10 +25,10 @@ _LISTENING = {"tcp": "0A", "udp": "07"}
 LISTEN_SECONDS = 5.0
 """Time to wait for a task without a health check to listen, after which it receives traffic anyway."""
 
-FIRST_RANDOM_PORT = 32_768
+FIRST_EPHEMERAL_PORT = 32_768
 """Start of Linux's ephemeral port range. Clients can't know these ports, so stackd never waits for them."""
 
-UNDER_WAY_SECONDS = 0.05
+IN_FLIGHT_SECONDS = 0.05
 """Maximum time that a connection's first packet is in flight on a loaded machine. A draining task can still get new connections
 for this long.
 """
@@ -41,13 +41,13 @@ states count because unsent data is lost when the task's network is removed.
 """
 
 
-def in_use(protocol: str, port: int) -> str:
+def port_in_use_message(protocol: str, port: int) -> str:
     """Return the error message for a host port that is in use, with the process that holds it."""
-    holder = listener(protocol, port)
+    holder = describe_port_holder(protocol, port)
     return f"port {port}/{protocol} is already in use on this host{f' (by {holder})' if holder else ''}"
 
 
-def listener(protocol: str, port: int) -> str:
+def describe_port_holder(protocol: str, port: int) -> str:
     """Return a description of the process or task that holds a host port, such as `nginx, process 4711`.
 
     Return "" if the process belongs to another user or has just exited.
@@ -55,8 +55,8 @@ def listener(protocol: str, port: int) -> str:
     inodes = {inode for table in (protocol, f"{protocol}6") for inode in _inodes(table, protocol, port)}
     sockets = {f"socket:[{inode}]" for inode in inodes}
     for process in Path("/proc").glob("[0-9]*"):
-        if _holds(process, sockets) if sockets else _keeps(process, protocol, port):
-            return f"{_name(process)}, process {process.name}"
+        if _holds(process, sockets) if sockets else _reserves_port(process, protocol, port):
+            return f"{_describe_process(process)}, process {process.name}"
     return ""
 
 
@@ -72,28 +72,28 @@ def _connections(pid: int) -> Iterator[list[str]]:
     return (line.split() for table in ("tcp", "tcp6") for line in _content(Path(f"/proc/{pid}/net", table)).splitlines()[1:])
 
 
-async def until_listening(pid: int, ports: Iterable[Port] = (), further: Set[int] = frozenset()) -> None:
+async def wait_listening(pid: int, ports: Iterable[Port] = (), extra_ports: Set[int] = frozenset()) -> None:
     """Wait until the network namespace of `pid` has listeners on the targets of `ports` and on `extra_ports`, or a timeout."""
-    targets = {port.target for port in ports if port.protocol == "tcp"} | further
+    targets = {port.target for port in ports if port.protocol == "tcp"} | extra_ports
     deadline = time.monotonic() + LISTEN_SECONDS
     while not targets <= open_ports(pid) and os.path.exists(f"/proc/{pid}") and time.monotonic() < deadline:
         await asyncio.sleep(_PAUSE_SECONDS)
 
 
-def awaited_ports(published: Set[int], others: Sequence[Set[int]], before: Set[int], *, has_company: bool) -> set[int]:
+def awaited_ports(published: Set[int], others: Sequence[Set[int]], before: Set[int], *, has_replicas: bool) -> set[int]:
     """Return the TCP ports on which a task without a health check must listen before it receives traffic.
 
     The only replica of a service receives traffic at once. Unpublished ports are inferred from the service's other local tasks
     (`others`), or else from the task's predecessor (`before`).
     """
-    known = set.intersection(*map(set, others)) if others else set(before if has_company else ())
-    return (set(published) if has_company else set()) | {port for port in known if port < FIRST_RANDOM_PORT}
+    known = set.intersection(*map(set, others)) if others else set(before if has_replicas else ())
+    return (set(published) if has_replicas else set()) | {port for port in known if port < FIRST_EPHEMERAL_PORT}
 
 
 def open_ports(pid: int) -> set[int]:
     """Return the TCP ports that listen on non-loopback addresses in the network namespace of a process."""
     try:
-        return listening.open_ports(f"/proc/{pid}/ns/net")
+        return sock_diag.open_ports(f"/proc/{pid}/ns/net")
     except OSError:
         pass  # the process has exited, or this requires root
     listeners = (row[1].split(":") for row in _connections(pid) if row[3] == _LISTENING["tcp"])
@@ -108,45 +108,45 @@ def default_gateway(pid: int) -> str:
     return ""
 
 
-def _name(process: Path) -> str:
+def _describe_process(process: Path) -> str:
     """Return a user-facing name for a process: its task or service if stackd started it, else its command name."""
-    script, place = _last_words(process)
+    script, directory_name = _script_and_directory(process)
     if script.endswith(_RELAY):
-        return _sharers(Path(place))
-    directory = _monitored(process)
+        return _describe_relay(Path(directory_name))
+    directory = _monitored_task(process)
     record = directory.record() if directory is not None else None
     if directory is None or record is None:
         return _content(process / "comm").strip()
-    return _task(directory, record)
+    return _describe_task(directory, record)
 
 
-def _sharers(relay: Path) -> str:
+def _describe_relay(relay: Path) -> str:
     """Return a description of the service or single task whose ports a relay serves."""
     for path in (relay.parent.parent / "tasks").glob(f"{relay.name.removeprefix('sd')}*"):
         if record := TaskDirectory(path).record():
-            return _task(TaskDirectory(path), record)
+            return _describe_task(TaskDirectory(path), record)
     return f"the service {relay.name}"
 
 
-def _task(directory: TaskDirectory, record: TaskRecord) -> str:
+def _describe_task(directory: TaskDirectory, record: TaskRecord) -> str:
     return f"the task {record.name.removesuffix('.' + directory.path.name)}"
 
 
-def _monitored(process: Path) -> TaskDirectory | None:
+def _monitored_task(process: Path) -> TaskDirectory | None:
     """Return the task's directory if the process is a task monitor, else None."""
-    script, directory = _last_words(process)
+    script, directory = _script_and_directory(process)
     return TaskDirectory(Path(directory)) if script.endswith(_MONITOR) else None
 
 
-def _last_words(process: Path) -> tuple[str, str]:
+def _script_and_directory(process: Path) -> tuple[str, str]:
     """Return the last two arguments of a process. For stackd's helper processes these are a script and a directory."""
     script, directory = ["", "", *_content(process / "cmdline").rstrip("\0").split("\0")][-2:]
     return script, directory
 
 
-def _keeps(process: Path, protocol: str, port: int) -> bool:
+def _reserves_port(process: Path, protocol: str, port: int) -> bool:
     """Return True if the process is a monitor that reserves this port. It binds without listening, so /proc/net omits it."""
-    directory = _monitored(process)
+    directory = _monitored_task(process)
     record = directory.record() if directory is not None and directory.started() else None
     return record is not None and any((one.protocol, one.published) == (protocol, port) for one in record.ports)
 

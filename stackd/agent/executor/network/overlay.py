@@ -13,8 +13,8 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.monitor.identity import identity
-from stackd.agent.executor.network.previous_ports import FormerPorts
-from stackd.agent.executor.network.proxy_namespace import ProxyNetwork
+from stackd.agent.executor.network.previous_ports import PreviousPorts
+from stackd.agent.executor.network.proxy_namespace import ProxyNamespace
 from stackd.agent.executor.task_dir import TaskDirectory, TaskRecord
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_ENCRYPTION_FEATURE, OVERLAY_FEATURE
 from stackd.base.errors import TaskFault
@@ -36,121 +36,121 @@ from stackd.net.overlay.state_file import NetworkStateFile
 log = logging.getLogger(__name__)
 
 
-class ClusterNetworks:
+class OverlayNetworks:
     """The overlay networks of one executor. Implements `NetworkBackend`. Thread-safe."""
 
     def __init__(
-        self, state_dir: Path, changed: Callable[[DesiredNetworks], None], mend_others: Callable[[], Iterable[str]]
+        self, state_dir: Path, changed: Callable[[DesiredNetworks], None], repair_others: Callable[[], Iterable[str]]
     ) -> None:
         """Create the networks without opening them. The arguments are passed to the overlay reconciler."""
         self._state_dir = state_dir
         self._changed = changed
-        self._mend_others = mend_others
-        self._wiring: OverlayReconciler | None = None
-        self._proxy = ProxyNetwork(state_dir)
-        self._former_ports = FormerPorts(state_dir)
+        self._repair_others = repair_others
+        self._reconciler: OverlayReconciler | None = None
+        self._proxy = ProxyNamespace(state_dir)
+        self._previous_ports = PreviousPorts(state_dir)
 
     @property
     def features(self) -> tuple[str, ...]:
         """Return the networking features that this node advertises."""
-        if self._wiring is None:
+        if self._reconciler is None:
             return ()
         return (
             CLUSTER_NETWORKS_FEATURE,
-            *([OVERLAY_FEATURE] if self._wiring.has_tunnels else []),
-            *([OVERLAY_ENCRYPTION_FEATURE, *words] if (words := self._wiring.key_features) else []),
+            *([OVERLAY_FEATURE] if self._reconciler.has_tunnels else []),
+            *([OVERLAY_ENCRYPTION_FEATURE, *features] if (features := self._reconciler.key_features) else []),
         )
 
     @property
-    def mended(self) -> int:
+    def repair_count(self) -> int:
         """Return how many times network state was repaired after another program changed it."""
-        return self._wiring.repairs if self._wiring is not None else 0
+        return self._reconciler.repairs if self._reconciler is not None else 0
 
-    def open(self, living: Iterable[tuple[TaskId, TaskRecord, bool]]) -> None:
+    def open(self, running: Iterable[tuple[TaskId, TaskRecord, bool]]) -> None:
         """Start the overlay reconciler with the tasks that are still running, each with a flag that says if it receives
         traffic.
         """
-        wiring = OverlayReconciler(self._state_dir, self._changed, self._mend_others)
+        reconciler = OverlayReconciler(self._state_dir, self._changed, self._repair_others)
         try:
-            members = [(_member(id, record, serves=serves), _namespace(record)) for id, record, serves in living]
-            wiring.open([*members, *self._proxy.members()])
+            members = [(_member(id, record, serves=serves), _namespace(record)) for id, record, serves in running]
+            reconciler.open([*members, *self._proxy.members()])
         except (OSError, NftFailed) as error:
             log.warning("overlay networks are unavailable, all tasks will share the node's bridge: error=%s", error)
-            wiring.close()
+            reconciler.close()
             return
-        self._wiring = wiring
+        self._reconciler = reconciler
 
     def close(self) -> None:
         """Stop the overlay reconciler, and leave the kernel state in place."""
-        if self._wiring is not None:
-            self._wiring.close()
-            self._wiring = None
+        if self._reconciler is not None:
+            self._reconciler.close()
+            self._reconciler = None
 
-    def heed(self, message: NodeNetworks) -> None:
+    def apply(self, message: NodeNetworks) -> None:
         """Apply a network update from the manager."""
-        if self._wiring is not None:
-            self._wiring.submit(message)
+        if self._reconciler is not None:
+            self._reconciler.submit(message)
 
-    async def settle(self) -> None:
+    async def wait_applied(self) -> None:
         """Wait until every network update received so far is in the kernel."""
-        if self._wiring is not None:
-            await asyncio.wrap_future(self._wiring.barrier())
+        if self._reconciler is not None:
+            await asyncio.wrap_future(self._reconciler.barrier())
 
-    def has_company(self, task_id: TaskId) -> bool:
+    def has_replicas(self, task_id: TaskId) -> bool:
         """Return True if another task of the same service accepts connections, on any node."""
-        return self._wiring is not None and self._wiring.has_serving_sibling(task_id)
+        return self._reconciler is not None and self._reconciler.has_serving_sibling(task_id)
 
-    async def sights(self) -> tuple[NetworkObservation, ...]:
+    async def observe(self) -> tuple[NetworkObservation, ...]:
         """Return the observed state of each network that has tasks on this node."""
-        return await asyncio.to_thread(self._wiring.observations) if self._wiring is not None else ()
+        return await asyncio.to_thread(self._reconciler.observations) if self._reconciler is not None else ()
 
     def join(self, task_id: TaskId, record: TaskRecord) -> None:
         """Connect a prepared task to its networks. Raises TaskFault."""
-        if self._wiring is None or not (record.address or record.engine):
+        if self._reconciler is None or not (record.address or record.engine):
             return
         member = _member(task_id, record)
         _check_subnets(record)
-        self._wiring.attach(member, _namespace(record))
+        self._reconciler.attach(member, _namespace(record))
 
     def connect_proxy(self, attachments: Sequence[Attachment]) -> Path | None:
         """Attach the ingress proxy's network namespace to exactly these networks, and return the namespace's path.
 
         Return None if overlay networks are unavailable. Raises OSError.
         """
-        return self._proxy.connect(self._wiring, attachments) if self._wiring is not None else None
+        return self._proxy.connect(self._reconciler, attachments) if self._reconciler is not None else None
 
     def set_status_callback(self, report: Callable[[TaskStatus], None]) -> None:
         """Do nothing: only the Docker executor has attached containers, and it tracks them itself."""
 
     def serve(self, task_id: TaskId, *, serves: bool) -> None:
         """Start or stop routing new connections to a task."""
-        if self._wiring is not None:
-            self._wiring.set_serving(task_id, serves=serves)
+        if self._reconciler is not None:
+            self._reconciler.set_serving(task_id, serves=serves)
 
-    def stand_ins(self, task_id: TaskId) -> set[TaskId]:
+    def local_replicas(self, task_id: TaskId) -> set[TaskId]:
         """Return the other local tasks that receive new connections for this task's service."""
-        return self._wiring.serving_siblings(task_id) if self._wiring is not None else set()
+        return self._reconciler.serving_siblings(task_id) if self._reconciler is not None else set()
 
     def release(self, task_id: TaskId) -> None:
         """Disconnect a container from its overlay networks while it keeps running."""
-        if self._wiring is not None:
-            self._wiring.release(task_id)
+        if self._reconciler is not None:
+            self._reconciler.release(task_id)
 
-    def note_listening(self, service: str, ports: Set[int]) -> None:
+    def record_ports(self, service: str, ports: Set[int]) -> None:
         """Remember the TCP ports of a stopping task, because its successor may have no other local replica to compare with."""
-        self._former_ports.note(service, ports)
+        self._previous_ports.record(service, ports)
 
-    def listened(self, service: str) -> frozenset[int]:
+    def previous_ports(self, service: str) -> frozenset[int]:
         """Return the TCP ports on which the service's last local task listened, or an empty set if they are unknown."""
-        return self._former_ports.of(service)
+        return self._previous_ports.get(service)
 
     def leave(self, task_id: TaskId) -> None:
         """Delete the interfaces of a removed task."""
-        if self._wiring is not None:
-            self._wiring.detach(task_id)
+        if self._reconciler is not None:
+            self._reconciler.detach(task_id)
 
 
-def addresses_on(context: TaskContext) -> dict[str, str]:
+def overlay_addresses(context: TaskContext) -> dict[str, str]:
     """Return a task's IPv4 address on each overlay network, by network name. The manager lists them in the spec's order."""
     specs = (context.networks.get(attachment.network) for attachment in context.spec.networks)
     names = [spec.name for spec in specs if spec is not None and has_managed_addresses(spec)]
@@ -158,12 +158,12 @@ def addresses_on(context: TaskContext) -> dict[str, str]:
     return dict(zip(names, given, strict=True)) if len(names) == len(given) else {}
 
 
-def look_at_networks(state_dir: Path) -> tuple[int, list[str]]:
+def check_networks(state_dir: Path) -> tuple[int, list[str]]:
     """Return the number of overlay interfaces that an executor's running tasks should have, and a list of problems with them.
 
     This is read-only, works with or without a daemon, and requires root.
     """
-    plugs: list[Veth] = []
+    interfaces: list[Veth] = []
     endpoints: dict[str, OverlayEndpoint] = {}
     tasks: dict[str, str] = {}
     kernel = OverlayKernel(state_dir.resolve())
@@ -174,24 +174,24 @@ def look_at_networks(state_dir: Path) -> tuple[int, list[str]]:
                 name = endpoint_name(TaskId(path.name))
                 endpoints[name] = OverlayEndpoint(_namespace(record))
                 tasks[name] = record.name
-                plugs += _plugs(name, record)
-        for member, namespace in ProxyNetwork(state_dir).members():
+                interfaces += _interfaces(name, record)
+        for member, namespace in ProxyNamespace(state_dir).members():
             endpoints[member.name] = OverlayEndpoint(namespace)
             tasks[member.name] = "the proxy"
-            plugs += member.veths
-        spans, used = VxlanPeers(kernel), {plug.network for plug in plugs}
-        spans.set_desired(NetworkStateFile(state_dir).read())
-        missing = plan(plugs, kernel.observe(endpoints), spans.wanted(used))
-        return len(plugs), [*(describe_drift(operation, tasks) for operation in missing), *spans.faults(used)]
+            interfaces += member.veths
+        peers, used = VxlanPeers(kernel), {plug.network for plug in interfaces}
+        peers.set_desired(NetworkStateFile(state_dir).read())
+        missing = plan(interfaces, kernel.observe(endpoints), peers.wanted(used))
+        return len(interfaces), [*(describe_drift(operation, tasks) for operation in missing), *peers.faults(used)]
     except OSError as error:
-        return len(plugs), [f"cannot inspect the networks: {error.strerror}"]
+        return len(interfaces), [f"cannot inspect the networks: {error.strerror}"]
     finally:
         kernel.close()
         for endpoint in endpoints.values():
             endpoint.close()
 
 
-def _own_subnet(record: TaskRecord) -> IPv4Network:
+def _bridge_subnet(record: TaskRecord) -> IPv4Network:
     """Return the subnet of the node's bridge, which the task's eth0 is on."""
     if record.engine is not None:
         return IPv4Network(record.engine.subnet)
@@ -202,7 +202,7 @@ def _check_subnets(record: TaskRecord) -> None:
     """Raise TaskFault if one of the task's overlay subnets overlaps the node's bridge subnet."""
     if record.engine is not None and not record.engine.subnet:
         return
-    own = _own_subnet(record)
+    own = _bridge_subnet(record)
     for attachment in record.attachments:
         subnet = IPv4Interface(attachment.v4).network if attachment.v4 else None
         if subnet is not None and subnet.overlaps(own):
@@ -214,21 +214,28 @@ def _member(task_id: TaskId, record: TaskRecord, *, serves: bool = False) -> Ove
     name = endpoint_name(task_id)
     hostname = record.hostname if record.engine is not None else ""
     return OverlayMember(
-        task_id, name, _plugs(name, record), record.address, lambda: _is_alive(record), serves, _gate(record), hostname
+        task_id,
+        name,
+        _interfaces(name, record),
+        record.address,
+        lambda: _is_alive(record),
+        serves,
+        _isolation_filter(record),
+        hostname,
     )
 
 
-def _plugs(name: str, record: TaskRecord) -> tuple[Veth, ...]:
+def _interfaces(name: str, record: TaskRecord) -> tuple[Veth, ...]:
     return veths_of(name, record.attachments, record.engine.interfaces if record.engine is not None else 1)
 
 
-def _gate(record: TaskRecord) -> IsolationFilter | None:
+def _isolation_filter(record: TaskRecord) -> IsolationFilter | None:
     """Return the inbound filter for the task's eth0, or None if eth0 is on a Docker network where peers must reach it."""
     if record.engine is not None and not record.engine.subnet:
         return None
     return IsolationFilter(
         address=record.address,
-        subnet=_own_subnet(record),
+        subnet=_bridge_subnet(record),
         networks=frozenset(network.network for network in record.networks),
         unaddressed=frozenset(network.network for network in record.networks if not network.address),
         gateway=record.engine.gateway if record.engine is not None else "",

@@ -16,22 +16,22 @@ from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
 
-MOST = 1_000
+MAX_SERVICES = 1_000
 """Maximum number of services to remember. The least recently updated ones are dropped."""
 
 
-class FormerPorts:
+class PreviousPorts:
     """The last known listening ports of each service, in a file in the executor's state directory."""
 
     def __init__(self, state_dir: Path) -> None:
         self._path = state_dir / "former-ports"
         self._known: dict[str, list[int]] | None = None
 
-    def of(self, service: str) -> frozenset[int]:
+    def get(self, service: str) -> frozenset[int]:
         """Return the service's last known ports, or an empty set."""
         return frozenset(self._read().get(service, ()))
 
-    def note(self, service: str, ports: Set[int]) -> None:
+    def record(self, service: str, ports: Set[int]) -> None:
         """Record the TCP ports of a task of `service` that is about to stop."""
         known = self._read()
         if known.get(service, []) == sorted(ports):
@@ -39,7 +39,7 @@ class FormerPorts:
         known.pop(service, None)
         if ports:
             known[service] = sorted(ports)
-        for oldest in list(known)[:-MOST]:
+        for oldest in list(known)[:-MAX_SERVICES]:
             del known[oldest]
         try:
             write_atomic(self._path, msgspec.json.encode(known))

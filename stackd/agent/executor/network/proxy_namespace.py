@@ -20,9 +20,9 @@ from stackd.net.kernel import namespaces
 from stackd.net.overlay.plan import Veth, veths_of
 from stackd.net.overlay.reconciler import OverlayMember, OverlayReconciler
 
-PLACE = Path("/run/stackd/proxies")
+PROXIES_DIR = Path("/run/stackd/proxies")
 
-OWNER = "owner"
+OWNER_FILE = "owner"
 """Name of the file that holds the path of the owning data directory."""
 
 _ID = TaskId("the proxy")
@@ -36,26 +36,26 @@ _decode = decoder(tuple[Attachment, ...]).decode
 
 def orphans() -> Iterator[Path]:
     """Yield the directories of proxies whose data directory no longer exists. No daemon would otherwise stop them."""
-    for folder in PLACE.iterdir() if PLACE.is_dir() else ():
+    for folder in PROXIES_DIR.iterdir() if PROXIES_DIR.is_dir() else ():
         try:
-            if not Path((folder / OWNER).read_text()).is_dir():
+            if not Path((folder / OWNER_FILE).read_text()).is_dir():
                 yield folder
         except OSError:
             continue  # the directory is being created or removed
 
 
-def forget(folder: Path) -> None:
+def remove_proxy_dir(folder: Path) -> None:
     """Remove the namespace and directory of a proxy that has exited."""
     namespaces.remove(folder / _NAMESPACE)
     shutil.rmtree(folder, ignore_errors=True)
 
 
-class ProxyNetwork:
+class ProxyNamespace:
     """The ingress proxy's network namespace for the data directory `owner`."""
 
     def __init__(self, owner: Path) -> None:
         self._owner = owner.resolve()
-        self._folder = PLACE / hashlib.sha256(os.fsencode(self._owner)).hexdigest()[:12]
+        self._folder = PROXIES_DIR / hashlib.sha256(os.fsencode(self._owner)).hexdigest()[:12]
         self._namespace = self._folder / _NAMESPACE
         self._file = self._folder / "networks"
         self._present: tuple[Attachment, ...] | None = None
@@ -65,7 +65,7 @@ class ProxyNetwork:
         if namespaces.is_namespace(self._namespace) and (known := self._known()):
             yield self._member(known), str(self._namespace)
 
-    def connect(self, wiring: OverlayReconciler, attachments: Sequence[Attachment]) -> Path | None:
+    def connect(self, reconciler: OverlayReconciler, attachments: Sequence[Attachment]) -> Path | None:
         """Attach the namespace to exactly these networks, and return its path. Raises OSError.
 
         Return None if there are no networks and the namespace was never created.
@@ -75,10 +75,10 @@ class ProxyNetwork:
             return None
         if self._present != wanted or not namespaces.is_namespace(self._namespace):
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            (self._folder / OWNER).write_text(str(self._owner))
+            (self._folder / OWNER_FILE).write_text(str(self._owner))
             namespaces.make(self._namespace)
             self._file.write_bytes(encode(wanted))
-            wiring.set_networks(self._member(wanted), str(self._namespace))
+            reconciler.set_networks(self._member(wanted), str(self._namespace))
             self._present = wanted
         return self._namespace
 
@@ -93,8 +93,8 @@ class ProxyNetwork:
         """Return the proxy's overlay membership. Interfaces are named after their network, so names stay stable as the set
         changes.
         """
-        plugs = tuple(
+        interfaces = tuple(
             Veth(plug.endpoint, plug.network, f"net{hashlib.sha256(plug.network.encode()).hexdigest()[:10]}", plug.addresses)
             for plug in veths_of(_NAME, attachments)
         )
-        return OverlayMember(_ID, _NAME, plugs, "", lambda: namespaces.is_namespace(self._namespace), uses_vips=False)
+        return OverlayMember(_ID, _NAME, interfaces, "", lambda: namespaces.is_namespace(self._namespace), uses_vips=False)

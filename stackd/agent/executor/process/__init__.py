@@ -20,6 +20,6 @@ orphans         cleanup after a deleted data directory
 The monitor is a separate program, `stackd.agent.executor.monitor`, and imports nothing from this package.
 """
 
-from stackd.agent.executor.process.executor import ProcessExecutor, way_of_ports
+from stackd.agent.executor.process.executor import ProcessExecutor, detect_port_mode
 
-__all__ = ["ProcessExecutor", "way_of_ports"]
+__all__ = ["ProcessExecutor", "detect_port_mode"]

@@ -18,7 +18,7 @@ from typing import Any, Protocol
 import msgspec
 
 from stackd.agent.executor import monitor
-from stackd.agent.executor.exec import Running
+from stackd.agent.executor.exec import ExecSession
 from stackd.agent.executor.process.stats import Usage, memory_of_host, processes_of, usage_of
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import HEAD, TaskRequest, TaskResponseHead
@@ -59,7 +59,7 @@ class Subject:
 
 
 class Answer:
-    """A response stream generated in the daemon. Implements `Running`."""
+    """A response stream generated in the daemon. Implements `ExecSession`."""
 
     def __init__(self, pieces: Pieces) -> None:
         self._pieces = pieces
@@ -80,7 +80,7 @@ class Answer:
         await self._pieces.aclose()
 
 
-def answer_of(request: TaskRequest, task: Subject) -> Running:
+def answer_of(request: TaskRequest, task: Subject) -> ExecSession:
     match request.step:
         case "archive":
             return Archive(request, task)
@@ -212,7 +212,7 @@ def _processor(usage: Usage) -> dict[str, Any]:
 
 
 class Archive:
-    """A copy of files into or out of a task, carried out by the `monitor.archive` helper. Implements `Running`."""
+    """A copy of files into or out of a task, carried out by the `monitor.archive` helper. Implements `ExecSession`."""
 
     def __init__(self, request: TaskRequest, task: Subject) -> None:
         replaces = () if request.says("noOverwriteDirNonDir") else ("replace",)

@@ -12,11 +12,19 @@ import time
 from collections.abc import AsyncIterator, Sequence
 from typing import NoReturn
 
-from stackd.agent.executor.base import Exit, Found, Handle, TaskContext, TaskEnded, check_executor, with_container
-from stackd.agent.executor.exec import Command, Running
-from stackd.agent.executor.host_policy import check_host
+from stackd.agent.executor.base import (
+    AdoptedTask,
+    ExitStatus,
+    TaskContext,
+    TaskExitedError,
+    TaskHandle,
+    check_executor,
+    with_container,
+)
+from stackd.agent.executor.exec import ExecCommand, ExecSession
+from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.monitor.plan import Plan
-from stackd.agent.executor.network.listeners import UNDER_WAY_SECONDS, awaited_ports, has_clients, open_ports, until_listening
+from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS, awaited_ports, has_clients, open_ports, wait_listening
 from stackd.agent.executor.process.container_api import Subject, answer_of
 from stackd.agent.executor.process.exec import Visit, environment_of, groups_of
 from stackd.agent.executor.process.freezer import freeze, thaw
@@ -30,7 +38,7 @@ from stackd.agent.executor.process.plan.rootless import check_rootless, on_hosts
 from stackd.agent.executor.process.plan.unsupported import check_command, check_supported, host_network, runs_image
 from stackd.agent.executor.process.prepare import in_thread, lay_out
 from stackd.agent.executor.task_dir import exit_of
-from stackd.agent.executor.templates import expanded
+from stackd.agent.executor.templates import expand_templates
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
@@ -66,30 +74,30 @@ class ProcessController:
         self._container = container
         self._check = check_of(container.healthcheck)
 
-    async def adopt(self) -> Found | None:
+    async def adopt(self) -> AdoptedTask | None:
         ended = self._directory.exit()
         if ended is not None:
             await self._withdraw_ports()
-            return Found(Handle(), running=False, exit=ended)
+            return AdoptedTask(TaskHandle(), running=False, exit=ended)
         monitor = self._monitor()
         if monitor is None and self._directory.started():
-            return Found(Handle(), running=False, exit=await self._lost())
+            return AdoptedTask(TaskHandle(), running=False, exit=await self._lost())
         if monitor is None or self._directory.record() is None:
             await self.remove()  # the task was never fully prepared
             return None
         state, pid = await self._look(monitor)
         if state == "gone":
             return await self.adopt()
-        return Found(Handle(pid=pid), running=state == "running")
+        return AdoptedTask(TaskHandle(pid=pid), running=state == "running")
 
-    async def prepare(self) -> Handle:
+    async def prepare(self) -> TaskHandle:
         if self._monitor() is not None and self._directory.record() is not None:
-            return Handle()
+            return TaskHandle()
         node = self._host.describe()
         check_executor(self._context, "process")
         told = 0 if self._host.isolated or not uses_task_port(self._context.spec) else self._host.free_port()
-        context = expanded(self._context, node, port=told)
-        await check_host(context, self._host.hidden)
+        context = expand_templates(self._context, node, port=told)
+        await check_host_access(context, self._host.hidden)
         rootless = runs_image(context.spec) and not self._host.isolated
         if rootless:
             context = on_hosts_network(context, trouble_with_images(self._host.place))
@@ -111,17 +119,17 @@ class ProcessController:
         except TaskFault:
             await self.remove()
             raise
-        return Handle()
+        return TaskHandle()
 
-    async def stand_by(self) -> None:
+    async def prestart(self) -> None:
         """Do nothing, because after `prepare` the monitor already holds the task at the start gate."""
 
-    async def start(self) -> Handle:
+    async def start(self) -> TaskHandle:
         monitor = self._monitor()
         if monitor is None:
             ended = self._directory.exit()
             if ended is not None:
-                raise TaskEnded(ended)
+                raise TaskExitedError(ended)
             raise TaskFault("agent.process.missing", "cannot start the task: its monitor process is no longer running")
         state, pid = await self._look(monitor)
         if state != "running":
@@ -133,9 +141,9 @@ class ProcessController:
         if self._is_published:
             await in_thread(lambda: self._host.open_ports(self._context.id))
         await in_thread(lambda: self._host.announce(self._context.id))
-        return Handle(pid=pid)
+        return TaskHandle(pid=pid)
 
-    async def wait(self) -> Exit:
+    async def wait(self) -> ExitStatus:
         monitor = self._monitor()
         if monitor is not None:
             async with asyncio.TaskGroup() as group:
@@ -144,7 +152,7 @@ class ProcessController:
                 watching.cancel()
         return await self._exit()
 
-    async def stop(self) -> Exit | None:
+    async def stop(self) -> ExitStatus | None:
         monitor = self._monitor()
         if monitor is not None:
             if self._is_paused:
@@ -181,7 +189,7 @@ class ProcessController:
         async for block in read_log(self._directory.path, monitor, tail=tail, since=since):
             yield block
 
-    async def run(self, command: Command) -> Running:
+    async def run(self, command: ExecCommand) -> ExecSession:
         pid, image = await self.pid(), self._host.images.claimed(self._directory.path)
         if not pid:
             raise TaskFault("agent.command.not_running", "the task is not running")
@@ -217,7 +225,7 @@ class ProcessController:
             await in_thread(lambda: thaw(pid))
         self._is_paused = False
 
-    async def answer(self, request: TaskRequest) -> Running:
+    async def handle_request(self, request: TaskRequest) -> ExecSession:
         monitor, image = self._monitor(), self._host.images.claimed(self._directory.path)
         pid = (await self._look(monitor))[1] if monitor is not None else 0
         if monitor is None or not pid:
@@ -308,7 +316,7 @@ class ProcessController:
     async def _end_of_start(self, monitor: Monitor) -> NoReturn:
         """Raise TaskEnded with the task's exit status, after the monitor disconnected during the start."""
         await monitor.ended()
-        raise TaskEnded(await self._exit())
+        raise TaskExitedError(await self._exit())
 
     async def _until_ready(self, pid: int) -> None:
         """Wait until a task without a health check listens on its ports, if other replicas can serve clients in the
@@ -318,10 +326,10 @@ class ProcessController:
         others, before = [], frozenset[int]()
         if self._has_own_network:
             others = await in_thread(lambda: [open_ports(other) for other in self._host.stand_ins(self._context.id)])
-            before = self._host.networks.listened(self._context.assignment.service)
-        wanted = awaited_ports(self._targets(), others, before, has_company=has_company)
+            before = self._host.networks.previous_ports(self._context.assignment.service)
+        wanted = awaited_ports(self._targets(), others, before, has_replicas=has_company)
         if wanted:
-            await until_listening(pid, further=wanted)
+            await wait_listening(pid, extra_ports=wanted)
 
     # Health
 
@@ -337,7 +345,7 @@ class ProcessController:
             await _ended_within(monitor, tally.pause)
         if monitor.running:
             await self.stop()
-        raise TaskEnded(await self._exit())
+        raise TaskExitedError(await self._exit())
 
     async def _watch_health(self, monitor: Monitor) -> None:
         """Run periodic health checks, and stop the task if it becomes unhealthy."""
@@ -369,11 +377,11 @@ class ProcessController:
         await in_thread(lambda: self._host.close_ports(self._context.id))
         _, pid = await self._look(monitor)
         listening = open_ports(pid) if self._has_own_network and pid else set()
-        self._host.networks.note_listening(self._context.assignment.service, listening)
+        self._host.networks.record_ports(self._context.assignment.service, listening)
         targets = self._targets() | listening
         patience = self._context.spec.drain_time_ns / SECOND
         deadline = time.monotonic() + patience
-        if targets and await _ended_within(monitor, min(patience, UNDER_WAY_SECONDS)):
+        if targets and await _ended_within(monitor, min(patience, IN_FLIGHT_SECONDS)):
             return
         while pid and has_clients(pid, targets) and time.monotonic() < deadline:
             if await _ended_within(monitor, FAREWELL_PAUSE_SECONDS):
@@ -397,7 +405,7 @@ class ProcessController:
                 "agent.process.stop", f"the task is still running {KILL_SECONDS:.0f} s after SIGKILL", retry=Retry.LATER
             )
 
-    async def _exit(self) -> Exit:
+    async def _exit(self) -> ExitStatus:
         """Release the ports of an exited task and return its exit status."""
         ended = self._directory.exit() or await self._lost()
         await self._withdraw_ports()
@@ -405,7 +413,7 @@ class ProcessController:
             return exit_of(ended.code, at=ended.at, cause=self._cause)
         return ended
 
-    async def _lost(self) -> Exit:
+    async def _lost(self) -> ExitStatus:
         """Return the exit status after the monitor has died, recording the task as lost if there is no exit record."""
         ended = self._directory.exit() or self._directory.write_lost(Instant(time.time_ns()))
         await self._withdraw_ports()

@@ -59,8 +59,8 @@ class ProcessExecutor:
             log.info(
                 "cannot create namespaces: tasks run as plain processes, without limits, volumes, configs or port mappings"
             )
-            trouble = await asyncio.to_thread(trouble_with_images, self._host.place)
-            log.info("rootless images: %s", trouble or "supported through user namespaces")
+            problem = await asyncio.to_thread(trouble_with_images, self._host.place)
+            log.info("rootless images: %s", problem or "supported through user namespaces")
         elif self._groups is None:
             log.info("no writable cgroups: tasks with resource limits will be rejected")
         if ended := await asyncio.to_thread(end_ghosts, self._host.tasks):
@@ -72,10 +72,10 @@ class ProcessExecutor:
     async def describe(self) -> NodeDescription:
         return self._host.describe()
 
-    async def trouble(self) -> NodeCondition | None:
+    async def check_health(self) -> NodeCondition | None:
         return check_process_limit()
 
-    async def strangers(self) -> str:
+    async def orphan_warning(self) -> str:
         return ""
 
     def controller(self, context: TaskContext) -> Controller:
@@ -101,7 +101,7 @@ class ProcessVolumes:
         return await asyncio.to_thread(self._host.volume_folder, name, make=make)
 
 
-def way_of_ports() -> tuple[str, str]:
+def detect_port_mode() -> tuple[str, str]:
     """Return how published ports would reach process tasks if the current user ran the daemon, and an explanation.
 
     The mode is `rules` (nftables), `relay` or `direct`.

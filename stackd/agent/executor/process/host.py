@@ -18,10 +18,10 @@ from pathlib import Path
 
 import msgspec
 
-from stackd.agent.executor.network.dns import Resolving
-from stackd.agent.executor.network.dynamic_ports import listens_nobody
-from stackd.agent.executor.network.listeners import in_use
-from stackd.agent.executor.network.overlay import ClusterNetworks, endpoint_name
+from stackd.agent.executor.network.dns import TaskResolver
+from stackd.agent.executor.network.dynamic_ports import is_port_free
+from stackd.agent.executor.network.listeners import port_in_use_message
+from stackd.agent.executor.network.overlay import OverlayNetworks, endpoint_name
 from stackd.agent.executor.process.cgroups import Group, Groups
 from stackd.agent.executor.process.images import Images
 from stackd.agent.executor.process.plan.build import HOST, volume_data
@@ -64,11 +64,11 @@ class ProcessHost:
         self.isolated = isolated
         self._groups = groups
         self._network: BridgeNetwork | None = None
-        self.neighbours = Resolving(state_dir / "names")
+        self.neighbours = TaskResolver(state_dir / "names")
         self._relays = RelayManager(state_dir / "relays")
         self.port_turn = asyncio.Lock()
         """Lock that makes checking and then binding a task's ports atomic."""
-        self.networks = ClusterNetworks(state_dir, self.neighbours.heed, self._mend_network)
+        self.networks = OverlayNetworks(state_dir, self.neighbours.apply, self._mend_network)
         for path in (state_dir, self.tasks, self.volumes, self.roots):
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
         if isolated:
@@ -183,7 +183,7 @@ class ProcessHost:
 
     def enter(self, task_id: TaskId, record: TaskRecord) -> None:
         """Register a task for name resolution, so that it can resolve other tasks."""
-        self.neighbours.enter(task_id, record, self.directory(task_id).path)
+        self.neighbours.register(task_id, record, self.directory(task_id).path)
 
     async def resume_names(self) -> None:
         """Resume serving DNS for the tasks started by a previous daemon."""
@@ -271,7 +271,7 @@ class ProcessHost:
         taken = {port.target for _, record in self._living() for port in record.relayed or ()}
         free = [number for number in TOLD_PORTS if number not in taken]
         for number in random.sample(free, len(free)):
-            if listens_nobody(("tcp", number)) and listens_nobody(("udp", number)):
+            if is_port_free(("tcp", number)) and is_port_free(("udp", number)):
                 return number
         text = f"all ports from {TOLD_PORTS.start} to {TOLD_PORTS.stop - 1} are in use"
         raise TaskFault("agent.process.port_in_use", text, retry=Retry.LATER)
@@ -283,7 +283,7 @@ class ProcessHost:
 
     def open_ports(self, task_id: TaskId) -> None:
         """Start routing new connections on the published ports to a task."""
-        self.directory(task_id).note_closed(False)
+        self.directory(task_id).set_closed(False)
         self._relays.publish(endpoint_name(task_id))
         if self._network is not None:
             self._network.publish(endpoint_name(task_id))
@@ -292,16 +292,16 @@ class ProcessHost:
         """Return True if another task, on any node, shares one of this task's published ports."""
         name = endpoint_name(task_id)
         here = self._relays.shares_port(name) or (self._network is not None and self._network.shares_port(name))
-        return here or self.networks.has_company(task_id)
+        return here or self.networks.has_replicas(task_id)
 
     def stand_ins(self, task_id: TaskId) -> list[int]:
         """Return the init PID of each other local task that receives new connections for the same service."""
-        records = (self.directory(other).record() for other in self.networks.stand_ins(task_id))
+        records = (self.directory(other).record() for other in self.networks.local_replicas(task_id))
         return [int(record.init.split()[0]) for record in records if record is not None and record.init]
 
     def close_ports(self, task_id: TaskId) -> None:
         """Stop routing new connections to a task. Established connections continue."""
-        self.directory(task_id).note_closed(True)
+        self.directory(task_id).set_closed(True)
         self.networks.serve(task_id, serves=False)
         self._relays.withdraw(endpoint_name(task_id))
         if self._network is not None:
@@ -320,7 +320,7 @@ class ProcessHost:
 
     def release_endpoint(self, task_id: TaskId) -> None:
         """Release a task's network interface, address, DNS names and published ports."""
-        self.neighbours.leave(task_id)
+        self.neighbours.unregister(task_id)
         self.networks.leave(task_id)
         self._relays.release_ports(endpoint_name(task_id))
         if self._network is not None:
@@ -377,7 +377,7 @@ def port_fault(port: Port, number: int) -> TaskFault:
     if number != errno.EADDRINUSE:
         where = f" on {port.host_ip}" if port.host_ip else ""
         return TaskFault("agent.process.port", f"{name} can't be used{where}: {os.strerror(number).lower()}")
-    return TaskFault("agent.process.port_in_use", in_use(port.protocol, port.published))
+    return TaskFault("agent.process.port_in_use", port_in_use_message(port.protocol, port.published))
 
 
 def check_port_free(port: Port) -> None:

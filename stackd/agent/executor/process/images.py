@@ -9,7 +9,7 @@ from concurrent.futures import Future
 from pathlib import Path
 
 from stackd.agent.executor.process.plan.rootless import may_isolate, trouble_with_images
-from stackd.agent.executor.pull_policy import Pulls, by_tag
+from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
@@ -38,7 +38,7 @@ class Images:
         self.store = store_in(state_dir)
         self.logins = RegistryLogins()
         self.pushed = PushedImages()
-        self._pulls = Pulls(self._start)
+        self._pulls = ImagePulls(self._start)
 
     async def get(self, container: ContainerSpec) -> Image:
         """Return a task's image, pulling it if it is missing or the pull policy requires it. Raises TaskFault."""
@@ -65,7 +65,7 @@ class Images:
         try:
             await self._pulls.pull(container)
         except StackdError as error:
-            written = by_tag(container)
+            written = unpin_image_digest(container)
             image = await asyncio.to_thread(self.store.find, written.image) if written is not None else None
             if image is None:
                 raise
@@ -73,7 +73,7 @@ class Images:
             return image
         return await asyncio.to_thread(self.store.find, container.image)
 
-    async def take(self, pushed: PushedImage) -> None:
+    async def load_pushed(self, pushed: PushedImage) -> None:
         """Preload a pushed image, if this node can run images. Raises StackdError."""
         if not await asyncio.to_thread(trouble_with_images, self._place):
             await self._load(pushed)

@@ -14,7 +14,7 @@ import msgspec
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.monitor.identity import identity
 from stackd.agent.executor.network.aliases import service_names
-from stackd.agent.executor.network.overlay import addresses_on, endpoint_name
+from stackd.agent.executor.network.overlay import endpoint_name, overlay_addresses
 from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.process.monitor_client import Monitor
 from stackd.agent.executor.process.plan.build import Place, hosts_of, make_plan
@@ -111,7 +111,7 @@ async def _spawn(
         raise TaskFault("agent.process.prepare", rest, retry=Retry.LATER)
     if said != "ready":
         await monitor.ended()  # the monitor may write its error log after closing the socket
-        complaint = directory.complaint() or "no reason given"
+        complaint = directory.monitor_error() or "no reason given"
         raise TaskFault("agent.process.monitor", f"the task's monitor exited during setup: {complaint}")
     return monitor, rest
 
@@ -158,7 +158,7 @@ def _reaches_out(context: TaskContext) -> bool:
 
 def _record(context: TaskContext, node: NodeDescription, place: Place, resolver: ResolverRecord | None) -> TaskRecord:
     task, spec = context.assignment, context.spec
-    addresses = addresses_on(context) if CLUSTER_NETWORKS_FEATURE in node.features else {}
+    addresses = overlay_addresses(context) if CLUSTER_NETWORKS_FEATURE in node.features else {}
     return TaskRecord(
         name=task.name,
         stack=task.stack,

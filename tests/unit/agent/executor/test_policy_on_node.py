@@ -10,8 +10,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from stackd.agent.executor.host_policy import check_host
-from stackd.agent.executor.templates import expanded
+from stackd.agent.executor.host_policy import check_host_access
+from stackd.agent.executor.templates import expand_templates
 from stackd.base.errors import TaskFault
 from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import Mount, MountType
@@ -33,7 +33,7 @@ class Host:
         context = a_context(mounts=(mount,), **fields)
         rights = tuple(map(str, allowed or (self.open,)))
         assignment = msgspec.structs.replace(context.assignment, allowed=rights, service_labels=labels)
-        asyncio.run(check_host(expanded(replace(context, assignment=assignment), NODE), self.data))
+        asyncio.run(check_host_access(expand_templates(replace(context, assignment=assignment), NODE), self.data))
 
 
 @pytest.fixture

@@ -39,7 +39,7 @@ def prepared(engine: FakeEngine, tmp_path: Path, carrier: ContentFetcher, *, is_
     async def main() -> None:
         executor = DockerExecutor(engine.url, tmp_path / "state")
         executor.images.pushed.connect(carrier, lambda: is_manager)
-        executor.images.pushed.heed((WEB,))
+        executor.images.pushed.apply((WEB,))
         try:
             await executor.start()
             for _ in range(tasks):

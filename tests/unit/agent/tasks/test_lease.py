@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.agent.tasks.lease import FOR_EVER, Lease, LeaseNote
+from stackd.agent.tasks.lease import UNLIMITED, Lease, LeaseRecord
 from stackd.base.time import SECOND, Duration
 
 
@@ -12,61 +12,61 @@ def at(seconds: float) -> Duration:
 
 def a_lease(since: float, lasts: float, boot: str = "boot-1") -> Lease:
     lease = Lease(boot)
-    lease.grant(lease.ask(at(since)), at(lasts))
+    lease.grant(lease.begin_heartbeat(at(since)), at(lasts))
     return lease
 
 
 def test_lease_is_expired_before_the_first_acknowledgement() -> None:
     lease = Lease("boot-1")
-    lease.ask(at(0))
-    assert lease.left(at(0)) == 0
+    lease.begin_heartbeat(at(0))
+    assert lease.remaining(at(0)) == 0
 
 
 def test_lease_starts_when_the_heartbeat_was_sent() -> None:
     lease = a_lease(since=10, lasts=20)
-    assert lease.left(at(25)) == at(5)
-    assert lease.left(at(30)) == lease.left(at(31)) == 0
+    assert lease.remaining(at(25)) == at(5)
+    assert lease.remaining(at(30)) == lease.remaining(at(31)) == 0
 
 
 def test_lease_renewal_without_a_duration_keeps_the_previous_duration() -> None:
     lease = a_lease(since=10, lasts=20)
-    lease.grant(lease.ask(at(15)))
-    assert lease.left(at(15)) == at(20)
+    lease.grant(lease.begin_heartbeat(at(15)))
+    assert lease.remaining(at(15)) == at(20)
 
 
 def test_late_acknowledgement_does_not_shorten_the_lease() -> None:
     lease = a_lease(since=0, lasts=20)
-    first, second = lease.ask(at(10)), lease.ask(at(15))
+    first, second = lease.begin_heartbeat(at(10)), lease.begin_heartbeat(at(15))
     lease.grant(second)
     lease.grant(first)
-    assert lease.left(at(15)) == at(20)
+    assert lease.remaining(at(15)) == at(20)
 
 
 def test_lease_ignores_a_renewal_for_an_unknown_heartbeat() -> None:
     lease = Lease("boot-1")
     lease.grant(7, at(1000))
-    assert lease.left(at(0)) == 0
+    assert lease.remaining(at(0)) == 0
 
 
 def test_lease_with_duration_zero_never_expires() -> None:
-    assert a_lease(since=0, lasts=0).left(at(1e9)) == FOR_EVER
+    assert a_lease(since=0, lasts=0).remaining(at(1e9)) == UNLIMITED
 
 
 def test_agent_restart_does_not_change_the_lease_expiry() -> None:
-    noted = a_lease(since=10, lasts=20).note
-    assert Lease("boot-1", noted).left(at(25)) == at(5)
-    assert Lease("boot-1", noted).left(at(40)) == 0
+    noted = a_lease(since=10, lasts=20).record
+    assert Lease("boot-1", noted).remaining(at(25)) == at(5)
+    assert Lease("boot-1", noted).remaining(at(40)) == 0
 
 
 def test_lease_can_be_renewed_after_an_agent_restart() -> None:
-    lease = Lease("boot-1", a_lease(since=10, lasts=20).note)
-    lease.grant(lease.ask(at(40)), at(15))
-    assert lease.left(at(40)) == at(15)
+    lease = Lease("boot-1", a_lease(since=10, lasts=20).record)
+    lease.grant(lease.begin_heartbeat(at(40)), at(15))
+    assert lease.remaining(at(40)) == at(15)
 
 
 def test_reboot_expires_the_lease() -> None:
-    assert Lease("boot-2", a_lease(since=10, lasts=20).note).left(at(1)) == 0
+    assert Lease("boot-2", a_lease(since=10, lasts=20).record).remaining(at(1)) == 0
 
 
 def test_saved_lease_is_ignored_if_the_boot_id_is_unknown() -> None:
-    assert Lease("", LeaseNote("", at(10), at(20))).left(at(11)) == 0
+    assert Lease("", LeaseRecord("", at(10), at(20))).remaining(at(11)) == 0

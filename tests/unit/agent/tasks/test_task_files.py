@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from stackd.agent.tasks.lease import LeaseNote
-from stackd.agent.tasks.state_store import StoredTask, TaskFiles, TaskStateStore
+from stackd.agent.tasks.lease import LeaseRecord
+from stackd.agent.tasks.state_store import FileTaskStateStore, StoredTask, TaskStateStore
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.taskstate import TaskState
@@ -24,7 +24,7 @@ def a_task(task_id: str = "t1", state: TaskState = TaskState.RUNNING) -> StoredT
 
 @pytest.fixture(params=["files", "memory"])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> TaskStateStore:
-    return TaskFiles(tmp_path / "agent") if request.param == "files" else MemoryTaskStates()
+    return FileTaskStateStore(tmp_path / "agent") if request.param == "files" else MemoryTaskStates()
 
 
 def test_state_store_loads_the_latest_state_of_each_task(store: TaskStateStore) -> None:
@@ -44,20 +44,20 @@ def test_state_store_delete_is_idempotent(store: TaskStateStore) -> None:
 def test_state_store_loads_the_latest_lease(store: TaskStateStore) -> None:
     assert store.load_lease() is None
     for lasts in (Duration(10**15), Duration(0), Duration(15 * SECOND)):
-        store.save_lease(LeaseNote(BOOT, Duration(7), lasts))
-        assert store.load_lease() == LeaseNote(BOOT, Duration(7), lasts)
+        store.save_lease(LeaseRecord(BOOT, Duration(7), lasts))
+        assert store.load_lease() == LeaseRecord(BOOT, Duration(7), lasts)
     assert store.load() == ()
 
 
 def test_state_store_treats_a_corrupt_lease_file_as_no_lease(tmp_path: Path) -> None:
-    store = TaskFiles(tmp_path)
+    store = FileTaskStateStore(tmp_path)
     for damage in (b"", b"boot 1\n", b"boot one two\n", b"\xff\xfe 1 2\n"):
         (tmp_path / "lease").write_bytes(damage)
         assert store.load_lease() is None
 
 
 def test_state_store_renames_a_corrupt_task_file_and_loads_the_others(tmp_path: Path) -> None:
-    store = TaskFiles(tmp_path)
+    store = FileTaskStateStore(tmp_path)
     store.save(a_task("a"))
     store.save(a_task("b"))
     (tmp_path / "a.task").write_bytes(b"torn")
@@ -66,11 +66,11 @@ def test_state_store_renames_a_corrupt_task_file_and_loads_the_others(tmp_path: 
 
 
 def test_state_store_keeps_the_old_state_after_an_interrupted_write(tmp_path: Path) -> None:
-    TaskFiles(tmp_path).save(a_task())
+    FileTaskStateStore(tmp_path).save(a_task())
     (tmp_path / "t1.task.new").write_bytes(b"half")
-    assert TaskFiles(tmp_path).load() == (a_task(),)
+    assert FileTaskStateStore(tmp_path).load() == (a_task(),)
 
 
 def test_state_store_directory_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
-    TaskFiles(tmp_path / "agent")
+    FileTaskStateStore(tmp_path / "agent")
     assert stat.S_IMODE((tmp_path / "agent").stat().st_mode) == 0o700

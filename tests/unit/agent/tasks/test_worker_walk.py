@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.tasks.runner import Worker
+from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.state_store import StoredTask
 from stackd.api.agent.messages import LogLine
 from stackd.base.ids import BlobDigest, TaskId
@@ -25,7 +25,7 @@ from stackd.spec.digest import blob_digest
 from stackd.spec.stack import TaskSpec
 from tests.support.builders.agent import a_host, a_spec, a_status, an_assignment, desiring, until
 
-WHOLE_WALK = [
+STARTUP_STATES = [
     TaskState.ACCEPTED,
     TaskState.PREPARING,
     TaskState.READY,
@@ -34,40 +34,40 @@ WHOLE_WALK = [
 ]
 
 
-class Bench:
+class RunnerHarness:
     """A task runner with its dependencies. `reports` holds the statuses that it has reported."""
 
     def __init__(self, host: FakeHost, spec: TaskSpec, state: TaskState, desired: TaskState) -> None:
         self.host = host
-        self.said: list[TaskStatus] = []
+        self.reports: list[TaskStatus] = []
         self.contents: dict[BlobDigest, bytes] = {}
         self.assignment = an_assignment(spec=spec, desired=desired)
         clock = VirtualClock()
         stored = StoredTask(assignment=self.assignment, spec=spec, status=a_status(state=state))
         context = TaskContext(assignment=self.assignment, spec=spec, files=self.contents)
         controller = FakeExecutor(host, clock).controller(context)
-        self.worker = Worker(stored, controller, context, host.states, self._hear, clock)
+        self.runner = TaskRunner(stored, controller, context, host.states, self._on_status, clock)
 
-    def _hear(self, status: TaskStatus) -> None:
+    def _on_status(self, status: TaskStatus) -> None:
         kept = {task.assignment.id: task.status for task in self.host.states.load()}
         if self.host.states.full and is_terminal(status.state):
             assert status.id not in kept or kept[status.id].state >= TaskState.STARTING, "the next worker would start it"
         else:
             assert kept[status.id].state >= status.state, "a status was reported before it was saved"
-        self.said.append(status)
+        self.reports.append(status)
 
     @property
     def state(self) -> TaskState:
-        return self.worker.status.state
+        return self.runner.status.state
 
     def states(self) -> list[TaskState]:
-        return [status.state for n, status in enumerate(self.said) if n == 0 or self.said[n - 1].state != status.state]
+        return [status.state for n, status in enumerate(self.reports) if n == 0 or self.reports[n - 1].state != status.state]
 
     async def reach(self, state: TaskState) -> None:
         await until(lambda: self.state == state)
 
-    def wish(self, desired: TaskState) -> None:
-        self.worker.assign(desiring(self.assignment, desired))
+    def set_desired(self, desired: TaskState) -> None:
+        self.runner.assign(desiring(self.assignment, desired))
 
 
 @asynccontextmanager
@@ -78,10 +78,10 @@ async def working(
     secrets: tuple[bytes, ...] = (),
     state: TaskState = TaskState.ASSIGNED,
     desired: TaskState = TaskState.RUNNING,
-) -> AsyncIterator[Bench]:
-    bench = Bench(host, a_spec(image, secrets=secrets), state, desired)
+) -> AsyncIterator[RunnerHarness]:
+    bench = RunnerHarness(host, a_spec(image, secrets=secrets), state, desired)
     async with asyncio.TaskGroup() as group:
-        running = group.create_task(bench.worker.run())
+        running = group.create_task(bench.runner.run())
         yield bench
         running.cancel()
 
@@ -97,9 +97,9 @@ def test_runner_moves_a_task_through_every_state_in_order() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
-            assert bench.states() == WHOLE_WALK
-            assert bench.worker.status.pid > 0
-            assert bench.worker.status.container_id == "c-t1"
+            assert bench.states() == STARTUP_STATES
+            assert bench.runner.status.pid > 0
+            assert bench.runner.status.container_id == "c-t1"
 
     scenario(main)
 
@@ -110,9 +110,9 @@ def test_runner_holds_a_task_whose_desired_state_is_ready() -> None:
             await asyncio.sleep(100)
             assert bench.state == TaskState.READY
             assert host.starts.total() == 0
-            bench.wish(TaskState.RUNNING)
+            bench.set_desired(TaskState.RUNNING)
             await bench.reach(TaskState.RUNNING)
-            assert bench.states() == WHOLE_WALK
+            assert bench.states() == STARTUP_STATES
 
     scenario(main)
 
@@ -121,7 +121,7 @@ def test_raising_the_desired_state_does_not_interrupt_prepare() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:pulls-in-60s", desired=TaskState.READY) as bench:
             await asyncio.sleep(59)
-            bench.wish(TaskState.RUNNING)
+            bench.set_desired(TaskState.RUNNING)
             await asyncio.sleep(1.5)
             assert bench.state == TaskState.RUNNING
 
@@ -132,13 +132,13 @@ def test_runner_maps_exit_zero_to_complete_and_other_codes_to_failed() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:exits-0-after-2s") as bench:
             await bench.reach(TaskState.COMPLETE)
-            assert (bench.worker.status.exit_code, bench.worker.status.error) == (0, "")
-            assert bench.worker.status.last_lines == ()
+            assert (bench.runner.status.exit_code, bench.runner.status.error) == (0, "")
+            assert bench.runner.status.last_lines == ()
         other = a_host()
         async with working(other, "img:exits-3-after-2s") as bench:
             await bench.reach(TaskState.FAILED)
-            assert (bench.worker.status.exit_code, bench.worker.status.error) == (3, "task: non-zero exit (3)")
-            assert bench.worker.status.pid == 0
+            assert (bench.runner.status.exit_code, bench.runner.status.error) == (3, "task: non-zero exit (3)")
+            assert bench.runner.status.pid == 0
 
     scenario(main)
 
@@ -149,13 +149,13 @@ def test_failed_task_status_includes_its_last_log_lines_if_they_are_readable() -
             await bench.reach(TaskState.RUNNING)
             host.containers["t1"].lines += [(Instant(9), text) for text in (b"one", b"two \xff", b"  ", b"x" * 1000)]
             await bench.reach(TaskState.FAILED)
-            two, long = bench.worker.status.last_lines
+            two, long = bench.runner.status.last_lines
             assert (two, len(long)) == ("two \ufffd", 200)
         async with working(a_host(), "img:exits-3-after-2s") as bench:
             await bench.reach(TaskState.RUNNING)
-            bench.worker.controller.logs = _broken_log
+            bench.runner.controller.logs = _broken_log
             await bench.reach(TaskState.FAILED)
-            assert (bench.worker.status.exit_code, bench.worker.status.last_lines) == (3, ())
+            assert (bench.runner.status.exit_code, bench.runner.status.last_lines) == (3, ())
 
     scenario(main)
 
@@ -169,10 +169,10 @@ def test_fault_rejects_a_task_during_prepare_and_fails_it_during_start() -> None
     async def main(host: FakeHost) -> None:
         async with working(host, "img:missing") as bench:
             await bench.reach(TaskState.REJECTED)
-            assert bench.worker.status.error == "No such image: img:missing"
+            assert bench.runner.status.error == "No such image: img:missing"
         async with working(a_host(), "img:fails-at-start") as bench:
             await bench.reach(TaskState.FAILED)
-            assert bench.worker.status.error == "exec: no such file or directory"
+            assert bench.runner.status.error == "exec: no such file or directory"
 
     scenario(main)
 
@@ -195,7 +195,7 @@ def test_stopping_a_task_cancels_its_current_operation() -> None:
         for image in ("img:pulls-in-60s", "img:starts-in-60s"):
             async with working(a_host(), image) as bench:
                 await asyncio.sleep(5)
-                bench.wish(TaskState.SHUTDOWN)
+                bench.set_desired(TaskState.SHUTDOWN)
                 await asyncio.sleep(1)
                 assert bench.state == TaskState.SHUTDOWN
                 assert not any(container.running for container in bench.host.containers.values())
@@ -207,9 +207,9 @@ def test_stopped_task_is_shutdown_with_its_exit_code_and_keeps_its_container() -
     async def main(host: FakeHost) -> None:
         async with working(host, "img:stops-in-8s") as bench:
             await bench.reach(TaskState.RUNNING)
-            bench.wish(TaskState.SHUTDOWN)
+            bench.set_desired(TaskState.SHUTDOWN)
             await bench.reach(TaskState.SHUTDOWN)
-            assert bench.worker.status.exit_code == 143
+            assert bench.runner.status.exit_code == 143
             await asyncio.sleep(60)
             assert TaskId("t1") in host.containers
 
@@ -218,15 +218,15 @@ def test_stopped_task_is_shutdown_with_its_exit_code_and_keeps_its_container() -
 
 def test_removed_and_discarded_task_leaves_no_container_or_state_file() -> None:
     async def main(host: FakeHost) -> None:
-        bench = Bench(host, a_spec(), TaskState.ASSIGNED, TaskState.RUNNING)
+        bench = RunnerHarness(host, a_spec(), TaskState.ASSIGNED, TaskState.RUNNING)
         async with asyncio.TaskGroup() as group:
-            running = group.create_task(bench.worker.run())
+            running = group.create_task(bench.runner.run())
             await bench.reach(TaskState.RUNNING)
-            bench.wish(TaskState.REMOVE)
+            bench.set_desired(TaskState.REMOVE)
             await until(lambda: not host.containers)
             assert bench.state == TaskState.SHUTDOWN
             assert not running.done()
-            bench.worker.discard()
+            bench.runner.discard()
             await asyncio.wait_for(running, 10)
         assert host.states.load() == ()
 
@@ -237,10 +237,10 @@ def test_runner_ignores_an_assignment_with_a_lower_desired_state() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
-            bench.wish(TaskState.SHUTDOWN)
-            bench.wish(TaskState.RUNNING)
+            bench.set_desired(TaskState.SHUTDOWN)
+            bench.set_desired(TaskState.RUNNING)
             await bench.reach(TaskState.SHUTDOWN)
-            assert bench.worker.assignment.desired == TaskState.SHUTDOWN
+            assert bench.runner.assignment.desired == TaskState.SHUTDOWN
 
     scenario(main)
 
@@ -251,11 +251,11 @@ def test_runner_retries_prepare_while_docker_is_unavailable() -> None:
         async with working(host) as bench:
             await asyncio.sleep(60)
             assert bench.state == TaskState.PREPARING
-            assert bench.worker.status.error == "the Docker Engine is unavailable"
-            assert len(bench.said) == 3, "the same error is reported once"
+            assert bench.runner.status.error == "the Docker Engine is unavailable"
+            assert len(bench.reports) == 3, "the same error is reported once"
             host.engine_up = True
             await bench.reach(TaskState.RUNNING)
-            assert bench.worker.status.error == ""
+            assert bench.runner.status.error == ""
             assert host.starts[TaskId("t1")] == 1
 
     scenario(main)
@@ -266,7 +266,7 @@ def test_runner_retries_stop_until_docker_is_available() -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
             host.engine_up = False
-            bench.wish(TaskState.SHUTDOWN)
+            bench.set_desired(TaskState.SHUTDOWN)
             await asyncio.sleep(60)
             assert bench.state == TaskState.RUNNING
             host.engine_up = True
@@ -280,10 +280,10 @@ def test_runner_reports_that_it_is_waiting_for_secrets() -> None:
         async with working(host, secrets=(b"a", b"b")) as bench:
             await asyncio.sleep(60)
             assert bench.state == TaskState.ACCEPTED
-            assert "2 configs or secrets" in bench.worker.status.message
+            assert "2 configs or secrets" in bench.runner.status.message
             for content in (b"a", b"b"):
                 bench.contents[blob_digest(content)] = content
-                bench.worker.reconsider()
+                bench.runner.reconsider()
             await bench.reach(TaskState.RUNNING)
 
     scenario(main)
@@ -294,7 +294,7 @@ def test_full_disk_delays_a_tasks_start_until_its_state_can_be_saved() -> None:
         async with working(host, desired=TaskState.READY) as bench:
             await bench.reach(TaskState.READY)
             host.states.full = True
-            bench.wish(TaskState.RUNNING)
+            bench.set_desired(TaskState.RUNNING)
             await asyncio.sleep(30)
             assert host.starts.total() == 0
             assert bench.state == TaskState.READY
@@ -310,7 +310,7 @@ def test_task_stopped_on_a_full_disk_is_not_restarted_after_an_agent_restart() -
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
             host.states.full = True
-            bench.wish(TaskState.SHUTDOWN)
+            bench.set_desired(TaskState.SHUTDOWN)
             await bench.reach(TaskState.SHUTDOWN)
         (kept,) = host.states.load()  # without it, a manager that missed the start would run the task again
         async with working(host, state=kept.status.state, desired=kept.assignment.desired) as bench:
@@ -326,7 +326,7 @@ def test_task_stopped_on_a_full_disk_before_it_ran_leaves_no_state_file() -> Non
         async with working(host, desired=TaskState.READY) as bench:
             await bench.reach(TaskState.READY)
             host.states.full = True
-            bench.wish(TaskState.SHUTDOWN)
+            bench.set_desired(TaskState.SHUTDOWN)
             await bench.reach(TaskState.SHUTDOWN)
         assert host.states.load() == ()
 
@@ -338,9 +338,9 @@ def test_restarted_runner_adopts_a_running_task() -> None:
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
         async with working(host, state=TaskState.RUNNING) as bench:
-            await bench.worker.adopted.wait()
+            await bench.runner.adopted.wait()
             await asyncio.sleep(60)
-            assert bench.said == []
+            assert bench.reports == []
             host.end(host.containers[TaskId("t1")], 9)
             await bench.reach(TaskState.FAILED)
         assert host.starts[TaskId("t1")] == 1
@@ -355,7 +355,7 @@ def test_exit_while_the_agent_was_down_is_reported_with_its_code() -> None:
         await asyncio.sleep(60)
         async with working(host, "img:exits-5-after-10s", state=TaskState.RUNNING) as bench:
             await bench.reach(TaskState.FAILED)
-            assert bench.worker.status.exit_code == 5
+            assert bench.runner.status.exit_code == 5
 
     scenario(main)
 
@@ -377,7 +377,7 @@ def test_started_task_that_is_missing_from_the_host_is_marked_failed() -> None:
         for state in (TaskState.RUNNING, TaskState.STARTING):
             async with working(a_host(), state=state) as bench:
                 await bench.reach(TaskState.FAILED)
-                assert bench.worker.status.error == "the task no longer exists on the host"
+                assert bench.runner.status.error == "the task no longer exists on the host"
 
     scenario(main)
 
@@ -388,7 +388,7 @@ def test_ready_task_that_is_missing_from_the_host_is_prepared_again() -> None:
             await asyncio.sleep(10)
             assert bench.state == TaskState.READY
             bench.contents[blob_digest(b"a")] = b"a"
-            bench.worker.reconsider()
+            bench.runner.reconsider()
             await bench.reach(TaskState.RUNNING)
 
     scenario(main)
@@ -402,26 +402,26 @@ def test_new_desired_state_does_not_interrupt_task_adoption() -> None:
         host.engine_up = False
         async with working(host, state=TaskState.RUNNING) as bench:
             await asyncio.sleep(10)
-            bench.wish(TaskState.SHUTDOWN)
+            bench.set_desired(TaskState.SHUTDOWN)
             await asyncio.sleep(10)
             host.engine_up = True
             await bench.reach(TaskState.FAILED)
-            assert bench.worker.status.exit_code == 4
+            assert bench.runner.status.exit_code == 4
 
     scenario(main)
 
 
-def no_room(*_: object) -> None:
+def raise_enospc(*_: object) -> None:
     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 def test_runner_retries_when_the_executor_runs_out_of_disk_space(caplog: pytest.LogCaptureFixture) -> None:
     async def main(host: FakeHost) -> None:
         async with working(host) as bench:
-            vars(host)["create"] = no_room
+            vars(host)["create"] = raise_enospc
             await asyncio.sleep(30)
             assert bench.state == TaskState.PREPARING
-            assert "No space left" in bench.worker.status.error
+            assert "No space left" in bench.runner.status.error
             del vars(host)["create"]
             await bench.reach(TaskState.RUNNING)
 
@@ -434,6 +434,6 @@ def test_unexpected_executor_exception_rejects_the_task_without_crashing_the_age
         async with working(host) as bench:
             del host.containers  # simulates a bug in the executor
             await bench.reach(TaskState.REJECTED)
-            assert "internal error" in bench.worker.status.error
+            assert "internal error" in bench.runner.status.error
 
     scenario(main)

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from stackd.agent.volumes.paused_tasks import Holding
+from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
 from stackd.simulation.host import MemoryTaskStates
@@ -33,17 +33,17 @@ class Task:
         self.is_paused = False
 
 
-def a_worker(task: Task) -> Any:
+def a_runner(task: Task) -> Any:
     return SimpleNamespace(controller=task, assignment=SimpleNamespace(id=T1))
 
 
 def test_paused_task_is_recorded_on_disk_and_resumed_even_if_the_backup_fails() -> None:
     async def story() -> None:
         states, task = MemoryTaskStates(), Task()
-        holding = Holding(states, lambda _: a_worker(task))
+        paused_tasks = PausedTasks(states, lambda _: a_runner(task))
 
         async def back_up() -> None:
-            async with holding.paused([a_worker(task)]):
+            async with paused_tasks.paused([a_runner(task)]):
                 assert (task.is_paused, states.load_paused()) == (True, (T1,))
                 raise ZeroDivisionError
 
@@ -60,7 +60,7 @@ def test_restarted_agent_resumes_tasks_that_a_backup_left_paused() -> None:
         states.save_paused((T1,))
         task.is_paused = True
         task.engine_up = False
-        life = asyncio.create_task(Holding(states, lambda _: a_worker(task)).run())
+        life = asyncio.create_task(PausedTasks(states, lambda _: a_runner(task)).run())
         await asyncio.sleep(10)
         assert (task.is_paused, states.load_paused()) == (True, (T1,)), "it is tried until the engine is back"
         task.engine_up = True

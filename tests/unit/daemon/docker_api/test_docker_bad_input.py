@@ -15,7 +15,7 @@ import pytest
 from stackd.daemon.docker_api.router import BODY_BYTES
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
 from tests.support.fakes.docker_socket import SECONDS, DockerHost, FakeDockerEngine, with_docker
-from tests.support.fakes.exec_node import PlainTasks, visits
+from tests.support.fakes.exec_node import FakeExecNode, exec_helper_pids
 
 SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
 DEEP = "[" * 100_000
@@ -24,7 +24,7 @@ DEEP = "[" * 100_000
 @asynccontextmanager
 async def a_task(host: DockerHost) -> AsyncIterator[str]:
     async with asyncio.TaskGroup() as group:
-        host.manager.logs.commands = PlainTasks(group).session
+        host.manager.logs.commands = FakeExecNode(group).session
         await host.manager.apply(SHOP)
         await host.manager.settle()
         (task,) = host.manager.tasks()
@@ -143,7 +143,7 @@ def test_docker_clients_that_disconnect_at_any_point_leak_nothing() -> None:
                     ):
                         await left(request.encode(), half=half, reset=reset)
             async with asyncio.timeout(SECONDS):
-                while visits() or _is_running(number) or not _is_below(_held(), before):
+                while exec_helper_pids() or _is_running(number) or not _is_below(_held(), before):
                     await asyncio.sleep(0.05)
 
     with_docker(scenario)

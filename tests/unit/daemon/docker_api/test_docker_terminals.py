@@ -7,7 +7,7 @@ import json
 
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
 from tests.support.fakes.docker_socket import SECONDS, DockerHost, with_docker
-from tests.support.fakes.exec_node import PlainTasks
+from tests.support.fakes.exec_node import FakeExecNode
 
 SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="a:1"))),))
 
@@ -15,7 +15,7 @@ SHOP = StackSpec(name="shop", services=(ServiceSpec(name="web", task=TaskSpec(co
 def test_exec_resize_applies_before_and_after_the_start() -> None:
     async def scenario(host: DockerHost) -> None:
         async with asyncio.TaskGroup() as group:
-            host.manager.logs.commands = PlainTasks(group).session
+            host.manager.logs.commands = FakeExecNode(group).session
             await host.manager.apply(SHOP)
             await host.manager.settle()
             (task,) = host.manager.tasks()

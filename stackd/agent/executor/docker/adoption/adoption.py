@@ -14,11 +14,17 @@ from dataclasses import dataclass, replace
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.adoption.compare import differences
-from stackd.agent.executor.docker.adoption.foreign_containers import ForeignContainers, in_words
-from stackd.agent.executor.docker.adoption.records import Ledger, Offer, Replaced, Restart, Taken
+from stackd.agent.executor.docker.adoption.foreign_containers import ForeignContainers, adoption_errors
+from stackd.agent.executor.docker.adoption.records import (
+    AdoptedContainer,
+    AdoptionStore,
+    ContainerOffer,
+    DockerRestartPolicy,
+    ReplacedContainer,
+)
 from stackd.agent.executor.docker.adoption.swarm_services import SERVICE_NAME, STACK, TASK_NAME, SwarmServices
-from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, STACK_LABEL, Body, Joined, create_body
-from stackd.agent.executor.templates import expanded
+from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, STACK_LABEL, Body, NetworkEndpoint, create_body
+from stackd.agent.executor.templates import expand_templates
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import NodeDescription
 
@@ -27,7 +33,7 @@ SERVICE = "com.docker.compose.service"
 NUMBER = "com.docker.compose.container-number"
 ONE_OFF = "com.docker.compose.oneoff"
 
-_CLUSTERS: Restart = {"Name": "no"}
+_NO_RESTART: DockerRestartPolicy = {"Name": "no"}
 """The Docker restart policy of adopted containers: none, because the cluster decides about restarts."""
 
 
@@ -36,7 +42,7 @@ _FIXED_NETWORKS = ("host", "none")
 
 
 @dataclass(frozen=True, slots=True)
-class Match:
+class ContainerMatch:
     """A running container, compared with the task that would adopt or replace it.
 
     `service` is the full service name. `slot` is that task's slot, or None if no task needs the container. `differences` lists
@@ -58,35 +64,37 @@ class Match:
 class Adoption:
     """Decides which existing containers tasks adopt or replace. Controllers consult it before they change a container."""
 
-    def __init__(self, containers: ForeignContainers, ledger: Ledger, data_id: str) -> None:
-        self.ledger = ledger
+    def __init__(self, containers: ForeignContainers, store: AdoptionStore, data_id: str) -> None:
+        self.store = store
         self._containers = containers
         self._swarm = SwarmServices(containers)
         self._data_id = data_id
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
-    async def compare(self, tasks: Sequence[TaskContext], node: NodeDescription) -> tuple[Match, ...]:
+    async def compare(self, tasks: Sequence[TaskContext], node: NodeDescription) -> tuple[ContainerMatch, ...]:
         """Compare the running containers of one stack's services with the tasks that would replace them. Raises TaskFault."""
-        known = self.ledger.containers
+        known = self.store.containers
         stack = tasks[0].assignment.stack if tasks else ""
-        found: list[Match] = []
-        with in_words():
+        found: list[ContainerMatch] = []
+        with adoption_errors():
             composed = await self._containers.running({PROJECT: stack, ONE_OFF: "False"})
             swarmed = await self._swarm.containers({STACK: stack})
-            if swarmed and (await self._swarm.standing()).node:
+            if swarmed and (await self._swarm.membership()).node:
                 swarmed = []
-            running = sorted((one for one in (*composed, *swarmed) if one["Id"] not in known), key=_place)
+            running = sorted((one for one in (*composed, *swarmed) if one["Id"] not in known), key=_replica_number)
             for service in dict.fromkeys(task.assignment.service for task in tasks):
                 own = [task for task in tasks if task.assignment.service == service]
-                theirs = [one for one in running if _service(one, stack) == service]
-                found += await self._matches(own, theirs, node)
+                candidates = [one for one in running if _service(one, stack) == service]
+                found += await self._matches(own, candidates, node)
         return tuple(found)
 
-    async def _matches(self, tasks: Sequence[TaskContext], containers: Iterable[Body], node: NodeDescription) -> list[Match]:
+    async def _matches(
+        self, tasks: Sequence[TaskContext], containers: Iterable[Body], node: NodeDescription
+    ) -> list[ContainerMatch]:
         """Pair containers with task slots. Matching containers get slots first, so that as many as possible keep running."""
-        body = create_body(expanded(tasks[0], node), self._data_id, ())
+        body = create_body(expand_templates(tasks[0], node), self._data_id, ())
         found = [
-            Match(
+            ContainerMatch(
                 service=tasks[0].assignment.service,
                 slot=None,
                 container=one["Id"],
@@ -110,40 +118,40 @@ class Adoption:
         files = (("configs", spec.configs), ("secrets", spec.secrets))
         return (*differences(body, container, image), *(key for key, refs in files if refs))
 
-    def offer(self, matches: Iterable[Match]) -> None:
+    def offer(self, matches: Iterable[ContainerMatch]) -> None:
         """Offer these containers to the next tasks in their slots, replacing all earlier offers."""
         now = time.time()
         slots = {_slot(one.service, one.slot): one.container for one in matches if one.slot is not None}
-        self.ledger.offer({slot: Offer(container=container, at=now) for slot, container in slots.items()})
+        self.store.offer({slot: ContainerOffer(container=container, at=now) for slot, container in slots.items()})
 
     # Used by task controllers
 
-    def concerns(self, task: TaskContext) -> bool:
+    def applies_to(self, task: TaskContext) -> bool:
         """Return True if the task has adopted a container, or a container is offered for its slot."""
         slot = _slot(task.assignment.service, task.assignment.slot)
-        return self.ledger.of_task(task.id) is not None or self.ledger.offered(slot) is not None
+        return self.store.adopted_by(task.id) is not None or self.store.offered(slot) is not None
 
-    async def claim(self, task: TaskContext, body: Body, joined: Sequence[Joined]) -> str:
+    async def adopt(self, task: TaskContext, body: Body, joined: Sequence[NetworkEndpoint]) -> str:
         """Adopt the offered container and return its ID, or return "" if the task needs a new container. Raises TaskFault."""
-        with in_words():
-            async with self._turn:
-                taken = self.ledger.of_task(task.id) or await self._choose(task, body)
-            if taken is None:
+        with adoption_errors():
+            async with self._lock:
+                adopted = self.store.adopted_by(task.id) or await self._choose(task, body)
+            if adopted is None:
                 return ""
-            await self._containers.change(taken.container, task.assignment.name, _CLUSTERS)
+            await self._containers.reconfigure(adopted.container, task.assignment.name, _NO_RESTART)
             for network in (one for one in joined if one.name not in _FIXED_NETWORKS):
-                await self._containers.join(taken.container, network)
-        return taken.container
+                await self._containers.join(adopted.container, network)
+        return adopted.container
 
-    async def _choose(self, task: TaskContext, body: Body) -> Taken | None:
+    async def _choose(self, task: TaskContext, body: Body) -> AdoptedContainer | None:
         """Record the offered container as adopted if it still matches the task, or else as replaced by the task."""
         assignment = task.assignment
         slot = _slot(assignment.service, assignment.slot)
-        offered = self.ledger.offered(slot)
+        offered = self.store.offered(slot)
         found = await self._containers.inspect(offered.container) if offered else {}
         if offered is None or not found or not found["State"]["Running"]:
             return None
-        was = {
+        original = {
             "task": task.id,
             "stack": assignment.stack,
             "container": offered.container,
@@ -151,65 +159,65 @@ class Adoption:
             "restart": _restart(found),
         }
         if await self._differences(task, body, found):
-            self.ledger.replace(slot, Replaced(**was))
+            self.store.record_replaced(slot, ReplacedContainer(**original))
             return None
-        taken = Taken(**was, networks=tuple(attachment.network for attachment in task.spec.networks))
-        self.ledger.take(slot, taken)
-        return taken
+        adopted = AdoptedContainer(**original, networks=tuple(attachment.network for attachment in task.spec.networks))
+        self.store.record_adopted(slot, adopted)
+        return adopted
 
-    async def make_way(self, task: TaskId) -> None:
+    async def stop_replaced(self, task: TaskId) -> None:
         """Stop the container that the task replaces, and keep it for a rollback. Raises TaskFault."""
-        replaced = self.ledger.replaced_by(task)
+        replaced = self.store.replaced_by(task)
         if replaced is None:
             return
-        with in_words():
+        with adoption_errors():
             present = await self._containers.inspect(replaced.container)
             if present and present["State"]["Running"]:
-                await self._containers.change(replaced.container, replaced.name, _CLUSTERS)
+                await self._containers.reconfigure(replaced.container, replaced.name, _NO_RESTART)
                 await self._containers.stop(replaced.container)
 
-    def users(self) -> Mapping[str, set[TaskId]]:
+    def network_users(self) -> Mapping[str, set[TaskId]]:
         """Return the adopted tasks on each cluster network. Adopted containers lack the label that normally records this."""
         found: dict[str, set[TaskId]] = {}
-        for taken in self.ledger.taken:
-            for network in taken.networks:
-                found.setdefault(network, set()).add(taken.task)
+        for adopted in self.store.adopted:
+            for network in adopted.networks:
+                found.setdefault(network, set()).add(adopted.task)
         return found
 
     # Rollback
 
-    async def give_back(self, task: TaskContext, engine_name: Callable[[str], str]) -> None:
+    async def release_container(self, task: TaskContext, engine_name: Callable[[str], str]) -> None:
         """Restore an adopted container's name, restart policy and networks, without stopping it. Raises TaskFault.
 
         `engine_name` maps a cluster network's name to its name in Docker.
         """
-        taken = self.ledger.of_task(task.id)
-        if taken is None:
+        adopted = self.store.adopted_by(task.id)
+        if adopted is None:
             return
-        with in_words():
-            for network in taken.networks:
-                await self._containers.leave(taken.container, engine_name(network))
-            if await self._containers.inspect(taken.container):
-                await self._containers.change(taken.container, taken.name, taken.restart)
-        self.ledger.forget(taken.container)
+        with adoption_errors():
+            for network in adopted.networks:
+                await self._containers.leave(adopted.container, engine_name(network))
+            if await self._containers.inspect(adopted.container):
+                await self._containers.reconfigure(adopted.container, adopted.name, adopted.restart)
+        self.store.forget(adopted.container)
 
-    async def waiting(self, stack: str) -> tuple[str, ...]:
+    async def remaining_containers(self, stack: str) -> tuple[str, ...]:
         """Return the names of the containers, adopted or created, that still belong to the stack's tasks."""
-        taken = [one.name for one in self.ledger.taken if one.stack == stack]
-        with in_words():
-            own = await self._containers.named({DATA_LABEL: self._data_id, STACK_LABEL: stack})
-        return (*taken, *own)
+        adopted = [one.name for one in self.store.adopted if one.stack == stack]
+        with adoption_errors():
+            own = await self._containers.list_names({DATA_LABEL: self._data_id, STACK_LABEL: stack})
+        return (*adopted, *own)
 
-    async def restore(self, stack: str) -> tuple[str, ...]:
+    async def restart_replaced(self, stack: str) -> tuple[str, ...]:
         """Restart the containers that the stack's tasks had replaced, and return their names. The tasks must be gone."""
         restored = []
-        for replaced in self.ledger.replaced(stack):
-            with in_words():
+        for replaced in self.store.replaced(stack):
+            with adoption_errors():
                 if await self._containers.inspect(replaced.container):
-                    await self._containers.change(replaced.container, replaced.name, replaced.restart)
+                    await self._containers.reconfigure(replaced.container, replaced.name, replaced.restart)
                     await self._containers.start(replaced.container)
                     restored.append(replaced.name)
-            self.ledger.forget(replaced.container)
+            self.store.forget(replaced.container)
         return tuple(restored)
 
 
@@ -223,13 +231,13 @@ def _service(container: Body, stack: str) -> str:
     return str(labels.get(SERVICE_NAME) or f"{stack}_{labels.get(SERVICE)}")
 
 
-def _place(container: Body) -> int:
+def _replica_number(container: Body) -> int:
     """Return the container's replica number within its service, or 0 if it has none."""
     labels = container["Config"]["Labels"]
     text = labels.get(NUMBER) or labels.get(TASK_NAME, "").removeprefix(f"{labels.get(SERVICE_NAME)}.").partition(".")[0]
     return int(text) if text.isdecimal() else 0
 
 
-def _restart(container: Body) -> Restart:
+def _restart(container: Body) -> DockerRestartPolicy:
     policy = container["HostConfig"].get("RestartPolicy") or {}
     return {"Name": policy.get("Name") or "no", "MaximumRetryCount": policy.get("MaximumRetryCount") or 0}

@@ -11,10 +11,10 @@ from typing import Any
 
 from stackd.agent.executor.docker.engine.container_config import Body
 
-_NOBODYS_LABELS = ("com.docker.", "stackd.")
+_SYSTEM_LABEL_PREFIXES = ("com.docker.", "stackd.")
 """Prefixes of the labels that Compose, Swarm and stackd add to containers."""
 
-_USUAL_SHM_BYTES = 64 << 20
+_DEFAULT_SHM_BYTES = 64 << 20
 
 
 def differences(body: Body, container: Body, image: Body) -> tuple[str, ...]:
@@ -25,22 +25,25 @@ def differences(body: Body, container: Body, image: Body) -> tuple[str, ...]:
     """
     if image.get("Id") != container["Image"]:
         return ("image",)
-    found = [*_of_process(body, container["Config"], image.get("Config") or {}), *_of_host(body, container)]
+    found = [
+        *_config_differences(body, container["Config"], image.get("Config") or {}),
+        *_host_config_differences(body, container),
+    ]
     return tuple(dict.fromkeys(found))
 
 
-def _of_process(body: Body, config: Body, base: Body) -> Iterator[str]:
+def _config_differences(body: Body, config: Body, base: Body) -> Iterator[str]:
     entrypoint = body["Entrypoint"] if "Entrypoint" in body else base.get("Entrypoint")
     command = body["Cmd"] if "Cmd" in body else None if "Entrypoint" in body else base.get("Cmd")
-    if _words(entrypoint) != _words(config.get("Entrypoint")):
+    if _argv(entrypoint) != _argv(config.get("Entrypoint")):
         yield "entrypoint"
-    if _words(command) != _words(config.get("Cmd")):
+    if _argv(command) != _argv(config.get("Cmd")):
         yield "command"
     wanted = _variables(base.get("Env")) | _variables(body["Env"])
     present = _variables(config.get("Env"))
     yield from (f"environment.{name}" for name in sorted(wanted.keys() | present) if wanted.get(name) != present.get(name))
     labels = {**(base.get("Labels") or {}), **body["Labels"]}
-    if _own(labels) != _own(config.get("Labels") or {}):
+    if _user_labels(labels) != _user_labels(config.get("Labels") or {}):
         yield "labels"
     for key, name in (("User", "user"), ("WorkingDir", "working_dir"), ("StopSignal", "stop_signal")):
         if (body.get(key) or base.get(key) or "") != (config.get(key) or ""):
@@ -54,10 +57,10 @@ def _of_process(body: Body, config: Body, base: Body) -> Iterator[str]:
         yield "healthcheck"
 
 
-def _of_host(body: Body, container: Body) -> Iterator[str]:
+def _host_config_differences(body: Body, container: Body) -> Iterator[str]:
     wanted, present = body["HostConfig"], container["HostConfig"]
-    for key, (name, plain) in _SETTINGS.items():
-        if plain(wanted.get(key)) != plain(present.get(key)):
+    for key, (name, normalize) in _SETTINGS.items():
+        if normalize(wanted.get(key)) != normalize(present.get(key)):
             yield name
     log, own_log = wanted.get("LogConfig"), present.get("LogConfig") or {}
     if log and (log["Type"], log["Config"]) != (own_log.get("Type"), own_log.get("Config") or {}):
@@ -95,24 +98,24 @@ def _present_mounts(container: Body, wanted: Body) -> set[tuple[str, str, str, b
     return found
 
 
-def _words(value: object) -> list[str]:
+def _argv(value: object) -> list[str]:
     """Normalize an entrypoint or command to a list. Docker writes null for an empty entrypoint, and stackd writes [""]."""
-    words = [value] if isinstance(value, str) else list(value) if isinstance(value, Iterable) else []
-    return [] if words == [""] else words
+    argv = [value] if isinstance(value, str) else list(value) if isinstance(value, Iterable) else []
+    return [] if argv == [""] else argv
 
 
 def _variables(env: Iterable[str] | None) -> dict[str, str]:
     return {name: value for name, _, value in (one.partition("=") for one in env or ())}
 
 
-def _own(labels: Mapping[str, str]) -> dict[str, str]:
-    return {name: value for name, value in labels.items() if not name.startswith(_NOBODYS_LABELS)}
+def _user_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in labels.items() if not name.startswith(_SYSTEM_LABEL_PREFIXES)}
 
 
 def _health(check: Body | None, base: Body) -> Body:
     """Return the effective health check. Fields that are zero or missing are inherited from the image."""
-    said = {key: value for key, value in (check or {}).items() if value}
-    return {**(base.get("Healthcheck") or {}), **said}
+    specified = {key: value for key, value in (check or {}).items() if value}
+    return {**(base.get("Healthcheck") or {}), **specified}
 
 
 def _ports(bindings: Mapping[str, Any] | None) -> set[tuple[str, str, str]]:
@@ -133,7 +136,7 @@ def _capabilities(value: Iterable[str] | None) -> set[str]:
 
 
 def _shm(value: int | None) -> int:
-    return value or _USUAL_SHM_BYTES
+    return value or _DEFAULT_SHM_BYTES
 
 
 def _limit(value: int | None) -> int:

@@ -17,18 +17,18 @@ from stackd.util.files import write_atomic
 OFFER_SECONDS = 600.0
 """Lifetime of an offer. An offer is meant for the tasks of the current command, and a later update must not use it."""
 
-Restart = dict[str, str | int]
+DockerRestartPolicy = dict[str, str | int]
 """A Docker restart policy, as JSON."""
 
 
-class Offer(msgspec.Struct, frozen=True, kw_only=True):
+class ContainerOffer(msgspec.Struct, frozen=True, kw_only=True):
     """A container that a task may adopt or replace. The offer expires OFFER_SECONDS after `at`."""
 
     container: str
     at: float
 
 
-class Taken(msgspec.Struct, frozen=True, kw_only=True):
+class AdoptedContainer(msgspec.Struct, frozen=True, kw_only=True):
     """A container that a task has adopted.
 
     `name` and `restart` are its original settings, and `networks` are the cluster networks that it uses. If `released` is set,
@@ -39,88 +39,88 @@ class Taken(msgspec.Struct, frozen=True, kw_only=True):
     stack: str
     container: str
     name: str
-    restart: Restart
+    restart: DockerRestartPolicy
     networks: tuple[str, ...] = ()
     released: bool = False
 
 
-class Replaced(msgspec.Struct, frozen=True, kw_only=True):
+class ReplacedContainer(msgspec.Struct, frozen=True, kw_only=True):
     """A container that `task` replaces. The task starts once the container has stopped, and the container is not removed."""
 
     task: TaskId
     stack: str
     container: str
     name: str
-    restart: Restart
+    restart: DockerRestartPolicy
 
 
-class _Pages(msgspec.Struct, frozen=True, kw_only=True):
-    offers: dict[str, Offer] = {}
-    taken: dict[str, Taken] = {}
-    replaced: tuple[Replaced, ...] = ()
+class _AdoptionRecords(msgspec.Struct, frozen=True, kw_only=True):
+    offers: dict[str, ContainerOffer] = {}
+    taken: dict[str, AdoptedContainer] = {}
+    replaced: tuple[ReplacedContainer, ...] = ()
 
 
-class Ledger:
+class AdoptionStore:
     """The adoption records in the JSON file at `path`. Offers are keyed by task slot, such as `shop_web.1`."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._pages = msgspec.json.decode(path.read_bytes(), type=_Pages) if path.exists() else _Pages()
+        self._records = msgspec.json.decode(path.read_bytes(), type=_AdoptionRecords) if path.exists() else _AdoptionRecords()
 
-    def offered(self, slot: str) -> Offer | None:
-        found = self._pages.offers.get(slot)
+    def offered(self, slot: str) -> ContainerOffer | None:
+        found = self._records.offers.get(slot)
         return found if found is not None and 0 <= time.time() - found.at < OFFER_SECONDS else None
 
-    def offer(self, offers: dict[str, Offer]) -> None:
+    def offer(self, offers: dict[str, ContainerOffer]) -> None:
         """Replace all current offers with `offers`."""
-        self._write(msgspec.structs.replace(self._pages, offers=offers))
+        self._write(msgspec.structs.replace(self._records, offers=offers))
 
-    def of_task(self, task: TaskId) -> Taken | None:
-        return self._pages.taken.get(task)
+    def adopted_by(self, task: TaskId) -> AdoptedContainer | None:
+        return self._records.taken.get(task)
 
-    def replaced_by(self, task: TaskId) -> Replaced | None:
-        return next((one for one in self._pages.replaced if one.task == task), None)
+    def replaced_by(self, task: TaskId) -> ReplacedContainer | None:
+        return next((one for one in self._records.replaced if one.task == task), None)
 
     @property
-    def taken(self) -> tuple[Taken, ...]:
-        return tuple(self._pages.taken.values())
+    def adopted(self) -> tuple[AdoptedContainer, ...]:
+        return tuple(self._records.taken.values())
 
-    def replaced(self, stack: str) -> tuple[Replaced, ...]:
-        return tuple(one for one in self._pages.replaced if one.stack == stack)
+    def replaced(self, stack: str) -> tuple[ReplacedContainer, ...]:
+        return tuple(one for one in self._records.replaced if one.stack == stack)
 
     @property
     def containers(self) -> frozenset[str]:
         """Return the IDs of all adopted and replaced containers."""
-        return frozenset(one.container for one in self.taken) | {one.container for one in self._pages.replaced}
+        return frozenset(one.container for one in self.adopted) | {one.container for one in self._records.replaced}
 
-    def take(self, slot: str, taken: Taken) -> None:
+    def record_adopted(self, slot: str, taken: AdoptedContainer) -> None:
         """Record that the task in `slot` has adopted the offered container."""
-        pages = msgspec.structs.replace(self._pages, taken={**self._pages.taken, taken.task: taken})
-        self._write(_without_offer(pages, slot))
+        records = msgspec.structs.replace(self._records, taken={**self._records.taken, taken.task: taken})
+        self._write(_without_offer(records, slot))
 
-    def replace(self, slot: str, replaced: Replaced) -> None:
+    def record_replaced(self, slot: str, replaced: ReplacedContainer) -> None:
         """Record that the task in `slot` replaces the offered container."""
-        pages = msgspec.structs.replace(self._pages, replaced=(*self._pages.replaced, replaced))
-        self._write(_without_offer(pages, slot))
+        records = msgspec.structs.replace(self._records, replaced=(*self._records.replaced, replaced))
+        self._write(_without_offer(records, slot))
 
     def release(self, stack: str, released: bool) -> None:
         """Set whether the stack's adopted containers keep running when their tasks end."""
         taken = {
             task: msgspec.structs.replace(one, released=released) if one.stack == stack else one
-            for task, one in self._pages.taken.items()
+            for task, one in self._records.taken.items()
         }
-        self._write(msgspec.structs.replace(self._pages, taken=taken))
+        self._write(msgspec.structs.replace(self._records, taken=taken))
 
     def forget(self, container: str) -> None:
         if container in self.containers:
-            taken = {task: one for task, one in self._pages.taken.items() if one.container != container}
-            replaced = tuple(one for one in self._pages.replaced if one.container != container)
-            self._write(msgspec.structs.replace(self._pages, taken=taken, replaced=replaced))
+            taken = {task: one for task, one in self._records.taken.items() if one.container != container}
+            replaced = tuple(one for one in self._records.replaced if one.container != container)
+            self._write(msgspec.structs.replace(self._records, taken=taken, replaced=replaced))
 
-    def _write(self, pages: _Pages) -> None:
-        write_atomic(self._path, msgspec.json.encode(pages), durable=True)
-        self._pages = pages
+    def _write(self, records: _AdoptionRecords) -> None:
+        write_atomic(self._path, msgspec.json.encode(records), durable=True)
+        self._records = records
 
 
-def _without_offer(pages: _Pages, slot: str) -> _Pages:
-    return msgspec.structs.replace(pages, offers={name: one for name, one in pages.offers.items() if name != slot})
+def _without_offer(records: _AdoptionRecords, slot: str) -> _AdoptionRecords:
+    return msgspec.structs.replace(records, offers={name: one for name, one in records.offers.items() if name != slot})

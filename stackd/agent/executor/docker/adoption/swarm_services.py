@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from stackd.agent.executor.docker.adoption.foreign_containers import ForeignContainers
-from stackd.agent.executor.docker.engine.client import EngineRefused
+from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, Body
 from stackd.api.control.swarm_migration import SwarmServiceView
 
@@ -20,10 +20,10 @@ SERVICE_ID = "com.docker.swarm.service.id"
 SERVICE_NAME = "com.docker.swarm.service.name"
 TASK_NAME = "com.docker.swarm.task.name"
 
-SILENT = "stackd.replicas"
+SAVED_REPLICAS_LABEL = "stackd.replicas"
 """The label in which a scaled-down Swarm service keeps its former number of tasks."""
 
-_NOWHERE = "node.id == taken-over-by-stackd"
+_NO_NODE_CONSTRAINT = "node.id == taken-over-by-stackd"
 """A placement constraint that matches no node. It stops a global service, which can't be scaled."""
 
 _ATTEMPTS = 5
@@ -31,7 +31,7 @@ _ATTEMPTS = 5
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class SwarmMembership:
     """The Docker Engine's Swarm node ID and host name ("" outside a swarm), and whether it is a Swarm manager."""
 
     node: str = ""
@@ -50,38 +50,40 @@ class SwarmServices:
         found = await self._containers.running(labels)
         return [one for one in found if SERVICE_ID in labels_of(one) and TASK_LABEL not in labels_of(one)]
 
-    async def standing(self) -> Standing:
-        info = await self._containers.ask(lambda client: client.info())
-        told = info.get("Swarm") or {}
-        if told.get("LocalNodeState", "inactive") == "inactive":
-            return Standing()
-        return Standing(str(told.get("NodeID", "")), str(info.get("Name", "")), manages=bool(told.get("ControlAvailable")))
+    async def membership(self) -> SwarmMembership:
+        info = await self._containers.call(lambda client: client.info())
+        swarm = info.get("Swarm") or {}
+        if swarm.get("LocalNodeState", "inactive") == "inactive":
+            return SwarmMembership()
+        return SwarmMembership(
+            str(swarm.get("NodeID", "")), str(info.get("Name", "")), manages=bool(swarm.get("ControlAvailable"))
+        )
 
     async def services(self, stack: str) -> list[SwarmServiceView]:
         """Return the Swarm services of a stack. Works only on a Swarm manager."""
         filters = {"label": f"{STACK}={stack}"}
-        found = await self._containers.ask(lambda client: client.services(filters=filters))
-        tasks = await self._containers.ask(lambda client: client.tasks(filters={**filters, "desired-state": "running"}))
+        found = await self._containers.call(lambda client: client.services(filters=filters))
+        tasks = await self._containers.call(lambda client: client.tasks(filters={**filters, "desired-state": "running"}))
         return [_service(one["Spec"], [task for task in tasks if task["ServiceID"] == one["ID"]]) for one in found]
 
-    async def silence(self, service: str) -> None:
+    async def scale_down(self, service: str) -> None:
         """Scale a Swarm service to zero tasks. Does nothing if it has none or doesn't exist."""
 
-        def quiet(spec: Body, tasks: int) -> Body:
+        def scaled_down(spec: Body, tasks: int) -> Body:
             labels, mode = spec.get("Labels") or {}, spec["Mode"]
-            if SILENT in labels:
+            if SAVED_REPLICAS_LABEL in labels:
                 return {}
             if "Global" in mode:
                 return {
-                    "labels": {**labels, SILENT: str(tasks)},
-                    "task_template": _placed(spec, [*_constraints(spec), _NOWHERE]),
+                    "labels": {**labels, SAVED_REPLICAS_LABEL: str(tasks)},
+                    "task_template": _with_constraints(spec, [*_constraints(spec), _NO_NODE_CONSTRAINT]),
                 }
             replicas = (mode.get("Replicated") or {}).get("Replicas", 0)
             if not replicas:
                 return {}
-            return {"labels": {**labels, SILENT: str(replicas)}, "mode": {"Replicated": {"Replicas": 0}}}
+            return {"labels": {**labels, SAVED_REPLICAS_LABEL: str(replicas)}, "mode": {"Replicated": {"Replicas": 0}}}
 
-        await self._change(service, quiet)
+        await self._change(service, scaled_down)
 
     async def pin(self, service: str, host: str) -> None:
         """Constrain a scaled-down service to `host`, so that a rollback starts it where its data is. Swarm doesn't track
@@ -91,25 +93,29 @@ class SwarmServices:
 
         def pinned(spec: Body, _tasks: int) -> Body:
             constraints = _constraints(spec)
-            is_due = SILENT in (spec.get("Labels") or {}) and "Global" not in spec["Mode"] and constraint not in constraints
-            return {"task_template": _placed(spec, [*constraints, constraint])} if is_due else {}
+            is_due = (
+                SAVED_REPLICAS_LABEL in (spec.get("Labels") or {})
+                and "Global" not in spec["Mode"]
+                and constraint not in constraints
+            )
+            return {"task_template": _with_constraints(spec, [*constraints, constraint])} if is_due else {}
 
         await self._change(service, pinned)
 
-    async def wake(self, service: str) -> None:
+    async def scale_up(self, service: str) -> None:
         """Restore a scaled-down service's tasks. Does nothing if it wasn't scaled down or doesn't exist."""
 
-        def awake(spec: Body, _tasks: int) -> Body:
+        def restored(spec: Body, _tasks: int) -> Body:
             labels = dict(spec.get("Labels") or {})
-            if SILENT not in labels:
+            if SAVED_REPLICAS_LABEL not in labels:
                 return {}
-            replicas = labels.pop(SILENT)
+            replicas = labels.pop(SAVED_REPLICAS_LABEL)
             if "Global" in spec["Mode"]:
-                left = [one for one in _constraints(spec) if one != _NOWHERE]
-                return {"labels": labels, "task_template": _placed(spec, left)}
+                left = [one for one in _constraints(spec) if one != _NO_NODE_CONSTRAINT]
+                return {"labels": labels, "task_template": _with_constraints(spec, left)}
             return {"labels": labels, "mode": {"Replicated": {"Replicas": int(replicas or 1)}}}
 
-        await self._change(service, awake)
+        await self._change(service, restored)
 
     async def _change(self, service: str, change: Callable[[Body, int], Body]) -> None:
         """Update a service, retrying on version conflicts. `change` receives its spec and task count, and returns the
@@ -124,10 +130,10 @@ class SwarmServices:
 
         for left in reversed(range(_ATTEMPTS)):
             try:
-                await self._containers.found(update)
+                await self._containers.call_or_empty(update)
                 return
-            except EngineRefused as refused:
-                if not left or "out of sequence" not in refused.words:
+            except DockerApiError as error:
+                if not left or "out of sequence" not in error.message:
                     raise
 
 
@@ -138,7 +144,7 @@ def labels_of(container: Body) -> Mapping[str, str]:
 
 def _service(spec: Body, tasks: list[Body]) -> SwarmServiceView:
     """Return the view of a Swarm service. For a scaled-down service, `wanted` is its former number of tasks."""
-    before, mode = (spec.get("Labels") or {}).get(SILENT), spec["Mode"]
+    before, mode = (spec.get("Labels") or {}).get(SAVED_REPLICAS_LABEL), spec["Mode"]
     running = [task for task in tasks if task["Status"]["State"] == "running"]
     replicas = (mode.get("Replicated") or {}).get("Replicas", 0)
     ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
@@ -155,5 +161,5 @@ def _constraints(spec: Body) -> list[str]:
     return list((spec["TaskTemplate"].get("Placement") or {}).get("Constraints") or ())
 
 
-def _placed(spec: Body, constraints: list[str]) -> Body:
+def _with_constraints(spec: Body, constraints: list[str]) -> Body:
     return {"Placement": {**(spec["TaskTemplate"].get("Placement") or {}), "Constraints": constraints}}

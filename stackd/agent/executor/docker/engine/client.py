@@ -25,8 +25,13 @@ from docker.utils.config import find_config_file
 from urllib3.exceptions import HTTPError
 
 from stackd.agent.executor.docker.engine.container_config import Body
-from stackd.agent.executor.docker.engine.host_network import Home, home_of, supports_start_gate, why_not_ours
-from stackd.agent.executor.docker.engine.log_frames import Chunks
+from stackd.agent.executor.docker.engine.host_network import (
+    EngineNetwork,
+    explain_unsupported,
+    parse_engine_network,
+    supports_start_gate,
+)
+from stackd.agent.executor.docker.engine.log_frames import ChunkedDecoder
 from stackd.base.errors import Retry, StackdError, TaskFault
 
 T = TypeVar("T")
@@ -37,29 +42,29 @@ PING_SECONDS = 3
 READ_BYTES = 65536
 """Read size for container logs."""
 
-AWAY = (DockerException, requests.RequestException)
+CONNECTION_ERRORS = (DockerException, requests.RequestException)
 """The exceptions that docker-py raises if dockerd is unreachable or the connection breaks during a response."""
 
 
-class EngineRefused(Exception):
+class DockerApiError(Exception):
     """An error response from the Docker API, with its HTTP status and message."""
 
-    def __init__(self, status: int, words: str) -> None:
-        super().__init__(words)
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
         self.status = status
-        self.words = words
+        self.message = message
 
 
-def engine_away(why: object) -> TaskFault:
+def engine_unavailable(reason: object) -> TaskFault:
     """Return the retryable TaskFault for an operation that could not reach the Docker Engine."""
-    return TaskFault("agent.docker.engine_away", f"the Docker Engine is unavailable: {why}", retry=Retry.LATER)
+    return TaskFault("agent.docker.engine_away", f"the Docker Engine is unavailable: {reason}", retry=Retry.LATER)
 
 
 def ping(base_url: str) -> bool:
     """Return True if a Docker Engine at `base_url` responds within PING_SECONDS."""
     try:
-        Client(base_url, PING_SECONDS).close()
-    except AWAY:
+        DockerApiClient(base_url, PING_SECONDS).close()
+    except CONNECTION_ERRORS:
         return False
     return True
 
@@ -67,22 +72,24 @@ def ping(base_url: str) -> bool:
 def engine_version(base_url: str) -> str:
     """Return the version of the Docker Engine at `base_url`. Raises TaskFault if it doesn't respond within PING_SECONDS."""
     try:
-        with contextlib.closing(Client(base_url, PING_SECONDS)) as client:
+        with contextlib.closing(DockerApiClient(base_url, PING_SECONDS)) as client:
             return str(client.version()["Version"])
-    except AWAY as exc:
-        raise engine_away(exc) from exc
+    except CONNECTION_ERRORS as exc:
+        raise engine_unavailable(exc) from exc
 
 
-def way_of_networks(base_url: str, place: Path) -> str:
+def overlay_unsupported_reason(base_url: str, data_dir: Path) -> str:
     """Return the reason why containers would use Docker's networks instead of stackd's, or "" if they can use stackd's.
 
     `data_dir` is the daemon's data directory. Raises TaskFault if the Docker Engine at `base_url` doesn't respond.
     """
     try:
-        with contextlib.closing(Client(base_url, PING_SECONDS)) as client:
-            return why_not_ours(find_home(client, client.info(), place) if base_url.startswith("unix:") else None)
-    except AWAY as exc:
-        raise engine_away(exc) from exc
+        with contextlib.closing(DockerApiClient(base_url, PING_SECONDS)) as client:
+            return explain_unsupported(
+                detect_engine_network(client, client.info(), data_dir) if base_url.startswith("unix:") else None
+            )
+    except CONNECTION_ERRORS as exc:
+        raise engine_unavailable(exc) from exc
 
 
 def check_address(base_url: str) -> None:
@@ -100,16 +107,16 @@ class LogStream:
         self._pieces = pieces
         self._response = response
 
-    def pieces(self) -> Iterator[bytes]:
+    def chunks(self) -> Iterator[bytes]:
         """Yield data as it arrives. Raises TaskFault if the connection to Docker breaks before the log ends."""
         try:
             yield from self._pieces
         except (OSError, ValueError, HTTPError) as error:  # ValueError: closed during a read
-            raise engine_away(error) from error
+            raise engine_unavailable(error) from error
 
     def close(self) -> None:
         """Close the stream. This may be called from another thread to interrupt a read."""
-        _end(CancellableStream(self._pieces, self._response))
+        _close_stream(CancellableStream(self._pieces, self._response))
 
 
 _NO_IMAGE = f"sha256:{'0' * 64}"
@@ -128,30 +135,30 @@ class _NoSettings:
         pass
 
 
-class Client(APIClient):  # type: ignore[misc] # docker-py has no types
+class DockerApiClient(APIClient):  # type: ignore[misc] # docker-py has no types
     """docker-py's low-level client, with API version negotiation and streams that another thread can close."""
 
     _general_configs = _NoSettings()
 
     def __init__(self, base_url: str, timeout_seconds: int = CALL_SECONDS) -> None:
         self._streams: set[Any] = set()
-        self._parts: set[str] = set()
+        self._components: set[str] = set()
         """The names of all components (containerd, runc) that dockerd has reported so far."""
         super().__init__(base_url=base_url, version="auto", timeout=timeout_seconds)
 
-    def ask_soon(self) -> None:
+    def check_alive(self) -> None:
         """Ping dockerd with a short timeout."""
         self._raise_for_status(self._get(self._url("/_ping"), timeout=PING_SECONDS))
 
-    def ask_all_parts(self) -> None:
+    def check_components(self) -> None:
         """Check that dockerd and its components respond.
 
         `GET /version` queries containerd: the request blocks if containerd hangs, and omits it if it is dead.
         """
         response = self._get(self._url("/version", versioned_api=False), timeout=PING_SECONDS)
-        parts = {part["Name"] for part in self._result(response, json=True).get("Components", ())}
-        self._parts |= parts
-        if silent := self._parts - parts:
+        components = {part["Name"] for part in self._result(response, json=True).get("Components", ())}
+        self._components |= components
+        if silent := self._components - components:
             raise DockerException(f"no response from {', '.join(sorted(silent))}")
 
     def bridge(self) -> object:
@@ -161,13 +168,13 @@ class Client(APIClient):  # type: ignore[misc] # docker-py has no types
         except APIError:
             return None
 
-    def sees(self, place: Path) -> bool:
+    def can_mount(self, data_dir: Path) -> bool:
         """Return True if `path` exists in dockerd's file system too.
 
         This tries to create a container that mounts the path, from an image that doesn't exist. Docker validates mounts first,
         so a 404 for the image means that the path was accepted.
         """
-        mount = {"Type": "bind", "Source": str(place), "Target": "/place"}
+        mount = {"Type": "bind", "Source": str(data_dir), "Target": "/place"}
         try:
             self.create_container_from_config({"Image": _NO_IMAGE, "HostConfig": {"Mounts": [mount]}})
         except APIError as error:
@@ -178,7 +185,7 @@ class Client(APIClient):  # type: ignore[misc] # docker-py has no types
         """Open a container's raw log stream. docker-py's `logs` doesn't distinguish stdout from stderr."""
         response = self._get(self._url("/containers/{0}/logs", container_id), params=params, stream=True, timeout=None)
         self._raise_for_status(response)
-        return LogStream(self._registered(response, _arriving(response.raw)), response)
+        return LogStream(self._registered(response, _read_available(response.raw)), response)
 
     def make_network(self, body: Body) -> None:
         """Create a network from a raw request body. docker-py's `create_network` supports fewer settings."""
@@ -205,7 +212,7 @@ class Client(APIClient):  # type: ignore[misc] # docker-py has no types
     def end_streams(self) -> None:
         """Close all open event, pull and log streams."""
         for stream in tuple(self._streams):
-            _end(stream)
+            _close_stream(stream)
 
     def _stream_helper(self, response: Any, decode: bool = False) -> Iterator[Any]:
         chunks = super()._stream_helper(response, decode)
@@ -220,7 +227,7 @@ class Client(APIClient):  # type: ignore[misc] # docker-py has no types
             self._streams.discard(stream)
 
 
-def _arriving(raw: Any) -> Iterator[bytes]:
+def _read_available(raw: Any) -> Iterator[bytes]:
     """Yield a response's body as it arrives. Raises ConnectionError if it is truncated.
 
     Docker sends each log line as its own HTTP chunk, and urllib3 is slower per chunk than Docker is per line. So this reads
@@ -229,47 +236,47 @@ def _arriving(raw: Any) -> Iterator[bytes]:
     if not raw.chunked:
         yield from raw.stream(READ_BYTES)
         return
-    chunks = Chunks()
+    chunks = ChunkedDecoder()
     while not chunks.ended:
         data = raw._fp.fp.read1(READ_BYTES)
         if not data:
             raise ConnectionError("the log stream was cut off")
-        if content := chunks.content(data):
+        if content := chunks.feed(data):
             yield content
 
 
-def find_home(client: Client, info: Body, place: Path) -> Home | None:
+def detect_engine_network(client: DockerApiClient, info: Body, data_dir: Path) -> EngineNetwork | None:
     """Return the Docker Engine's network settings if it shares this host's network namespace, else None.
 
     `info` is its `GET /info` response, and `data_dir` is a directory that stackd owns.
     """
-    home = home_of(info, client.bridge())
-    if home is not None and supports_start_gate(info, place) and client.sees(place):
-        return replace(home, supports_start_gate=True)
-    return home
+    network = parse_engine_network(info, client.bridge())
+    if network is not None and supports_start_gate(info, data_dir) and client.can_mount(data_dir):
+        return replace(network, supports_start_gate=True)
+    return network
 
 
-def _end(stream: Any) -> None:
+def _close_stream(stream: Any) -> None:
     with contextlib.suppress(OSError, AttributeError):  # the stream has just ended on its own
         stream.close()
 
 
-def translated(client: Client, operation: Callable[[Client], T]) -> T:
+def call_translating_errors(client: DockerApiClient, operation: Callable[[DockerApiClient], T]) -> T:
     """Run a docker-py operation, and translate its exceptions to DockerApiError or TaskFault."""
     try:
         return operation(client)
     except APIError as error:
-        words = str(error.explanation or error)
-        if any(sign in words for sign in _GOING_AWAY):
-            raise engine_away(words) from error
-        raise EngineRefused(error.status_code, words) from error
+        message = str(error.explanation or error)
+        if any(sign in message for sign in _SHUTDOWN_MESSAGES):
+            raise engine_unavailable(message) from error
+        raise DockerApiError(error.status_code, message) from error
     except InvalidRepository as error:
-        raise EngineRefused(400, str(error)) from error
-    except AWAY as error:
-        raise engine_away(error) from error
+        raise DockerApiError(400, str(error)) from error
+    except CONNECTION_ERRORS as error:
+        raise engine_unavailable(error) from error
 
 
-_GOING_AWAY = (
+_SHUTDOWN_MESSAGES = (
     "context canceled",
     "transport is closing",
     "error while dialing",
@@ -280,30 +287,30 @@ _GOING_AWAY = (
 """Error messages that dockerd returns while it shuts down. They say nothing about the container, so the call is retried."""
 
 
-def pull_image(client: Client, image: str, platform: str, given: Mapping[str, str] | None) -> None:
+def pull_image(client: DockerApiClient, image: str, platform: str, given: Mapping[str, str] | None) -> None:
     """Pull an image, with the given credentials or else those of the Docker CLI.
 
     As with `docker pull`, a failure to load credentials doesn't prevent pulling public images. If the pull then fails, the
     error includes both causes.
     """
-    credentials, trouble = (dict(given), "") if given else _credentials(client, image)
+    credentials, error_suffix = (dict(given), "") if given else _credentials(client, image)
 
-    def pull(client: Client) -> None:
+    def pull(client: DockerApiClient) -> None:
         for line in client.pull(image, platform=platform or None, stream=True, decode=True, auth_config=credentials):
             detail = line.get("errorDetail") or {}
-            if words := detail.get("message") or line.get("error"):  # newer Docker versions omit "error"
-                raise EngineRefused(500, str(words))
+            if message := detail.get("message") or line.get("error"):  # newer Docker versions omit "error"
+                raise DockerApiError(500, str(message))
 
     try:
-        translated(client, pull)
-    except EngineRefused as refused:
-        raise EngineRefused(refused.status, f"{refused.words}{trouble}") from refused
+        call_translating_errors(client, pull)
+    except DockerApiError as api_error:
+        raise DockerApiError(api_error.status, f"{api_error.message}{error_suffix}") from api_error
 
 
 _LOADED = re.compile(r"Loaded image(?: ID)?: (\S+)")
 
 
-def image_id_of(client: Client, name: str) -> str:
+def image_id_of(client: DockerApiClient, name: str) -> str:
     """Return an image's ID, or "" if no image has this name."""
     try:
         return str(client.inspect_image(name)["Id"])
@@ -311,17 +318,17 @@ def image_id_of(client: Client, name: str) -> str:
         return ""
 
 
-def load_images(client: Client, archive: Path, name: str) -> None:
+def load_images(client: DockerApiClient, archive: Path, name: str) -> None:
     """Load the images of an archive into Docker. If `name` is given, tag the loaded image with it."""
     with open(archive, "rb") as file:
         for line in client.load_image(file):
-            if words := line.get("error") or (line.get("errorDetail") or {}).get("message"):
-                raise EngineRefused(500, str(words))
+            if message := line.get("error") or (line.get("errorDetail") or {}).get("message"):
+                raise DockerApiError(500, str(message))
             if name and (loaded := _LOADED.search(line.get("stream", ""))):
                 client.tag(loaded[1], *parse_repository_tag(name))
 
 
-def _credentials(client: Client, image: str) -> tuple[Body, str]:
+def _credentials(client: DockerApiClient, image: str) -> tuple[Body, str]:
     """Return the Docker CLI's credentials for an image's registry ({} if none), and an error suffix if they can't be loaded.
 
     The config file is read on every call, because users log in while the daemon runs and credential helpers renew their tokens.

@@ -6,16 +6,16 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator
 
-from stackd.agent.executor.docker.engine.client import engine_away
+from stackd.agent.executor.docker.engine.client import engine_unavailable
 from stackd.agent.executor.docker.engine.exec import CHUNK
 from stackd.api.agent.task_request import HEAD, TaskRequest, TaskResponseHead
 from stackd.http.client import UPGRADE, read_head, send_request
 
-_PASSED_ON = ("Content-Type", "X-Docker-Container-Path-Stat")
+_FORWARDED_HEADERS = ("Content-Type", "X-Docker-Container-Path-Stat")
 _SWITCHED = 101
 
 
-class EngineAnswer:
+class ContainerResponse:
     """A streamed Docker API response about one container. Implements `ExecSession`."""
 
     def __init__(self, request: TaskRequest, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -24,7 +24,7 @@ class EngineAnswer:
         self._writer = writer
 
     @classmethod
-    async def begin(cls, engine: str, container_id: str, request: TaskRequest) -> EngineAnswer:
+    async def begin(cls, engine: str, container_id: str, request: TaskRequest) -> ContainerResponse:
         """Send the request to the Docker Engine at the address `engine`. Raises TaskFault."""
         headers = {}
         if request.step == "attach":
@@ -35,7 +35,7 @@ class EngineAnswer:
             target = f"/containers/{container_id}/{request.target}"
             reader, writer = await send_request(engine, request.method, target, headers=headers)
         except OSError as error:
-            raise engine_away(error) from error
+            raise engine_unavailable(error) from error
         return cls(request, reader, writer)
 
     async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
@@ -43,8 +43,8 @@ class EngineAnswer:
         try:
             status, received = await read_head(self._reader)
         except OSError as error:
-            raise engine_away(error) from error
-        headers = {name: received[name.lower()] for name in _PASSED_ON if name.lower() in received}
+            raise engine_unavailable(error) from error
+        headers = {name: received[name.lower()] for name in _FORWARDED_HEADERS if name.lower() in received}
         yield HEAD, TaskResponseHead(status=200 if status == _SWITCHED else status, headers=headers).encode()
         with contextlib.suppress(OSError):  # the client will notice that the body is truncated
             while data := await self._reader.read(CHUNK):

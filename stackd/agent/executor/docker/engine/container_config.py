@@ -26,17 +26,17 @@ NETWORKS_LABEL = "stackd.networks"
 Body = dict[str, Any]
 """A JSON object of the Docker API."""
 
-FRONTED = "stackd.ports"
+PORTS_LABEL = "stackd.ports"
 """The label that says who publishes a container's ingress-mode ports: stackd if it is SHARED (see `network.shared_ports`),
 otherwise Docker. Containers from older stackd versions don't have it.
 """
 SHARED, ALONE = "shared", "alone"
 
-ENTRANCE = "/.stackd"
+START_GATE_DIR = "/.stackd"
 """Mount point of the start gate inside a container (see `start_gate`). It is at the root, like Docker's /.dockerenv, where it
 doesn't collide with a service's mounts.
 """
-ENTER = f"{ENTRANCE}/enter"
+START_GATE_PATH = f"{START_GATE_DIR}/enter"
 
 ApiVersion = tuple[int, int]
 
@@ -50,7 +50,7 @@ class FileMount:
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
+class NetworkEndpoint:
     """A container's endpoint on a Docker network, with its aliases and static addresses. Docker's predefined networks support
     neither.
 
@@ -68,7 +68,7 @@ class Joined:
         """Return the endpoint as Docker's `EndpointSettings` JSON."""
         fixed = {"IPv6Address" if ":" in address else "IPv4Address": address for address in self.addresses}
         named = {"Aliases": list(self.aliases), "Links": list(self.links)}
-        return _given({**named, "DriverOpts": dict(self.options), "IPAMConfig": fixed})
+        return _without_empty({**named, "DriverOpts": dict(self.options), "IPAMConfig": fixed})
 
 
 def check_supported(spec: TaskSpec, api: ApiVersion, system: str) -> None:
@@ -81,8 +81,8 @@ def check_supported(spec: TaskSpec, api: ApiVersion, system: str) -> None:
         ("volume.subpath", (1, 45), any(mount.subpath for mount in mounts if mount.type is MountType.VOLUME)),
         ("an image mount", (1, 48), any(mount.type is MountType.IMAGE for mount in mounts)),
     )
-    for what, since, asked in wanted:
-        if asked and api < since:
+    for what, since, is_used in wanted:
+        if is_used and api < since:
             raise _unsupported(f"{what} needs Docker API {since[0]}.{since[1]}, but this node has {api[0]}.{api[1]}")
     for mount in mounts:
         if mount.type is MountType.CLUSTER:
@@ -100,8 +100,8 @@ def check_supported(spec: TaskSpec, api: ApiVersion, system: str) -> None:
         raise _unsupported("credential specs are supported only on Windows, from a file or the registry")
 
 
-def _unsupported(sentence: str) -> TaskFault:
-    return TaskFault("agent.docker.unsupported", sentence)
+def _unsupported(message: str) -> TaskFault:
+    return TaskFault("agent.docker.unsupported", message)
 
 
 def labels(context: TaskContext, data_id: str) -> dict[str, str]:
@@ -128,7 +128,7 @@ def labels(context: TaskContext, data_id: str) -> dict[str, str]:
     }
 
 
-def fronted(body: Body, shared: Sequence[Port], *, forwarded: bool) -> Body:
+def with_shared_ports(body: Body, shared: Sequence[Port], *, forwarded: bool) -> Body:
     """Return a copy of `body` without Docker's bindings for the `shared` ports, which stackd publishes itself.
 
     With `forwarded`, each such port is also bound to a random loopback port, because Docker's firewall only admits traffic to
@@ -143,12 +143,14 @@ def fronted(body: Body, shared: Sequence[Port], *, forwarded: bool) -> Body:
     given = {key: found for key, found in bindings.items() if found}
     return {
         **body,
-        "Labels": {**body["Labels"], FRONTED: SHARED if shared else ALONE},
+        "Labels": {**body["Labels"], PORTS_LABEL: SHARED if shared else ALONE},
         "HostConfig": {**body["HostConfig"], "PortBindings": given},
     }
 
 
-def create_body(context: TaskContext, data_id: str, files: Iterable[FileMount], joined: Sequence[Joined] = ()) -> Body:
+def create_body(
+    context: TaskContext, data_id: str, files: Iterable[FileMount], endpoints: Sequence[NetworkEndpoint] = ()
+) -> Body:
     """Return the body of `POST /containers/create` for a task whose templates are expanded.
 
     Only the first network is included, because Docker before API 1.44 accepts only one.
@@ -160,10 +162,10 @@ def create_body(context: TaskContext, data_id: str, files: Iterable[FileMount], 
         "Labels": labels(context, data_id),
         "StopTimeout": -(-spec.stop_grace_ns // SECOND),
         "ExposedPorts": {_port_key(port): {} for port in context.spec.ports},
-        "HostConfig": _host_config(context, files, joined),
+        "HostConfig": _host_config(context, files, endpoints),
     }
-    if joined and joined[0].endpoint:
-        body["NetworkingConfig"] = {"EndpointsConfig": {joined[0].name: joined[0].endpoint}}
+    if endpoints and endpoints[0].endpoint:
+        body["NetworkingConfig"] = {"EndpointsConfig": {endpoints[0].name: endpoints[0].endpoint}}
     if spec.entrypoint is not None:
         # An empty list would select the image's entrypoint; Docker expects [""] to clear it.
         body["Entrypoint"] = list(spec.entrypoint) or [""]
@@ -171,7 +173,7 @@ def create_body(context: TaskContext, data_id: str, files: Iterable[FileMount], 
         body["Cmd"] = list(spec.command)
     if spec.healthcheck is not None:
         body["Healthcheck"] = _healthcheck(spec.healthcheck)
-    return body | _given(
+    return body | _without_empty(
         {
             "WorkingDir": spec.working_dir,
             "User": spec.user,
@@ -183,24 +185,24 @@ def create_body(context: TaskContext, data_id: str, files: Iterable[FileMount], 
     )
 
 
-def _given(settings: Body) -> Body:
+def _without_empty(settings: Body) -> Body:
     """Return `settings` without its empty values."""
     return {key: value for key, value in settings.items() if value}
 
 
-def _host_config(context: TaskContext, files: Iterable[FileMount], joined: Sequence[Joined]) -> Body:
+def _host_config(context: TaskContext, files: Iterable[FileMount], endpoints: Sequence[NetworkEndpoint]) -> Body:
     """Return the container's `HostConfig`. The restart policy is always "no", because the cluster decides about restarts."""
     task, container = context.spec, context.spec.container
     mounts = [_mount(mount) for mount in container.mounts if not mount.create_host_path]
     mounts += [{"Type": "bind", "Source": file.source, "Target": file.target, "ReadOnly": True} for file in files]
     return {
-        "NetworkMode": joined[0].name if joined else "bridge",
+        "NetworkMode": endpoints[0].name if endpoints else "bridge",
         "RestartPolicy": {"Name": "no"},
         "Mounts": mounts,
         "PortBindings": _port_bindings(task.ports),
         **_resources(task.limits, task.reservations),
-        **_rights(container),
-        **_given(
+        **_privileges(container),
+        **_without_empty(
             {
                 "Binds": [_bind(mount) for mount in container.mounts if mount.create_host_path],
                 "ExtraHosts": [_extra_host(line) for line in container.hosts],
@@ -215,9 +217,9 @@ def _host_config(context: TaskContext, files: Iterable[FileMount], joined: Seque
     }
 
 
-def _rights(container: ContainerSpec) -> Body:
+def _privileges(container: ContainerSpec) -> Body:
     """Return the `HostConfig` fields for privileges, devices and limits that differ from Docker's defaults."""
-    rights = _given(
+    rights = _without_empty(
         {
             "ReadonlyRootfs": container.read_only,
             "Privileged": container.privileged,
@@ -259,7 +261,7 @@ def _extra_host(line: str) -> str:
 
 def _resources(limits: Resources, reservations: Resources) -> Body:
     """Return the `HostConfig` fields for resources. As in Swarm, CPU reservations only affect scheduling."""
-    return _given(
+    return _without_empty(
         {
             "NanoCpus": limits.nano_cpus,
             "Memory": limits.memory_bytes,
@@ -293,22 +295,22 @@ def _healthcheck(check: Healthcheck) -> Body:
         "Timeout": check.timeout_ns,
         "StartPeriod": check.start_period_ns,
         "Retries": check.retries,
-        **_given({"StartInterval": check.start_interval_ns}),
+        **_without_empty({"StartInterval": check.start_interval_ns}),
     }
 
 
 def _mount(mount: Mount) -> Body:
     body: Body = {"Type": mount.type.value, "Target": mount.target, "ReadOnly": mount.read_only}
-    body |= _given({"Source": mount.source, "Consistency": mount.consistency})
+    body |= _without_empty({"Source": mount.source, "Consistency": mount.consistency})
     match mount.type:
         case MountType.BIND:
-            body |= _given({"BindOptions": _given({"Propagation": mount.propagation})})
+            body |= _without_empty({"BindOptions": _without_empty({"Propagation": mount.propagation})})
         case MountType.VOLUME:
             body |= {"Source": mount.source, "VolumeOptions": _volume_options(mount)}
         case MountType.TMPFS:
-            body |= _given({"TmpfsOptions": _given({"SizeBytes": mount.size_bytes, "Mode": mount.tmpfs_mode})})
+            body |= _without_empty({"TmpfsOptions": _without_empty({"SizeBytes": mount.size_bytes, "Mode": mount.tmpfs_mode})})
         case MountType.IMAGE:
-            body |= _given({"ImageOptions": _given({"Subpath": mount.subpath})})
+            body |= _without_empty({"ImageOptions": _without_empty({"Subpath": mount.subpath})})
         case MountType.NPIPE | MountType.CLUSTER:
             pass  # these have only a source and a target
         case unknown:
@@ -326,7 +328,7 @@ def _bind(mount: Mount) -> str:
 
 
 def _volume_options(mount: Mount) -> Body:
-    options: Body = {"NoCopy": mount.no_copy, "Labels": dict(mount.labels), **_given({"Subpath": mount.subpath})}
+    options: Body = {"NoCopy": mount.no_copy, "Labels": dict(mount.labels), **_without_empty({"Subpath": mount.subpath})}
     if mount.driver or mount.driver_options:
         options["DriverConfig"] = {"Name": mount.driver or "local", "Options": dict(mount.driver_options)}
     return options

@@ -18,27 +18,27 @@ from pathlib import Path
 from typing import Protocol, TypeVar
 
 from stackd.agent.executor.docker.engine.client import (
-    AWAY,
-    Client,
+    CONNECTION_ERRORS,
+    DockerApiClient,
     LogStream,
+    call_translating_errors,
     check_address,
-    engine_away,
-    find_home,
+    detect_engine_network,
+    engine_unavailable,
     image_id_of,
     load_images,
     pull_image,
-    translated,
 )
 from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, ApiVersion, Body
-from stackd.agent.executor.docker.engine.host_network import Home
+from stackd.agent.executor.docker.engine.host_network import EngineNetwork
 from stackd.agent.executor.docker.engine.records import (
     WATCHED_ACTIONS,
-    Container,
     ContainerEvent,
-    container_of,
-    description_of,
-    event_of,
-    instant_of,
+    ContainerInfo,
+    parse_container,
+    parse_description,
+    parse_event,
+    parse_timestamp,
 )
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND, Instant
@@ -84,7 +84,7 @@ LANE_THREADS = {
 }
 
 
-class Listener(Protocol):
+class EngineListener(Protocol):
     """Receives Docker connection changes and container events. Its methods are called in order, in the event loop."""
 
     def connected(self, description: NodeDescription) -> None:
@@ -108,22 +108,22 @@ class DockerEngine:
         self._base_url = base_url
         # Don't filter by label, because adopted containers have no stackd labels.
         self._filters = {"type": ["container"], "event": list(WATCHED_ACTIONS)}
-        self._client: Client | None = None
+        self._client: DockerApiClient | None = None
         self._root = ""
         """Docker's data root directory, or "" if Docker runs on another host."""
-        self.home: Home | None = None
+        self.network: EngineNetwork | None = None
         """Docker's network settings, or None if Docker doesn't share this host's network namespace."""
         self._closing = threading.Event()
         self._pools = {lane: ThreadPoolExecutor(LANE_THREADS[lane], f"docker-{lane.value}") for lane in Lane}
         self._watcher: threading.Thread | None = None
 
-    def watch(self, loop: asyncio.AbstractEventLoop, listener: Listener, place: Path) -> None:
+    def watch(self, loop: asyncio.AbstractEventLoop, listener: EngineListener, data_dir: Path) -> None:
         """Stream events to `listener` in `loop` until `close`, reconnecting as needed. The first attempt is made at once.
 
         `data_dir` is a stackd directory, used to test whether Docker can mount the start gate from it.
         """
-        arguments = (loop, listener, place)
-        self._watcher = threading.Thread(target=self._follow, args=arguments, name="docker-events", daemon=True)
+        arguments = (loop, listener, data_dir)
+        self._watcher = threading.Thread(target=self._read_events, args=arguments, name="docker-events", daemon=True)
         self._watcher.start()
 
     async def close(self) -> None:
@@ -148,16 +148,16 @@ class DockerEngine:
     def api(self) -> ApiVersion:
         """Return the Docker API version. Raises TaskFault while Docker is unavailable."""
         if self._client is None:
-            raise engine_away("no connection")
+            raise engine_unavailable("no connection")
         major, _, minor = self._client.api_version.partition(".")
         return int(major), int(minor)
 
     def ping(self, *, thorough: bool = False) -> Future[None]:
         """Check that dockerd responds within PING_SECONDS. With `thorough`, also check containerd, at ten times the cost."""
-        return self.submit(Lane.PING, Client.ask_all_parts if thorough else Client.ask_soon)
+        return self.submit(Lane.PING, DockerApiClient.check_components if thorough else DockerApiClient.check_alive)
 
     @property
-    def room(self) -> int | None:
+    def free_bytes(self) -> int | None:
         """Return the free bytes in Docker's data root, or None if that directory isn't visible from here."""
         try:
             disk = os.statvfs(self._root) if self._root else None
@@ -206,14 +206,14 @@ class DockerEngine:
         """Return the `Config` section of a local image."""
         return self.submit(Lane.CREATE, lambda client: client.inspect_image(name)["Config"] or {})
 
-    def inspect(self, container_id: str) -> Future[Container]:
-        return self.submit(Lane.CONTROL, lambda client: container_of(client.inspect_container(container_id)))
+    def inspect(self, container_id: str) -> Future[ContainerInfo]:
+        return self.submit(Lane.CONTROL, lambda client: parse_container(client.inspect_container(container_id)))
 
     def find(self, labels: Mapping[str, str]) -> Future[dict[str, TaskId]]:
         """Return a mapping from container ID to task ID for all containers with these labels, including stopped ones."""
         filters = _label_filters(labels)
 
-        def listing(client: Client) -> dict[str, TaskId]:
+        def listing(client: DockerApiClient) -> dict[str, TaskId]:
             found = client.containers(all=True, filters=filters)
             return {item["Id"]: TaskId(item["Labels"].get(TASK_LABEL, "")) for item in found}
 
@@ -236,7 +236,7 @@ class DockerEngine:
         """Return the labels of each running container that matches `labels` and publishes ports."""
         filters = _label_filters(labels)
 
-        def listing(client: Client) -> list[Mapping[str, str]]:
+        def listing(client: DockerApiClient) -> list[Mapping[str, str]]:
             found = client.containers(filters=filters)
             return [item["Labels"] for item in found if any(port.get("PublicPort") for port in item.get("Ports") or ())]
 
@@ -284,39 +284,39 @@ class DockerEngine:
         """Run a blocking log read in the thread pool for logs."""
         return self._pools[Lane.LOGS].submit(work)
 
-    def submit(self, lane: Lane, operation: Callable[[Client], T]) -> Future[T]:
+    def submit(self, lane: Lane, operation: Callable[[DockerApiClient], T]) -> Future[T]:
         """Run a docker-py operation in the thread pool for `lane`. Raises TaskFault while Docker is unavailable."""
         client = self._client
         if client is None or self._closing.is_set():
-            raise engine_away("no connection")
-        return self._pools[lane].submit(translated, client, operation)
+            raise engine_unavailable("no connection")
+        return self._pools[lane].submit(call_translating_errors, client, operation)
 
-    def _follow(self, loop: asyncio.AbstractEventLoop, listener: Listener, place: Path) -> None:
+    def _read_events(self, loop: asyncio.AbstractEventLoop, listener: EngineListener, data_dir: Path) -> None:
         """Run the event thread. It subscribes before it calls `connected`, so that no event is lost in between."""
 
-        def tell(callback: Callable[..., None], *arguments: object) -> None:
+        def notify(callback: Callable[..., None], *arguments: object) -> None:
             with contextlib.suppress(RuntimeError):  # the event loop is closed
                 loop.call_soon_threadsafe(callback, *arguments)
 
         backoff = Backoff(*RECONNECT_SECONDS)
         while not self._closing.is_set():
             try:
-                client = Client(self._base_url)
+                client = DockerApiClient(self._base_url)
                 info = client.info()
-                events = client.events(since=_seconds(instant_of(info["SystemTime"])), filters=self._filters, decode=True)
+                events = client.events(since=_seconds(parse_timestamp(info["SystemTime"])), filters=self._filters, decode=True)
                 self._root = info.get("DockerRootDir", "") if self._base_url.startswith("unix:") else ""
-                self.home = find_home(client, info, place) if self._base_url.startswith("unix:") else None
+                self.network = detect_engine_network(client, info, data_dir) if self._base_url.startswith("unix:") else None
                 self._client = client
                 backoff.reset()
-                tell(listener.connected, description_of(info))
+                notify(listener.connected, parse_description(info))
                 for message in events:
-                    tell(listener.event, event_of(message))
-            except AWAY:
+                    notify(listener.event, parse_event(message))
+            except CONNECTION_ERRORS:
                 pass
             except Exception:  # this thread must survive, or no container exit would be noticed again
                 log.exception("unexpected response from Docker: host=%s", self._base_url)
             self._client = None
-            tell(listener.disconnected)
+            notify(listener.disconnected)
             self._closing.wait(backoff.next_delay())
 
 

@@ -10,12 +10,12 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, field
 
-from stackd.agent.executor.docker.engine.records import Container, ContainerEvent
+from stackd.agent.executor.docker.engine.records import ContainerEvent, ContainerInfo
 from stackd.base.time import Instant
 
 
 @dataclass(slots=True)
-class Watched:
+class WatchedContainer:
     """The known state of one container. If `ended` is set without `exit_code`, the container must be inspected."""
 
     container_id: str
@@ -37,14 +37,14 @@ class Watched:
         self._next.set()
         self._next = asyncio.Event()
 
-    def seen(self, container: Container) -> None:
+    def update(self, container: ContainerInfo) -> None:
         """Update the state from the container's inspect data."""
         self.stale = False
         self.started = self.started or container.started
         self.ended = self.ended or container.ended
         self.health = container.health or self.health
 
-    def missing(self) -> None:
+    def mark_missing(self) -> None:
         """Record that the container no longer exists."""
         self.stale = False
         self.ended = self.gone = True
@@ -54,11 +54,11 @@ class ContainerWatch:
     """The state of all tracked containers. Events for other containers are ignored."""
 
     def __init__(self) -> None:
-        self._watched: dict[str, Watched] = {}
+        self._watched: dict[str, WatchedContainer] = {}
 
-    def track(self, container_id: str) -> Watched:
+    def track(self, container_id: str) -> WatchedContainer:
         """Start tracking a container. Its state is stale until it has been inspected."""
-        return self._watched.setdefault(container_id, Watched(container_id))
+        return self._watched.setdefault(container_id, WatchedContainer(container_id))
 
     def forget(self, container_id: str) -> None:
         self._watched.pop(container_id, None)

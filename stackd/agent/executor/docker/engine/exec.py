@@ -14,14 +14,14 @@ from collections.abc import AsyncGenerator
 from pathlib import Path
 from typing import Any
 
-from stackd.agent.executor.docker.engine.client import engine_away
-from stackd.agent.executor.exec import STDERR, STDOUT, Command, CommandFailed
+from stackd.agent.executor.docker.engine.client import engine_unavailable
+from stackd.agent.executor.exec import STDERR, STDOUT, CommandFailed, ExecCommand
 from stackd.base.errors import TaskFault
 from stackd.http.client import UPGRADE, fetch, read_head, send_request
 
 CHUNK = 64 * 1024
 _HEADER_BYTES = 8
-_ANSWER_SECONDS = 30.0
+_TIMEOUT_SECONDS = 30.0
 _STREAMS = {1: STDOUT, 2: STDERR}
 _FAILED = 126
 _KILLED = 137
@@ -29,19 +29,19 @@ _FIRST_PAUSE_SECONDS, _LAST_PAUSE_SECONDS = 0.02, 1.0
 _OK = range(200, 300)
 
 
-class EngineCommand:
+class DockerExec:
     """A running `docker exec` command. Implements `ExecSession`."""
 
-    def __init__(self, engine: str, number: str, command: Command) -> None:
+    def __init__(self, engine: str, exec_id: str, command: ExecCommand) -> None:
         self._engine = engine
-        self._number = number
+        self._exec_id = exec_id
         self._command = command
         self._reader: asyncio.StreamReader
         self._writer: asyncio.StreamWriter
-        self._is_over = False
+        self._has_exited = False
 
     @classmethod
-    async def begin(cls, engine: str, container_id: str, command: Command) -> EngineCommand:
+    async def begin(cls, engine: str, container_id: str, command: ExecCommand) -> DockerExec:
         """Start a command in a container of the Docker Engine at the address `engine`. Raises TaskFault or CommandFailed."""
         body = {
             **dict.fromkeys(("AttachStdin", "AttachStdout", "AttachStderr"), not command.detached),
@@ -51,25 +51,25 @@ class EngineCommand:
             "User": command.user,
             "WorkingDir": command.working_dir,
         }
-        made = await _ask(engine, "POST", f"/containers/{container_id}/exec", body)
-        running = (DetachedCommand if command.detached else cls)(engine, made["Id"], command)
+        created = await _request(engine, "POST", f"/containers/{container_id}/exec", body)
+        running = (DetachedDockerExec if command.detached else cls)(engine, created["Id"], command)
         await running._start()
         return running
 
     async def _start(self) -> None:
         body = json.dumps({"Detach": False, "Tty": self._command.terminal}).encode()
         try:
-            self._reader, self._writer = await send_request(self._engine, "POST", f"/exec/{self._number}/start", body, UPGRADE)
+            self._reader, self._writer = await send_request(self._engine, "POST", f"/exec/{self._exec_id}/start", body, UPGRADE)
             with contextlib.ExitStack() as on_failure:
                 on_failure.callback(self._writer.close)
                 status, _ = await read_head(self._reader)
                 if status not in (101, 200):
-                    async with asyncio.timeout(_ANSWER_SECONDS):
-                        said = _message(await self._reader.read(CHUNK))
-                    raise CommandFailed(said or f"Docker rejected the exec request with HTTP status {status}", _FAILED)
+                    async with asyncio.timeout(_TIMEOUT_SECONDS):
+                        message = _message(await self._reader.read(CHUNK))
+                    raise CommandFailed(message or f"Docker rejected the exec request with HTTP status {status}", _FAILED)
                 on_failure.pop_all()
         except OSError as error:
-            raise engine_away(error) from error
+            raise engine_unavailable(error) from error
         if self._command.rows and self._command.columns:
             await self.resize(self._command.rows, self._command.columns)
 
@@ -103,7 +103,7 @@ class EngineCommand:
     async def resize(self, rows: int, columns: int) -> None:
         if self._command.terminal:
             with contextlib.suppress(TaskFault):  # the command has just exited
-                await _ask(self._engine, "POST", f"/exec/{self._number}/resize?h={rows}&w={columns}")
+                await _request(self._engine, "POST", f"/exec/{self._exec_id}/resize?h={rows}&w={columns}")
 
     async def ended(self) -> int:
         """Poll Docker until the command has exited, and return its exit code.
@@ -111,36 +111,38 @@ class EngineCommand:
         That may be long after its output has closed. If the container was removed, Docker has forgotten the command, which
         counts as killed.
         """
-        pause, place = _FIRST_PAUSE_SECONDS, f"/exec/{self._number}/json"
+        pause, path = _FIRST_PAUSE_SECONDS, f"/exec/{self._exec_id}/json"
         try:
-            while (told := await _ask(self._engine, "GET", place))["Running"]:
+            while (data := await _request(self._engine, "GET", path))["Running"]:
                 await asyncio.sleep(pause)
                 pause = min(pause * 1.2, _LAST_PAUSE_SECONDS)
         except TaskFault as fault:
             if fault.code != "agent.command.refused":
                 raise
-            told = {"ExitCode": _KILLED}
-        self._is_over = True
-        return _KILLED if told["ExitCode"] is None else int(told["ExitCode"])
+            data = {"ExitCode": _KILLED}
+        self._has_exited = True
+        return _KILLED if data["ExitCode"] is None else int(data["ExitCode"])
 
     async def close(self) -> None:
         """Close the connection, and kill the command if it runs on this host. Docker has no API to stop an exec."""
         self._writer.close()
-        if self._is_over:
+        if self._has_exited:
             return
         with contextlib.suppress(TaskFault, OSError, ValueError):
-            told = await _ask(self._engine, "GET", f"/exec/{self._number}/json")
-            pid = int(told["Pid"])
-            if told["Running"] and pid and told["ContainerID"] in Path(f"/proc/{pid}/cgroup").read_text():
+            data = await _request(self._engine, "GET", f"/exec/{self._exec_id}/json")
+            pid = int(data["Pid"])
+            if data["Running"] and pid and data["ContainerID"] in Path(f"/proc/{pid}/cgroup").read_text():
                 os.kill(pid, signal.SIGHUP if self._command.terminal else signal.SIGKILL)
 
 
-class DetachedCommand(EngineCommand):
+class DetachedDockerExec(DockerExec):
     """A detached `docker exec` command, which has no input or output."""
 
     async def _start(self) -> None:
         try:
-            await _ask(self._engine, "POST", f"/exec/{self._number}/start", {"Detach": True, "Tty": self._command.terminal})
+            await _request(
+                self._engine, "POST", f"/exec/{self._exec_id}/start", {"Detach": True, "Tty": self._command.terminal}
+            )
         except TaskFault as fault:
             raise CommandFailed(fault.message, _FAILED) from fault
 
@@ -155,16 +157,16 @@ class DetachedCommand(EngineCommand):
         """Do nothing: a detached command keeps running."""
 
 
-async def _ask(engine: str, method: str, target: str, told: object = None) -> Any:
+async def _request(engine: str, method: str, target: str, data: object = None) -> Any:
     """Send a Docker API request, and return the decoded JSON response, or None if it is empty. Raises TaskFault."""
-    body = b"" if told is None else json.dumps(told).encode()
+    body = b"" if data is None else json.dumps(data).encode()
     try:
-        status, content = await fetch(engine, method, target, body, timeout_seconds=_ANSWER_SECONDS)
+        status, content = await fetch(engine, method, target, body, timeout_seconds=_TIMEOUT_SECONDS)
         if status not in _OK:
             raise TaskFault("agent.command.refused", _message(content) or "Docker rejected the request")
         return json.loads(content) if content.strip() else None
     except (OSError, ValueError) as error:
-        raise engine_away(error) from error
+        raise engine_unavailable(error) from error
 
 
 def _message(content: bytes) -> str:

@@ -19,7 +19,7 @@ _BINDING = "com.docker.network.bridge.host_binding_ipv4"
 
 
 @dataclass(frozen=True, slots=True)
-class Home:
+class EngineNetwork:
     """The network settings of a Docker Engine that shares this host's network namespace.
 
     `default_ip` is its default address for published ports ("" for all). `forwards` is True if it forwards ports with kernel
@@ -31,7 +31,7 @@ class Home:
     supports_start_gate: bool = False
 
 
-def home_of(info: Mapping[str, Any], bridge: object) -> Home | None:
+def parse_engine_network(info: Mapping[str, Any], bridge: object) -> EngineNetwork | None:
     """Parse the responses of `GET /info` and `GET /networks/bridge`. Return None if Docker has to publish all ports itself.
 
     That is the case if container addresses are unreachable (Docker is remote, in another network namespace, or has no bridge),
@@ -49,7 +49,7 @@ def home_of(info: Mapping[str, Any], bridge: object) -> Home | None:
     forwards = _has_rules()
     if forwards and open_nft() is None:
         return None
-    return Home(default_ip="" if default_ip in ANY_ADDRESS else default_ip, forwards=forwards)
+    return EngineNetwork(default_ip="" if default_ip in ANY_ADDRESS else default_ip, forwards=forwards)
 
 
 def _gateway_of(pool: Mapping[str, str]) -> str:
@@ -65,22 +65,22 @@ def _gateway_of(pool: Mapping[str, str]) -> str:
     return str(max(subnet.network_address + 1, allocatable.network_address))
 
 
-def supports_start_gate(info: Mapping[str, Any], place: Path) -> bool:
+def supports_start_gate(info: Mapping[str, Any], data_dir: Path) -> bool:
     """Return True if containers may execute a program from `data_dir`, provided that Docker can see it. SELinux forbids
     this.
     """
     confined = any("selinux" in option for option in info.get("SecurityOptions") or ())
     is_docker = info.get("OSType") == "linux" and "BuildahVersion" not in info  # Podman stores container files elsewhere
-    return is_docker and not confined and not os.statvfs(place).f_flag & os.ST_NOEXEC
+    return is_docker and not confined and not os.statvfs(data_dir).f_flag & os.ST_NOEXEC
 
 
-def why_not_ours(home: Home | None) -> str:
+def explain_unsupported(network: EngineNetwork | None) -> str:
     """Return a user-facing reason why containers must use Docker's networks, or "" if they can use stackd's."""
     if os.geteuid() != 0:
         return "stackd's own networks require root"
-    if home is None:
+    if network is None:
         return "Docker is not in this host's network namespace, or nftables is missing"
-    if not home.supports_start_gate:
+    if not network.supports_start_gate:
         return "containers cannot run stackd's start gate (Podman, SELinux, or Docker cannot see the data directory)"
     return ""
 

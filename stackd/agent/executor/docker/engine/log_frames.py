@@ -16,14 +16,14 @@ _HEADER_BYTES = 8
 _TIME_BYTES = len(b"2026-05-01T12:00:00.000000000Z ")
 
 
-class Chunks:
+class ChunkedDecoder:
     """An incremental decoder for chunked transfer encoding (RFC 9112, 7.1). `ended` is set after the last chunk."""
 
     def __init__(self) -> None:
         self._rest = b""
         self.ended = False
 
-    def content(self, data: bytes) -> bytes:
+    def feed(self, data: bytes) -> bytes:
         """Feed in `data`, and return the content of all completed chunks. Raises ValueError for an invalid chunk."""
         data, begin = self._rest + data, 0
         found = []
@@ -41,7 +41,7 @@ class Chunks:
         return b"".join(found)
 
 
-def frames_of(pieces: Iterable[bytes]) -> Iterator[list[Frame]]:
+def parse_frames(pieces: Iterable[bytes]) -> Iterator[list[Frame]]:
     """Parse Docker's multiplexed stream. A frame header has the stream number, three zero bytes and a big-endian 32-bit
     length.
     """

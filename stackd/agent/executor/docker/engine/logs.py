@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from stackd.agent.executor.docker.engine.client import LogStream
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.log_frames import Frame
-from stackd.agent.executor.docker.engine.records import instant_of
+from stackd.agent.executor.docker.engine.records import parse_timestamp
 from stackd.agent.executor.monitor.log_file import LINE_BYTES
 from stackd.api.agent.messages import LogLine
 
@@ -23,7 +23,7 @@ async def read_blocks(
     engine: DockerEngine, stream: LogStream, frames: Callable[[Iterable[bytes]], Iterator[list[Frame]]]
 ) -> AsyncGenerator[list[LogLine], None]:
     """Yield batches of log lines until the stream ends or the generator is closed."""
-    blocks = lines_of(frames(stream.pieces()))
+    blocks = parse_lines(frames(stream.chunks()))
     try:
         while (block := await asyncio.wrap_future(engine.run(lambda: next(blocks, None)))) is not None:
             yield block
@@ -31,26 +31,26 @@ async def read_blocks(
         stream.close()
 
 
-def lines_of(blocks: Iterable[list[Frame]]) -> Iterator[list[LogLine]]:
+def parse_lines(blocks: Iterable[list[Frame]]) -> Iterator[list[LogLine]]:
     """Convert frames to log lines.
 
     Docker splits a long line into several frames with their own timestamps, and these stay separate. Longer lines from other
     log drivers are split here.
     """
-    going_on: set[int] = set()
+    partial_streams: set[int] = set()
     for frames in blocks:
         lines = []
         for stream, frame in frames:
             stamp, _, text = frame.partition(b" ")
-            if text == b"\n" and stream in going_on:
-                going_on.remove(stream)  # only the newline of a line that was split at its very end
+            if text == b"\n" and stream in partial_streams:
+                partial_streams.remove(stream)  # only the newline of a line that was split at its very end
                 continue
             if text.endswith(b"\n"):
                 text = text[:-1]
-                going_on.discard(stream)
+                partial_streams.discard(stream)
             else:
-                going_on.add(stream)
-            at, name = instant_of(stamp.decode("ascii", "replace")), STREAMS.get(stream, "stdout")
+                partial_streams.add(stream)
+            at, name = parse_timestamp(stamp.decode("ascii", "replace")), STREAMS.get(stream, "stdout")
             if len(text) <= LINE_BYTES:
                 lines.append(LogLine(at=at, stream=name, line=text))
             else:

@@ -9,8 +9,8 @@ from datetime import datetime
 from functools import lru_cache
 from typing import Any
 
-from stackd.agent.executor.base import Exit, Handle
-from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, ENTER, FRONTED, SHARED, TASK_LABEL
+from stackd.agent.executor.base import ExitStatus, TaskHandle
+from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, PORTS_LABEL, SHARED, START_GATE_PATH, TASK_LABEL
 from stackd.api.agent.messages import REMOVES_VOLUMES
 from stackd.base.ids import TaskId
 from stackd.base.records import Pairs
@@ -23,7 +23,7 @@ UNKNOWN_CODE = -1
 
 
 @dataclass(frozen=True, slots=True)
-class Container:
+class ContainerInfo:
     """The parsed inspect data of a container.
 
     `health` is starting, healthy or unhealthy, or "" without a health check. `has_shared_ports` is True if stackd publishes its
@@ -44,13 +44,13 @@ class Container:
     health: str
     last_probe: str
     stop_signal: str
-    is_fronted: bool = False
+    has_shared_ports: bool = False
     addresses: tuple[tuple[str, str], ...] = ()
     networks: tuple[str, ...] = ()
     hosts_file: str = ""
     resolver_file: str = ""
     hostname: str = ""
-    has_entrance: bool = False
+    has_start_gate: bool = False
 
     @property
     def started(self) -> bool:
@@ -65,16 +65,16 @@ class Container:
         return self.started and not self.ended
 
     @property
-    def handle(self) -> Handle:
-        return Handle(container_id=self.id, pid=self.pid)
+    def handle(self) -> TaskHandle:
+        return TaskHandle(container_id=self.id, pid=self.pid)
 
     @property
-    def exit(self) -> Exit:
+    def exit(self) -> ExitStatus:
         """Return the exit status. It is meaningful only after the container has exited."""
         return exit_of(self.exit_code, at=self.finished_at, oom=self.oom, cause=self.error)
 
 
-def container_of(inspected: Mapping[str, Any]) -> Container:
+def parse_container(inspected: Mapping[str, Any]) -> ContainerInfo:
     """Parse the response of `GET /containers/{id}/json`."""
     state, config = inspected["State"], inspected["Config"]
     health = state.get("Health") or {}
@@ -82,7 +82,7 @@ def container_of(inspected: Mapping[str, Any]) -> Container:
     probes = health.get("Log") or [{}]
     own = config.get("Labels") or {}
     networks = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
-    return Container(
+    return ContainerInfo(
         id=inspected["Id"],
         task_id=TaskId(own.get(TASK_LABEL, "")),
         data_id=own.get(DATA_LABEL, ""),
@@ -91,15 +91,15 @@ def container_of(inspected: Mapping[str, Any]) -> Container:
         exit_code=state["ExitCode"],
         oom=state["OOMKilled"],
         error=state["Error"],
-        finished_at=instant_of(state["FinishedAt"]),
+        finished_at=parse_timestamp(state["FinishedAt"]),
         health="" if status == "none" else status,
         last_probe=str(probes[-1].get("Output", "")).strip(),
         stop_signal=config.get("StopSignal") or "SIGTERM",
-        is_fronted=own.get(FRONTED) == SHARED,
+        has_shared_ports=own.get(PORTS_LABEL) == SHARED,
         addresses=_addresses(networks),
         networks=tuple(networks),
         hostname=config.get("Hostname") or "",
-        has_entrance=(config.get("Entrypoint") or [""])[0] == ENTER,
+        has_start_gate=(config.get("Entrypoint") or [""])[0] == START_GATE_PATH,
         hosts_file=_own_file(inspected, "HostsPath"),
         resolver_file=_own_file(inspected, "ResolvConfPath"),
     )
@@ -119,14 +119,14 @@ def _addresses(networks: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
     )
 
 
-def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> Exit:
+def exit_of(code: int, *, at: Instant, oom: bool = False, cause: str = "") -> ExitStatus:
     """Return an Exit with an error message in Swarm's format. `cause` is appended to the message."""
     if oom:
         cause = "killed by the kernel: out of memory"
     if code == 0 and not cause:
-        return Exit(code=0, at=at)
-    sentence = f"task: non-zero exit ({code})" if code else ""
-    return Exit(code=code, error=": ".join(filter(None, (sentence, cause))), oom=oom, at=at)
+        return ExitStatus(code=0, at=at)
+    message = f"task: non-zero exit ({code})" if code else ""
+    return ExitStatus(code=code, error=": ".join(filter(None, (message, cause))), oom=oom, at=at)
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,7 +147,7 @@ WATCHED_ACTIONS = ("start", "die", "oom", "destroy", "health_status", *_PODMAN_A
 """The event actions to subscribe to. The filter avoids three exec events for every health check run."""
 
 
-def event_of(message: Mapping[str, Any]) -> ContainerEvent:
+def parse_event(message: Mapping[str, Any]) -> ContainerEvent:
     """Parse one message of `GET /events`."""
     action, _, health = message["Action"].partition(": ")
     attributes = message["Actor"].get("Attributes") or {}
@@ -160,7 +160,7 @@ def event_of(message: Mapping[str, Any]) -> ContainerEvent:
     )
 
 
-def description_of(info: Mapping[str, Any]) -> NodeDescription:
+def parse_description(info: Mapping[str, Any]) -> NodeDescription:
     """Parse the response of `GET /info`."""
     return NodeDescription(
         hostname=info["Name"],
@@ -177,8 +177,8 @@ def description_of(info: Mapping[str, Any]) -> NodeDescription:
 def _plugins(known: Mapping[str, Any]) -> tuple[str, ...]:
     """Return Docker's drivers as node features. Overlay is always included, because stackd needs only a bridge for it."""
     kinds = (("volume", "Volume"), ("network", "Network"), ("log", "Log"))
-    words = {f"{kind}:{name}" for kind, key in kinds for name in known.get(key) or ()}
-    return tuple(sorted(words | {"network:overlay"} if words else words))
+    features = {f"{kind}:{name}" for kind, key in kinds for name in known.get(key) or ()}
+    return tuple(sorted(features | {"network:overlay"} if features else features))
 
 
 def _engine_labels(texts: Iterable[str]) -> Pairs:
@@ -188,7 +188,7 @@ def _engine_labels(texts: Iterable[str]) -> Pairs:
 _TIME = re.compile(r"(?P<whole>[^.Z+]+)(?:\.(?P<fraction>\d{1,9}))?(?P<zone>Z|[+-]\d\d:\d\d)")
 
 
-def instant_of(text: str) -> Instant:
+def parse_timestamp(text: str) -> Instant:
     """Parse an RFC 3339 timestamp with up to nine fractional digits. Docker's year 1, meaning never, becomes 0."""
     found = _TIME.fullmatch(text)
     if found is None or text.startswith("0001-"):

@@ -11,11 +11,11 @@ from ipaddress import IPv4Interface
 import msgspec
 
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.docker.engine.records import Container
+from stackd.agent.executor.docker.engine.records import ContainerInfo
 from stackd.agent.executor.docker.network.bridges import bridge_options
 from stackd.agent.executor.monitor.identity import identity
 from stackd.agent.executor.network.aliases import service_names
-from stackd.agent.executor.network.overlay import addresses_on
+from stackd.agent.executor.network.overlay import overlay_addresses
 from stackd.agent.executor.task_dir import EngineRecord, NetworkRecord, ResolverRecord, TaskRecord
 from stackd.base.errors import TaskFault
 from stackd.engine.allocate.networks import PREDEFINED, has_managed_addresses
@@ -25,7 +25,7 @@ from stackd.net.desired_state import NodeNetworks
 from stackd.spec.stack import NetworkAttachment, TaskSpec
 
 
-def own_attachments(context: TaskContext) -> tuple[NetworkAttachment, ...]:
+def overlay_attachments(context: TaskContext) -> tuple[NetworkAttachment, ...]:
     """Return the task's attachments to networks that stackd implements. Docker handles the others."""
     specs = ((one, context.networks.get(one.network)) for one in context.spec.networks)
     return tuple(
@@ -37,7 +37,7 @@ def with_addresses(context: TaskContext, message: NodeNetworks) -> TaskContext |
     """Return the task with the addresses that `message` gives it, or None if any address is missing."""
     networks = {network.name: network for network in message.networks}
     attachments = []
-    for one in own_attachments(context):
+    for one in overlay_attachments(context):
         network = networks.get(one.network)
         members = [member for service in network.services for member in service.members] if network is not None else []
         member = next((member for member in members if member.task_id == context.id), None)
@@ -49,17 +49,17 @@ def with_addresses(context: TaskContext, message: NodeNetworks) -> TaskContext |
     return replace(context, assignment=msgspec.structs.replace(context.assignment, attachments=tuple(attachments)))
 
 
-def reaches_out(context: TaskContext) -> bool:
+def has_egress(context: TaskContext) -> bool:
     """Return True if the task gets outbound access. It gets none if all its networks are internal and it publishes no ports."""
     networks = [context.networks.get(one.network) for one in context.spec.networks]
     return bool(context.spec.ports) or not networks or any(network is None or not network.internal for network in networks)
 
 
-def engine_side(context: TaskContext) -> TaskSpec:
+def spec_for_docker(context: TaskContext) -> TaskSpec:
     """Return the spec to give to Docker. It omits stackd's networks, except those that have Docker driver options."""
-    own = own_attachments(context)
+    own = overlay_attachments(context)
     rest = tuple(one for one in context.spec.networks if one not in own or _is_for_engine(context, one))
-    if not rest and not reaches_out(context):
+    if not rest and not has_egress(context):
         rest = (NetworkAttachment(network="none"),)
     return msgspec.structs.replace(context.spec, networks=rest)
 
@@ -68,23 +68,23 @@ def _is_for_engine(context: TaskContext, attachment: NetworkAttachment) -> bool:
     return bool(attachment.driver_options or bridge_options(context.networks[attachment.network]))
 
 
-def check_subnets(guest: AttachedContainer, container: Container) -> None:
+def check_subnets(attached: AttachedContainer, container: ContainerInfo) -> None:
     """Raise TaskFault if a cluster network's subnet overlaps one of the container's Docker networks."""
-    for held in guest.attachments:
-        ours = IPv4Interface(held.v4).network if held.v4 else None
+    for attachment in attached.attachments:
+        subnet = IPv4Interface(attachment.v4).network if attachment.v4 else None
         for address, _ in container.addresses:
-            if ours is not None and ours.overlaps(IPv4Interface(address).network):
-                text = f"subnet {ours} overlaps a Docker network of container {guest.name}"
+            if subnet is not None and subnet.overlaps(IPv4Interface(address).network):
+                text = f"subnet {subnet} overlaps a Docker network of container {attached.name}"
                 raise TaskFault("net.subnet.overlap", text, hint="change the subnet of one of the two networks")
 
 
-def guest_record(guest: AttachedContainer, container: Container, servers: tuple[str, ...]) -> TaskRecord:
+def attached_container_record(attached: AttachedContainer, container: ContainerInfo, servers: tuple[str, ...]) -> TaskRecord:
     """Return the on-disk record for an attached container. Its Docker networks are not recorded, because they may change."""
     return TaskRecord(
-        name=guest.name,
+        name=attached.name,
         stack="",
-        service=guest.name,
-        attachments=guest.attachments,
+        service=attached.name,
+        attachments=attached.attachments,
         init=identity(container.pid),
         hostname=container.hostname,
         resolver=ResolverRecord(servers=servers),
@@ -92,12 +92,12 @@ def guest_record(guest: AttachedContainer, container: Container, servers: tuple[
     )
 
 
-def record_of(context: TaskContext, container: Container, servers: tuple[str, ...]) -> TaskRecord:
+def task_record(context: TaskContext, container: ContainerInfo, servers: tuple[str, ...]) -> TaskRecord:
     """Return the on-disk record for a task's container.
 
     `eth0` is isolated from other containers only if it is on Docker's default bridge and the task didn't ask for that network.
     """
-    task, addresses = context.assignment, addresses_on(context)
+    task, addresses = context.assignment, overlay_addresses(context)
     is_closed = container.networks == ("bridge",) and not any(one.network == "bridge" for one in context.spec.networks)
     interface, gateway = container.addresses[0] if container.addresses else ("", "")
     return TaskRecord(
@@ -108,12 +108,12 @@ def record_of(context: TaskContext, container: Container, servers: tuple[str, ..
         address=interface.partition("/")[0],
         networks=tuple(
             NetworkRecord(network=one.network, names=service_names(task, one), address=addresses.get(one.network, ""))
-            for one in own_attachments(context)
+            for one in overlay_attachments(context)
         ),
         attachments=task.attachments,
         init=identity(container.pid),
         hostname=container.hostname,
-        resolver=ResolverRecord(reaches_out=reaches_out(context), servers=servers),
+        resolver=ResolverRecord(reaches_out=has_egress(context), servers=servers),
         engine=EngineRecord(
             interfaces=max(1, len(container.networks)),
             subnet=str(IPv4Interface(interface).network) if interface and is_closed else "",

@@ -13,8 +13,8 @@ from collections.abc import Callable, Mapping, Sequence
 from ipaddress import IPv6Network
 
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.docker.engine.client import EngineRefused
-from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, NETWORKS_LABEL, TASK_LABEL, Body, Joined
+from stackd.agent.executor.docker.engine.client import DockerApiError
+from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, NETWORKS_LABEL, TASK_LABEL, Body, NetworkEndpoint
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.network.aliases import service_names
 from stackd.base.errors import TaskFault
@@ -25,7 +25,7 @@ from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
 NETWORK_LABEL = "stackd.network"
 """The label with the network's name in the cluster."""
 
-_DEFAULT = Joined("bridge")
+_DEFAULT = NetworkEndpoint("bridge")
 
 _BRIDGE_DRIVERS = ("", "overlay", "bridge")
 """Network drivers that are implemented as a local bridge. Others (macvlan, ipvlan, plugins) are passed to Docker as they
@@ -36,7 +36,7 @@ _OPTIONS = "com.docker.network."
 _OVERLAY_OPTIONS = "com.docker.network.driver.overlay."
 
 
-class DockerNetworks:
+class BridgeNetworks:
     """The Docker networks of one data directory. `unlabelled` returns the network users that have no label (adopted tasks)."""
 
     def __init__(
@@ -48,30 +48,30 @@ class DockerNetworks:
         self._users: dict[str, set[TaskId]] | None = None
         self._known: set[str] = set()
         self._tasks: dict[TaskId, TaskContext] = {}
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
-    def expect(self, context: TaskContext) -> None:
+    def register(self, context: TaskContext) -> None:
         """Register a local task, so that its short names resolve to its service in containers of its stack created from now
         on.
         """
         self._tasks[context.id] = context
 
-    async def join(self, context: TaskContext) -> tuple[Joined, ...]:
+    async def join(self, context: TaskContext) -> tuple[NetworkEndpoint, ...]:
         """Create the task's networks if needed, and keep them until `leave`. Raises TaskFault."""
         attachments = context.spec.networks
         if attachments:
-            async with self._turn:
+            async with self._lock:
                 users = await self._all_users()
                 for attachment in attachments:
                     if attachment.network not in PREDEFINED:
                         users.setdefault(attachment.network, set()).add(context.id)
                         await self._ensure(self._spec(context, attachment.network))
-        return joined(context, self.engine_name, tuple(self._tasks.values()))
+        return endpoints_of(context, self.engine_name, tuple(self._tasks.values()))
 
     async def leave(self, task_id: TaskId) -> None:
         """Release a removed task's networks, and delete those that have no other users."""
         self._tasks.pop(task_id, None)
-        async with self._turn:
+        async with self._lock:
             users = await self._all_users()
             for network in [network for network, tasks in users.items() if task_id in tasks]:
                 users[network].discard(task_id)
@@ -79,7 +79,7 @@ class DockerNetworks:
                     await self._remove(network)
                     del users[network]
 
-    def forget(self) -> None:
+    def clear_cache(self) -> None:
         """Clear the cache of existing networks, for example after a reconnect to Docker."""
         self._known.clear()
 
@@ -104,7 +104,7 @@ class DockerNetworks:
             for own in await self._listed({DATA_LABEL: self._data_id}):
                 for network in filter(None, own.get(NETWORKS_LABEL, "").split(",")):
                     users.setdefault(network, set()).add(TaskId(own.get(TASK_LABEL, "")))
-            for network in await self._present():
+            for network in await self._existing():
                 if network not in users:
                     await self._remove(network)
             self._users = users
@@ -113,25 +113,25 @@ class DockerNetworks:
     async def _listed(self, labels: Mapping[str, str]) -> list[Mapping[str, str]]:
         try:
             return await asyncio.wrap_future(self._engine.labels(labels))
-        except EngineRefused as refused:
-            raise TaskFault("agent.docker.list", refused.words) from refused
+        except DockerApiError as error:
+            raise TaskFault("agent.docker.list", error.message) from error
 
-    async def _present(self) -> list[str]:
+    async def _existing(self) -> list[str]:
         """Return the cluster names of stackd's networks that exist in Docker."""
         try:
             found = await asyncio.wrap_future(self._engine.networks({DATA_LABEL: self._data_id}))
-        except EngineRefused as refused:
-            raise TaskFault("agent.docker.list", refused.words) from refused
+        except DockerApiError as error:
+            raise TaskFault("agent.docker.list", error.message) from error
         return [own[NETWORK_LABEL] for own in found if NETWORK_LABEL in own]
 
     async def _ensure(self, spec: NetworkSpec) -> None:
         if spec.name in self._known:
             return
-        if spec.name not in await self._present():
+        if spec.name not in await self._existing():
             try:
                 await asyncio.wrap_future(self._engine.create_network(network_body(spec, self._data_id, self.engine_name)))
-            except EngineRefused as refused:
-                raise TaskFault("agent.docker.network", f"network {spec.name}: {refused.words}") from refused
+            except DockerApiError as error:
+                raise TaskFault("agent.docker.network", f"network {spec.name}: {error.message}") from error
         self._known.add(spec.name)
 
     async def _remove(self, network: str) -> None:
@@ -139,19 +139,21 @@ class DockerNetworks:
         self._known.discard(network)
         try:
             await asyncio.wrap_future(self._engine.remove_network(self.engine_name(network)))
-        except EngineRefused as refused:
-            if refused.status not in (403, 404):
-                raise TaskFault("agent.docker.network", f"network {network}: {refused.words}") from refused
+        except DockerApiError as error:
+            if error.status not in (403, 404):
+                raise TaskFault("agent.docker.network", f"network {network}: {error.message}") from error
 
 
-def joined(context: TaskContext, engine_name: Callable[[str], str], tasks: Sequence[TaskContext] = ()) -> tuple[Joined, ...]:
+def endpoints_of(
+    context: TaskContext, engine_name: Callable[[str], str], tasks: Sequence[TaskContext] = ()
+) -> tuple[NetworkEndpoint, ...]:
     """Return the Docker networks that a task joins, starting with the one that sets its network mode.
 
     An empty result means Docker's default bridge. A task that publishes ports but has only internal networks also joins the
     default bridge, which plays the role of Swarm's ingress network. `tasks` are all tasks on this node.
     """
     attachments = context.spec.networks
-    found = [_joined(context, attachment, engine_name, tasks) for attachment in attachments]
+    found = [_endpoint(context, attachment, engine_name, tasks) for attachment in attachments]
     found.sort(key=lambda one: one.name not in ("host", "none"))
     internal = [a.network in context.networks and context.networks[a.network].internal for a in attachments]
     if found and context.spec.ports and all(internal):
@@ -159,15 +161,15 @@ def joined(context: TaskContext, engine_name: Callable[[str], str], tasks: Seque
     return tuple(found)
 
 
-def _joined(
+def _endpoint(
     context: TaskContext, attachment: NetworkAttachment, engine_name: Callable[[str], str], tasks: Sequence[TaskContext]
-) -> Joined:
+) -> NetworkEndpoint:
     name = engine_name(attachment.network)
     if attachment.network in PREDEFINED:
-        return Joined(name)
+        return NetworkEndpoint(name)
     links = _links(context.assignment.stack, attachment.network, tasks)
     names = service_names(context.assignment, attachment)
-    return Joined(name, names, attachment.driver_options, attachment.addresses, links)
+    return NetworkEndpoint(name, names, attachment.driver_options, attachment.addresses, links)
 
 
 def _links(stack: str, network: str, tasks: Sequence[TaskContext]) -> tuple[str, ...]:

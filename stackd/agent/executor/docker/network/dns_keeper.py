@@ -19,12 +19,12 @@ from stackd.agent.executor.monitor.dns_sockets import send_with
 from stackd.net.control_socket import CONTROL, control_address
 
 _SCRIPT = str(Path(keeper.__file__).with_name("__main__.py"))
-_ANSWER_SECONDS = 5.0
-_ANSWER = b"ok\n"
-_WAITING = 16
+_TIMEOUT_SECONDS = 5.0
+_RESPONSE = b"ok\n"
+_BACKLOG = 16
 
 
-class Keeping:
+class DnsKeeperClient:
     """Starts and controls the DNS keeper whose socket is in `directory`. The directory is created on demand. Thread-safe."""
 
     def __init__(self, directory: Path) -> None:
@@ -39,22 +39,22 @@ class Keeping:
         with self._lock, _listening(task) as listener:
             request = f"keep {pid} {task}".encode()
             try:
-                self._ask(request, [listener])
+                self._request(request, [listener])
             except (FileNotFoundError, ConnectionError):
                 self._start()
-                self._ask(request, [listener])
+                self._request(request, [listener])
 
     def drop(self, task: Path) -> None:
         """Tell the keeper to forget a task that has exited. Unknown tasks are ignored."""
         with self._lock, contextlib.suppress(OSError):
-            self._ask(f"drop {task}".encode(), [])
+            self._request(f"drop {task}".encode(), [])
 
-    def _ask(self, request: bytes, sockets: list[socket.socket]) -> None:
+    def _request(self, request: bytes, sockets: list[socket.socket]) -> None:
         with control_address(self._directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
-            client.settimeout(_ANSWER_SECONDS)
+            client.settimeout(_TIMEOUT_SECONDS)
             client.connect(address)
             send_with(client, request, sockets)
-            if client.recv(len(_ANSWER)) != _ANSWER:
+            if client.recv(len(_RESPONSE)) != _RESPONSE:
                 raise ConnectionError("the DNS keeper has exited")
 
     def _start(self) -> None:
@@ -79,5 +79,5 @@ def _listening(directory: Path) -> Iterator[socket.socket]:
     with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as listener:
         (directory / CONTROL).unlink(missing_ok=True)
         listener.bind(address)
-        listener.listen(_WAITING)
+        listener.listen(_BACKLOG)
         yield listener

@@ -26,9 +26,15 @@ from pathlib import Path
 
 import msgspec
 
-from stackd.agent.executor.docker.engine.host_network import Home
-from stackd.agent.executor.docker.engine.records import Container
-from stackd.agent.executor.network.listeners import UNDER_WAY_SECONDS, default_gateway, has_clients, in_use, until_listening
+from stackd.agent.executor.docker.engine.host_network import EngineNetwork
+from stackd.agent.executor.docker.engine.records import ContainerInfo
+from stackd.agent.executor.network.listeners import (
+    IN_FLIGHT_SECONDS,
+    default_gateway,
+    has_clients,
+    port_in_use_message,
+    wait_listening,
+)
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.records import Record, decoder, encode
@@ -43,12 +49,12 @@ from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)
 
-_FAREWELL_PAUSE_SECONDS = 0.02
-_BLIND_FAREWELL_SECONDS = 0.3
+_DRAIN_POLL_SECONDS = 0.02
+_BLIND_DRAIN_SECONDS = 0.3
 """Fixed draining time for a container whose connections can't be observed."""
 
 
-class Listening(enum.StrEnum):
+class ListenMode(enum.StrEnum):
     """The ports on which a service's relay listens: its own, alternate ports while Swarm holds its own, or both, which lets
     Swarm take the ports back.
     """
@@ -58,7 +64,7 @@ class Listening(enum.StrEnum):
     BOTH = "both"
 
 
-class Shared(Record):
+class SharedPortsRecord(Record):
     """The on-disk record of a task's shared ports.
 
     `address` is the container's address in CIDR form, or "" before it has started. `aside` has an alternate port for each port
@@ -73,24 +79,24 @@ class Shared(Record):
     has_own: bool = True
 
 
-_decode = decoder(Shared).decode
+_decode = decoder(SharedPortsRecord).decode
 
 
-class Front:
+class SharedPorts:
     """The shared published ports of one data directory's containers."""
 
     def __init__(self, state_dir: Path, data_id: str) -> None:
         self._records = state_dir / "ports"
         self._relays = RelayManager(state_dir / "relays")
         self._forwards = DockerDnat(f"stackd-docker-{data_id[:8]}")
-        self._detours = SwarmRedirects(f"stackd-moves-{data_id[:8]}")
-        self.listening_of: Callable[[str], Listening] = lambda _service: Listening.OWN
+        self._redirects = SwarmRedirects(f"stackd-moves-{data_id[:8]}")
+        self.listen_mode: Callable[[str], ListenMode] = lambda _service: ListenMode.OWN
         """Returns a service's listening mode, which differs from OWN only during a migration from Swarm."""
-        self._shared: dict[TaskId, Shared] = {}
-        self._leads_past = True
+        self._shared: dict[TaskId, SharedPortsRecord] = {}
+        self._may_have_redirects = True
         """True if redirect rules may exist, possibly from a previous daemon."""
-        self._turn = threading.Lock()
-        self.home: Home | None = None
+        self._lock = threading.Lock()
+        self.engine_network: EngineNetwork | None = None
         """Docker's network settings, or None if Docker has to publish all ports itself."""
 
     def reopen(self) -> None:
@@ -105,7 +111,7 @@ class Front:
                 log.warning("failed to read a task's shared ports: task=%s error=%s", path.name, error)
                 continue
             self._shared[TaskId(path.name)] = shared
-            self._relays.restore(path.name, _host(shared.address), _listened(shared), is_open=shared.is_open)
+            self._relays.restore(path.name, _host(shared.address), _relay_ports(shared), is_open=shared.is_open)
         self._relays.reopen()
 
     def close(self) -> None:
@@ -115,49 +121,49 @@ class Front:
         return tuple(self._shared)
 
     @property
-    def leads_past_others(self) -> bool:
+    def can_redirect(self) -> bool:
         """Return True if this host can redirect traffic away from ports that another program holds."""
-        return self.home is not None and self._detours.is_available
+        return self.engine_network is not None and self._redirects.is_available
 
-    def of(self, spec: TaskSpec, service: str = "") -> tuple[Port, ...]:
+    def ports_to_share(self, spec: TaskSpec, service: str = "") -> tuple[Port, ...]:
         """Return the ports of a new container that stackd will publish and share."""
-        if self.home is None or any(one.network in ("host", "none") for one in spec.networks):
+        if self.engine_network is None or any(one.network in ("host", "none") for one in spec.networks):
             return ()
-        return _sharable(spec, moves=self.listening_of(service) is not Listening.OWN)
+        return _sharable(spec, is_migrating=self.listen_mode(service) is not ListenMode.OWN)
 
     async def reserve(self, task_id: TaskId, service: str, spec: TaskSpec) -> None:
         """Reserve the shared ports of a container that is about to start. Raises TaskFault."""
-        default, listening = self.home.default_ip if self.home is not None else "", self.listening_of(service)
-        sharable = _sharable(spec, moves=listening is not Listening.OWN)
-        shared = Shared(
+        default, mode = self.engine_network.default_ip if self.engine_network is not None else "", self.listen_mode(service)
+        sharable = _sharable(spec, is_migrating=mode is not ListenMode.OWN)
+        shared = SharedPortsRecord(
             service=service,
             ports=tuple(msgspec.structs.replace(port, host_ip=port.host_ip or default) for port in sharable),
         )
-        if listening is not Listening.OWN:
-            shared = msgspec.structs.replace(shared, aside=self._aside(shared), has_own=listening is Listening.BOTH)
+        if mode is not ListenMode.OWN:
+            shared = msgspec.structs.replace(shared, aside=self._alternate_ports(shared), has_own=mode is ListenMode.BOTH)
         await self._reserve(task_id, shared)
 
-    async def _reserve(self, task_id: TaskId, shared: Shared) -> None:
+    async def _reserve(self, task_id: TaskId, shared: SharedPortsRecord) -> None:
         try:
-            await asyncio.to_thread(self._relays.reserve, task_id, _host(shared.address), _listened(shared))
+            await asyncio.to_thread(self._relays.reserve, task_id, _host(shared.address), _relay_ports(shared))
         except PortUnusable as unusable:
             raise await asyncio.to_thread(_fault, unusable) from unusable
-        self._note(task_id, shared)
+        self._save(task_id, shared)
 
-    def _aside(self, shared: Shared) -> tuple[int, ...]:
+    def _alternate_ports(self, shared: SharedPortsRecord) -> tuple[int, ...]:
         """Return the alternate ports that the service's other local tasks use, or else pick free ones."""
-        others = (one.aside for one in self._shared.values() if one.aside and (one.service, one.ports) == _whose(shared))
+        others = (one.aside for one in self._shared.values() if one.aside and (one.service, one.ports) == _sharing_key(shared))
         return next(others, None) or tuple(map(_free_port, shared.ports))
 
-    async def move(self, service: str) -> None:
+    async def apply_listen_mode(self, service: str) -> None:
         """Apply a service's current listening mode to its running tasks. Raises TaskFault."""
-        has_own = self.listening_of(service) is Listening.BOTH
-        await asyncio.to_thread(self._forward)  # reload the redirect rules first, in case another program removed them
+        has_own = self.listen_mode(service) is ListenMode.BOTH
+        await asyncio.to_thread(self._reload_rules)  # reload the redirect rules first, in case another program removed them
         for task_id, shared in list(self._shared.items()):
             if shared.service == service and shared.aside and shared.has_own is not has_own:
                 await self._reserve(task_id, msgspec.structs.replace(shared, has_own=has_own))
 
-    async def open(self, task_id: TaskId, container: Container) -> None:
+    async def open(self, task_id: TaskId, container: ContainerInfo) -> None:
         """Start forwarding new connections to a running, healthy container.
 
         A container without a health check must first listen on its ports, unless it is the only backend.
@@ -165,44 +171,44 @@ class Front:
         shared = self._shared.get(task_id)
         if shared is not None:
             if not container.health and (shared.aside or self._relays.shares_port(task_id)):
-                await until_listening(container.pid, shared.ports)
-            address = _address_inside(container)
+                await wait_listening(container.pid, shared.ports)
+            address = _backend_address(container)
             await self._change(task_id, msgspec.structs.replace(shared, address=address, is_open=bool(address)))
 
-    async def resume(self, task_id: TaskId, service: str, spec: TaskSpec, container: Container) -> None:
+    async def resume(self, task_id: TaskId, service: str, spec: TaskSpec, container: ContainerInfo) -> None:
         """Set up the shared ports of a running container that has no record on disk. Raises TaskFault."""
-        if container.is_fronted and task_id not in self._shared:
+        if container.has_shared_ports and task_id not in self._shared:
             await self.reserve(task_id, service, spec)
             if container.health in ("", "healthy"):
                 await self.open(task_id, container)
 
-    async def turn_away(self, task_id: TaskId) -> None:
+    async def stop_forwarding(self, task_id: TaskId) -> None:
         """Stop forwarding new connections to a container. Existing connections continue."""
         if shared := self._shared.get(task_id):
             await self._change(task_id, msgspec.structs.replace(shared, is_open=False))
 
-    async def see_off(self, task_id: TaskId, pid: int, patience_seconds: float) -> None:
+    async def drain(self, task_id: TaskId, pid: int, timeout_seconds: float) -> None:
         """Drain a container before it is stopped: forward no new connections, and wait a limited time for existing ones."""
-        await self.turn_away(task_id)
+        await self.stop_forwarding(task_id)
         shared = self._shared.get(task_id)
         if shared is None:
             return
         if not os.access(f"/proc/{pid}/net/tcp", os.R_OK):
-            await asyncio.sleep(min(patience_seconds, _BLIND_FAREWELL_SECONDS))
+            await asyncio.sleep(min(timeout_seconds, _BLIND_DRAIN_SECONDS))
             return
         targets = frozenset(port.target for port in shared.ports if port.protocol == "tcp")
-        await until_left(pid, targets, patience_seconds)
+        await wait_drained(pid, targets, timeout_seconds)
 
-    async def vacate(self, task_id: TaskId) -> None:
+    async def release(self, task_id: TaskId) -> None:
         """Release the shared ports of a container that has exited."""
         shared = self._shared.pop(task_id, None)
         if shared is None:
             return
-        await asyncio.to_thread(self._give_back, task_id, shared)
+        await asyncio.to_thread(self._release, task_id, shared)
 
-    def _give_back(self, task_id: TaskId, shared: Shared) -> None:
+    def _release(self, task_id: TaskId, shared: SharedPortsRecord) -> None:
         self._relays.release_ports(task_id)
-        self.forward()
+        self.reload_rules()
         (self._records / task_id).unlink(missing_ok=True)
         if shared.address and any(port.protocol == "udp" for port in shared.ports):
             try:
@@ -213,20 +219,20 @@ class Front:
                     error,
                 )
 
-    async def _change(self, task_id: TaskId, shared: Shared) -> None:
+    async def _change(self, task_id: TaskId, shared: SharedPortsRecord) -> None:
         before = self._shared[task_id]
         if before == shared:
             return
-        self._note(task_id, shared)
+        self._save(task_id, shared)
         try:
-            await asyncio.to_thread(self._lead, task_id)
+            await asyncio.to_thread(self._apply, task_id)
         except TaskFault:
-            self._note(task_id, before)
+            self._save(task_id, before)
             raise
 
-    def _lead(self, task_id: TaskId) -> None:
+    def _apply(self, task_id: TaskId) -> None:
         """Apply the task's latest port state. It is read under the lock, because a cancelled caller's thread may run late."""
-        with self._turn:
+        with self._lock:
             shared = self._shared.get(task_id)
             if shared is not None and shared.is_open:
                 self._relays.set_address(task_id, _host(shared.address))
@@ -235,20 +241,20 @@ class Front:
             if shared is not None and not shared.is_open:
                 self._relays.withdraw(task_id)
 
-    def forward(self) -> None:
+    def reload_rules(self) -> None:
         """Reload the forwarding rules from the current state, and log any failure."""
         try:
-            self._forward()
+            self._reload_rules()
         except TaskFault as fault:
             log.warning("%s", fault.message)
 
-    def _forward(self) -> None:
-        with self._turn:
+    def _reload_rules(self) -> None:
+        with self._lock:
             self._load()
 
     def _load(self) -> None:
-        self._lead_past_others()
-        if self.home is None or not self.home.forwards:
+        self._load_redirects()
+        if self.engine_network is None or not self.engine_network.forwards:
             return
         self._forwards.load(
             [
@@ -260,26 +266,26 @@ class Front:
             ]
         )
 
-    def _lead_past_others(self) -> None:
+    def _load_redirects(self) -> None:
         """Reload the Swarm redirect rules. Raises TaskFault if a redirect is needed and can't be installed."""
         aside = [one for one in tuple(self._shared.values()) if one.aside]
-        detours = [
+        redirects = [
             PortRedirect(HostPort(port.protocol, port.published, port.host_ip), number)
             for shared in aside
             if shared.is_open
             for port, number in zip(shared.ports, shared.aside, strict=True)
         ]
-        if not aside and not self._leads_past:
+        if not aside and not self._may_have_redirects:
             return
         try:
-            self._detours.load(detours)
+            self._redirects.load(redirects)
         except NftFailed as error:
-            if detours:
+            if redirects:
                 message = f"cannot redirect traffic from Swarm's ports: {error.message}"
                 raise TaskFault("agent.docker.port", message) from error
-        self._leads_past = bool(aside)
+        self._may_have_redirects = bool(aside)
 
-    def _note(self, task_id: TaskId, shared: Shared) -> None:
+    def _save(self, task_id: TaskId, shared: SharedPortsRecord) -> None:
         self._shared[task_id] = shared
         try:
             self._records.mkdir(mode=0o700, exist_ok=True)
@@ -288,30 +294,30 @@ class Front:
             log.warning("failed to save a task's shared ports: task=%s error=%s", task_id, error)
 
 
-async def until_left(pid: int, targets: Set[int], patience_seconds: float) -> None:
+async def wait_drained(pid: int, targets: Set[int], timeout_seconds: float) -> None:
     """Wait until a process has no TCP connections on the `targets` ports, or until the timeout."""
-    deadline = asyncio.get_running_loop().time() + patience_seconds
+    deadline = asyncio.get_running_loop().time() + timeout_seconds
     if targets:
-        await asyncio.sleep(min(patience_seconds, UNDER_WAY_SECONDS))
+        await asyncio.sleep(min(timeout_seconds, IN_FLIGHT_SECONDS))
     while has_clients(pid, targets) and asyncio.get_running_loop().time() < deadline:
-        await asyncio.sleep(_FAREWELL_PAUSE_SECONDS)
+        await asyncio.sleep(_DRAIN_POLL_SECONDS)
 
 
-def _address_inside(container: Container) -> str:
+def _backend_address(container: ContainerInfo) -> str:
     """Return the container's address on the network of its default route, which is where Docker admits published ports."""
     if len(container.addresses) < 2:
         return next((address for address, _ in container.addresses), "")
-    way_out = default_gateway(container.pid)
-    return min(container.addresses, key=lambda one: (one[1] != way_out, not one[1]))[0]
+    gateway = default_gateway(container.pid)
+    return min(container.addresses, key=lambda one: (one[1] != gateway, not one[1]))[0]
 
 
-def _sharable(spec: TaskSpec, *, moves: bool = False) -> tuple[Port, ...]:
+def _sharable(spec: TaskSpec, *, is_migrating: bool = False) -> tuple[Port, ...]:
     """Return the ports that can be shared. For a migrating service this includes host-mode ports, which Swarm still holds."""
-    modes = (PublishMode.INGRESS, PublishMode.HOST) if moves else (PublishMode.INGRESS,)
+    modes = (PublishMode.INGRESS, PublishMode.HOST) if is_migrating else (PublishMode.INGRESS,)
     return tuple(port for port in spec.ports if port.mode in modes and port.published and port.protocol in ("tcp", "udp"))
 
 
-def _whose(shared: Shared) -> tuple[str, tuple[Port, ...]]:
+def _sharing_key(shared: SharedPortsRecord) -> tuple[str, tuple[Port, ...]]:
     return shared.service, shared.ports
 
 
@@ -327,13 +333,13 @@ def _host(address: str) -> str:
     return address.partition("/")[0]
 
 
-def _published(shared: Shared) -> tuple[PublishedPort, ...]:
+def _published(shared: SharedPortsRecord) -> tuple[PublishedPort, ...]:
     return tuple(
         PublishedPort(port.published, port.target, port.protocol, port.host_ip, group=shared.service) for port in shared.ports
     )
 
 
-def _listened(shared: Shared) -> tuple[PublishedPort, ...]:
+def _relay_ports(shared: SharedPortsRecord) -> tuple[PublishedPort, ...]:
     """Return all ports on which the relay listens for a task, including alternate ports."""
     own = _published(shared) if shared.has_own else ()
     aside = (
@@ -348,4 +354,4 @@ def _fault(unusable: PortUnusable) -> TaskFault:
     if unusable.number != errno.EADDRINUSE:
         text = f"cannot use port {unusable.host_port}: {os.strerror(unusable.number).lower()}"
         return TaskFault("agent.docker.port", text)
-    return TaskFault("agent.docker.port_in_use", in_use(protocol, int(number)))
+    return TaskFault("agent.docker.port_in_use", port_in_use_message(protocol, int(number)))

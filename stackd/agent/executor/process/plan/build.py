@@ -13,14 +13,14 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.monitor.plan import DevicePlan, FilePlan, MountPlan, Plan, PortPlan, RightsPlan
-from stackd.agent.executor.network.hosts_files import host_resolver, own_hosts, own_resolver, resolver
+from stackd.agent.executor.network.hosts_files import build_resolv_conf, host_resolv_conf, stackd_resolv_conf, static_hosts
 from stackd.agent.executor.process.health import check_of
 from stackd.agent.executor.process.plan.masked_paths import Homes, without_keys
 from stackd.agent.executor.process.plan.privileges import capabilities_of, is_confined, rights_of, sysctls_of
 from stackd.agent.executor.process.plan.seccomp import program_for
 from stackd.agent.executor.process.plan.unsupported import host_network
 from stackd.agent.executor.task_dir import HOSTS_FILE
-from stackd.agent.executor.templates import content_of
+from stackd.agent.executor.templates import render_file
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND
 from stackd.engine.state.values import NodeDescription
@@ -134,8 +134,8 @@ def hosts_of(context: TaskContext, node: NodeDescription, place: Place) -> str:
     """Return the static part of the task's /etc/hosts, without entries for other tasks."""
     further = [line.replace("host-gateway ", f"{place.gateway} ", 1) for line in context.spec.container.hosts]
     if host_network(context.spec):
-        return Path("/etc/hosts").read_text() + own_hosts("", "", further)
-    return own_hosts(hostname_of(context, node), place.address, further)
+        return Path("/etc/hosts").read_text() + static_hosts("", "", further)
+    return static_hosts(hostname_of(context, node), place.address, further)
 
 
 def stop_signal(name: str) -> int:
@@ -192,11 +192,11 @@ def _network_files(container: ContainerSpec, place: Place, hostname: str) -> tup
     """Return the task's /etc/hostname and /etc/resolv.conf. /etc/hosts is bind-mounted instead, because it changes at run
     time.
     """
-    host = host_resolver(reachable=not place.address)
+    host = host_resolv_conf(reachable=not place.address)
     if place.asks_us:
-        text = own_resolver(ADDRESS, container.dns_search, container.dns_options, host)
+        text = stackd_resolv_conf(ADDRESS, container.dns_search, container.dns_options, host)
     else:
-        text = resolver(container.dns_servers, container.dns_search, container.dns_options, host)
+        text = build_resolv_conf(container.dns_servers, container.dns_search, container.dns_options, host)
     return (
         FilePlan("/etc/hostname", f"{hostname}\n".encode(), mode=0o644),
         FilePlan("/etc/resolv.conf", text.encode(), mode=0o644),
@@ -241,7 +241,7 @@ def _log_size(log: LogDriver | None) -> tuple[int, int]:
 
 
 def _file(context: TaskContext, node: NodeDescription, ref: FileRef, base: str) -> FilePlan:
-    content = content_of(context, ref, node)
+    content = render_file(context, ref, node)
     if content is None:
         text = f"config or secret {ref.source} has not arrived from the manager yet"
         raise TaskFault("agent.process.content_missing", text, retry=Retry.LATER)

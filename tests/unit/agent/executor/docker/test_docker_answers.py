@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from stackd.agent.executor.docker.engine.container_api import EngineAnswer
+from stackd.agent.executor.docker.engine.container_api import ContainerResponse
 from stackd.api.agent.task_request import TaskResponseHead, read_request
 from stackd.http.messages import Hijack, Request, Response
 from stackd.http.server import serve_unix
@@ -34,17 +34,17 @@ async def engine(request: Request) -> Response | Hijack:
     return Response(404, b'{"message":"no such thing"}', {"Content-Type": "application/json"})
 
 
-def answers(folder: Path, *texts: str, given: bytes = b"") -> list[tuple[TaskResponseHead, bytes]]:
+def send_requests(folder: Path, *texts: str, given: bytes = b"") -> list[tuple[TaskResponseHead, bytes]]:
     async def main() -> list[tuple[TaskResponseHead, bytes]]:
         async with serve_unix(folder / "engine", engine):
             address = f"unix://{folder}/engine"
-            return [await said(await EngineAnswer.begin(address, "c1", read_request(text)), given) for text in texts]
+            return [await said(await ContainerResponse.begin(address, "c1", read_request(text)), given) for text in texts]
 
     return asyncio.run(main())
 
 
 def test_container_request_returns_dockers_status_selected_headers_and_whole_body(tmp_path: Path) -> None:
-    files, missing = answers(tmp_path, "GET archive?path=%2Fa+b", "GET top")
+    files, missing = send_requests(tmp_path, "GET archive?path=%2Fa+b", "GET top")
     assert files == (TaskResponseHead(status=200, headers={"Content-Type": "application/x-tar", **STAT}), b"files" * 100_000)
     assert missing == (
         TaskResponseHead(status=404, headers={"Content-Type": "application/json"}),
@@ -54,6 +54,6 @@ def test_container_request_returns_dockers_status_selected_headers_and_whole_bod
 
 def test_container_request_forwards_uploads_and_attached_stdin_to_docker(tmp_path: Path) -> None:
     given = b"abc" * 300_000
-    written, attached = answers(tmp_path, "PUT archive?path=/", "POST attach?stdin=1&stream=1", given=given)
+    written, attached = send_requests(tmp_path, "PUT archive?path=/", "POST attach?stdin=1&stream=1", given=given)
     assert written == (TaskResponseHead(status=200), b"900000")
     assert attached[1] == b"ready " + given.upper()

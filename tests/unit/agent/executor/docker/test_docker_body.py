@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.docker.engine.container_config import Joined, check_supported, create_body
-from stackd.agent.executor.docker.network.bridges import joined, network_body
+from stackd.agent.executor.docker.engine.container_config import NetworkEndpoint, check_supported, create_body
+from stackd.agent.executor.docker.network.bridges import endpoints_of, network_body
 from stackd.base.errors import TaskFault
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import (
@@ -142,7 +142,7 @@ def engine_name(network: str) -> str:
 
 
 def test_docker_endpoint_has_the_service_name_aliases_and_tasks_prefixed_names() -> None:
-    (network,) = joined(on("front"), engine_name)
+    (network,) = endpoints_of(on("front"), engine_name)
     assert network.aliases == ("web", "shop_web", "tasks.web", "tasks.shop_web")
     body = create_body(on("front"), "data1", (), (network,))
     assert body["HostConfig"]["NetworkMode"] == "x-front"
@@ -151,19 +151,19 @@ def test_docker_endpoint_has_the_service_name_aliases_and_tasks_prefixed_names()
 
 
 def test_predefined_docker_networks_have_no_aliases_and_set_the_network_mode() -> None:
-    assert [one.name for one in joined(on("front", "host"), lambda name: name)] == ["host", "front"]
-    assert joined(on("none"), lambda name: name) == (Joined("none"),)
+    assert [one.name for one in endpoints_of(on("front", "host"), lambda name: name)] == ["host", "front"]
+    assert endpoints_of(on("none"), lambda name: name) == (NetworkEndpoint("none"),)
 
 
 def test_task_with_ports_and_only_internal_networks_also_joins_the_default_bridge() -> None:
     internal = NetworkSpec(name="back", internal=True)
-    names = [one.name for one in joined(on("back", ports=(Port(target=80),), known=(internal,)), engine_name)]
+    names = [one.name for one in endpoints_of(on("back", ports=(Port(target=80),), known=(internal,)), engine_name)]
     assert names == ["bridge", "x-back"]
-    assert len(joined(on("back", known=(internal,)), engine_name)) == 1
+    assert len(endpoints_of(on("back", known=(internal,)), engine_name)) == 1
 
 
 def test_static_addresses_map_to_dockers_ipv4_and_ipv6_fields() -> None:
-    endpoint = Joined("front", addresses=("10.0.0.9", "fd00::9")).endpoint
+    endpoint = NetworkEndpoint("front", addresses=("10.0.0.9", "fd00::9")).endpoint
     assert endpoint == {"IPAMConfig": {"IPv4Address": "10.0.0.9", "IPv6Address": "fd00::9"}}
 
 

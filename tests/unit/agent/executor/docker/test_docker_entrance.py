@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.docker.network.attachments import engine_side, with_addresses
-from stackd.agent.executor.docker.network.etc_files import hosts, wanted_servers
-from stackd.agent.executor.docker.network.overlay import TaskNetworks
-from stackd.agent.executor.docker.start_gate import entered, in_words, lay_out, let_in, turn_away
+from stackd.agent.executor.docker.network.attachments import spec_for_docker, with_addresses
+from stackd.agent.executor.docker.network.etc_files import rewrite_hosts, upstream_servers
+from stackd.agent.executor.docker.network.overlay import ContainerNetworks
+from stackd.agent.executor.docker.start_gate import abort_gate, create_gate, exec_error_message, open_gate, with_start_gate
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks, Subnet
@@ -38,17 +38,17 @@ IMAGE = {"Entrypoint": ["/entry"], "Cmd": ["serve"]}
 def test_start_gate_wraps_the_entrypoint_and_command_that_docker_would_run(
     given: dict[str, list[str]], image: dict[str, object], expected: tuple[list[str], list[str]]
 ) -> None:
-    body = entered(given, image)
+    body = with_start_gate(given, image)
     assert (body["Entrypoint"], body["Cmd"]) == expected
 
 
 def test_start_gate_is_not_added_to_a_container_without_a_command() -> None:
-    assert entered({}, {}) == {}
+    assert with_start_gate({}, {}) == {}
 
 
 @pytest.mark.parametrize("reason", [0, 2])
 def test_opening_the_start_gate_releases_the_container_and_returns_its_exec_errno(tmp_path: Path, reason: int) -> None:
-    lay_out(tmp_path)
+    create_gate(tmp_path)
 
     def container() -> None:
         gate = os.open(tmp_path / "open", os.O_RDONLY)
@@ -62,20 +62,20 @@ def test_opening_the_start_gate_releases_the_container_and_returns_its_exec_errn
     thread = threading.Thread(target=container)
     thread.start()
     begun: list[int] = []
-    assert let_in(tmp_path, lambda: True, lambda: begun.append(1)) == reason
+    assert open_gate(tmp_path, lambda: True, lambda: begun.append(1)) == reason
     assert begun == [1]
     thread.join()
 
 
 def test_opening_the_start_gate_returns_at_once_if_the_container_has_exited(tmp_path: Path) -> None:
-    lay_out(tmp_path)
-    assert let_in(tmp_path, lambda: False) == 0
-    turn_away(tmp_path)
+    create_gate(tmp_path)
+    assert open_gate(tmp_path, lambda: False) == 0
+    abort_gate(tmp_path)
 
 
 def test_removing_a_task_makes_a_container_at_its_start_gate_exit(tmp_path: Path) -> None:
-    networks, task = TaskNetworks(tmp_path), a_context()
-    (mount,) = networks.lay_out(task)
+    networks, task = ContainerNetworks(tmp_path), a_context()
+    (mount,) = networks.create_start_gate(task)
     gate = os.open(Path(mount.source) / "open", os.O_RDONLY | os.O_NONBLOCK)
     container = select.poll()
     container.register(gate, select.POLLIN)
@@ -86,8 +86,8 @@ def test_removing_a_task_makes_a_container_at_its_start_gate_exit(tmp_path: Path
 
 
 def test_start_gate_reports_exec_errors_in_dockers_wording() -> None:
-    assert in_words(2, ["serve"]) == 'exec: "serve": executable file not found in $PATH'
-    assert in_words(13, ["/serve"]) == 'exec: "/serve": permission denied'
+    assert exec_error_message(2, ["serve"]) == 'exec: "serve": executable file not found in $PATH'
+    assert exec_error_message(13, ["/serve"]) == 'exec: "/serve": permission denied'
 
 
 DOCKERS = "127.0.0.1\tlocalhost\n10.1.1.1\tdb\n172.17.0.5\tc0ffee\n"
@@ -95,16 +95,16 @@ DOCKERS = "127.0.0.1\tlocalhost\n10.1.1.1\tdb\n172.17.0.5\tc0ffee\n"
 
 def test_container_hosts_file_maps_its_hostname_to_its_overlay_address() -> None:
     expected = "127.0.0.1\tlocalhost\n10.1.1.1\tdb\n10.0.16.5\tc0ffee\n"
-    assert hosts(DOCKERS, "c0ffee", "172.17.0.5", "10.0.16.5") == expected
-    assert hosts("127.0.0.1\tlocalhost\n10.1.1.1\tdb\n", "c0ffee", "", "10.0.16.5") == expected
+    assert rewrite_hosts(DOCKERS, "c0ffee", "172.17.0.5", "10.0.16.5") == expected
+    assert rewrite_hosts("127.0.0.1\tlocalhost\n10.1.1.1\tdb\n", "c0ffee", "", "10.0.16.5") == expected
 
 
 def test_upstream_dns_servers_come_from_the_service_or_dockerd_before_the_host() -> None:
     host = "nameserver 192.0.2.1\nnameserver 192.0.2.2\n"
-    assert wanted_servers("nameserver 192.0.2.1\n", host, ()) == ()
-    assert wanted_servers("nameserver 8.8.8.8\nnameserver 8.8.4.4\n", host, ()) == ()
-    assert wanted_servers("nameserver 192.0.2.9\n", host, ()) == ("192.0.2.9",)
-    assert wanted_servers("nameserver 127.0.0.11\n", host, ("192.0.2.8",)) == ("192.0.2.8",)
+    assert upstream_servers("nameserver 192.0.2.1\n", host, ()) == ()
+    assert upstream_servers("nameserver 8.8.8.8\nnameserver 8.8.4.4\n", host, ()) == ()
+    assert upstream_servers("nameserver 192.0.2.9\n", host, ()) == ("192.0.2.9",)
+    assert upstream_servers("nameserver 127.0.0.11\n", host, ("192.0.2.8",)) == ("192.0.2.8",)
 
 
 def on(*networks: NetworkSpec, options: tuple[tuple[str, str], ...] = (), **task: object) -> TaskContext:
@@ -114,7 +114,7 @@ def on(*networks: NetworkSpec, options: tuple[tuple[str, str], ...] = (), **task
 
 
 def names(context: TaskContext) -> list[str]:
-    return [one.network for one in engine_side(context).networks]
+    return [one.network for one in spec_for_docker(context).networks]
 
 
 def test_docker_gets_only_the_networks_that_stackd_does_not_implement() -> None:
@@ -134,8 +134,8 @@ def test_task_without_overlay_addresses_gets_them_from_a_later_network_update() 
     web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", members=(member,))
     subnets = (Subnet(subnet="10.0.16.0/20", gateway="10.0.16.1"),)
     front = DesiredNetwork(id=NetworkId("f1"), name="front", subnets=subnets, services=(web,))
-    told = with_addresses(context, NodeNetworks(generation=1, complete=True, networks=(front,)))
-    assert told is not None
-    assert told.assignment.attachments == (Attachment(network=NetworkId("f1"), v4="10.0.16.5/20"),)
+    addressed = with_addresses(context, NodeNetworks(generation=1, complete=True, networks=(front,)))
+    assert addressed is not None
+    assert addressed.assignment.attachments == (Attachment(network=NetworkId("f1"), v4="10.0.16.5/20"),)
     assert with_addresses(on(NetworkSpec(name="front")), NodeNetworks(generation=1, complete=True, networks=(front,))) is None
     assert with_addresses(context, NodeNetworks(generation=1, complete=True)) is None

@@ -7,16 +7,16 @@ import socket
 
 import pytest
 
-from stackd.agent.executor.docker.engine.client import EngineRefused
-from stackd.agent.executor.docker.engine.errors import faults
+from stackd.agent.executor.docker.engine.client import DockerApiError
+from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.base.errors import TaskFault
 
 PREAMBLE = "driver failed programming external connectivity on endpoint shop_web.1.x (bc78c650): "
 
 
-def fault_of(words: str) -> TaskFault:
-    with pytest.raises(TaskFault) as raised, faults("agent.docker.start"):
-        raise EngineRefused(500, PREAMBLE + words)
+def fault_of(message: str) -> TaskFault:
+    with pytest.raises(TaskFault) as raised, translate_errors("agent.docker.start"):
+        raise DockerApiError(500, PREAMBLE + message)
     return raised.value
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.docker.secret_files import TaskFiles, memory_directory
+from stackd.agent.executor.docker.secret_files import ContainerFiles, memory_directory
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.engine.state.values import NodeDescription
@@ -29,8 +29,8 @@ def a_task(**files: bytes) -> TaskContext:
 
 
 def test_config_and_secret_files_have_the_right_content_mode_and_target(tmp_path: Path) -> None:
-    files = TaskFiles(tmp_path / "configs", tmp_path / "memory")
-    mounts = files.lay_out(a_task(c1=b"config", s1=b"one", s2=b"two"), NODE)
+    files = ContainerFiles(tmp_path / "configs", tmp_path / "memory")
+    mounts = files.write(a_task(c1=b"config", s1=b"one", s2=b"two"), NODE)
     assert [mount.target for mount in mounts] == ["/app.ini", "/run/secrets/key", "/etc/key"]
     assert [Path(mount.source).read_bytes() for mount in mounts] == [b"config", b"one", b"two"]
     assert stat.S_IMODE(Path(mounts[0].source).stat().st_mode) == 0o640
@@ -39,36 +39,36 @@ def test_config_and_secret_files_have_the_right_content_mode_and_target(tmp_path
 
 
 def test_rewriting_unchanged_secret_files_keeps_their_inodes(tmp_path: Path) -> None:
-    files = TaskFiles(tmp_path / "configs", tmp_path / "memory")
+    files = ContainerFiles(tmp_path / "configs", tmp_path / "memory")
     task = a_task(c1=b"config", s1=b"one", s2=b"two")
-    before = [Path(mount.source).stat().st_ino for mount in files.lay_out(task, NODE)]
-    assert [Path(mount.source).stat().st_ino for mount in files.lay_out(task, NODE)] == before
+    before = [Path(mount.source).stat().st_ino for mount in files.write(task, NODE)]
+    assert [Path(mount.source).stat().st_ino for mount in files.write(task, NODE)] == before
 
 
 def test_existing_secret_files_are_reused_when_their_content_is_not_in_memory(tmp_path: Path) -> None:
-    files = TaskFiles(tmp_path / "configs", tmp_path / "memory")
+    files = ContainerFiles(tmp_path / "configs", tmp_path / "memory")
     task = a_task(c1=b"config", s1=b"one", s2=b"two")
-    mounts = files.lay_out(task, NODE)
-    assert files.lay_out(TaskContext(assignment=task.assignment, spec=task.spec, files={}), NODE) == mounts
+    mounts = files.write(task, NODE)
+    assert files.write(TaskContext(assignment=task.assignment, spec=task.spec, files={}), NODE) == mounts
 
 
 def test_missing_secret_content_is_a_retryable_fault(tmp_path: Path) -> None:
     with pytest.raises(TaskFault, match="has not sent the content of settings") as raised:
-        TaskFiles(tmp_path / "configs", tmp_path / "memory").lay_out(a_task(c1=b"config"), NODE)
+        ContainerFiles(tmp_path / "configs", tmp_path / "memory").write(a_task(c1=b"config"), NODE)
     assert raised.value.retry is Retry.LATER
 
 
 def test_secret_is_rejected_instead_of_written_to_disk_if_there_is_no_tmpfs(tmp_path: Path) -> None:
     with pytest.raises(TaskFault) as raised:
-        TaskFiles(tmp_path / "configs", None).lay_out(a_task(c1=b"config", s1=b"one", s2=b"two"), NODE)
+        ContainerFiles(tmp_path / "configs", None).write(a_task(c1=b"config", s1=b"one", s2=b"two"), NODE)
     assert raised.value.code == "agent.docker.no_tmpfs"
     assert b"one" not in b"".join(path.read_bytes() for path in tmp_path.rglob("*") if path.is_file())
 
 
 def test_removing_a_task_deletes_its_config_and_secret_files(tmp_path: Path) -> None:
-    files = TaskFiles(tmp_path / "configs", tmp_path / "memory")
+    files = ContainerFiles(tmp_path / "configs", tmp_path / "memory")
     task = a_task(c1=b"config", s1=b"one", s2=b"two")
-    files.lay_out(task, NODE)
+    files.write(task, NODE)
     assert files.tasks() == {task.id}
     files.remove(task.id)
     files.remove(task.id)

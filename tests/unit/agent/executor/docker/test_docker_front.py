@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from stackd.agent.executor.docker.engine import host_network as home
-from stackd.agent.executor.docker.engine.container_config import create_body, fronted
-from stackd.agent.executor.docker.engine.host_network import Home, home_of
-from stackd.agent.executor.docker.engine.records import container_of
+from stackd.agent.executor.docker.engine import host_network
+from stackd.agent.executor.docker.engine.container_config import create_body, with_shared_ports
+from stackd.agent.executor.docker.engine.host_network import EngineNetwork, parse_engine_network
+from stackd.agent.executor.docker.engine.records import parse_container
 from stackd.agent.executor.docker.network import shared_ports as front
-from stackd.agent.executor.docker.network.shared_ports import Front, Listening
-from stackd.agent.executor.network.listeners import UNDER_WAY_SECONDS
+from stackd.agent.executor.docker.network.shared_ports import ListenMode, SharedPorts
+from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS
 from stackd.spec.stack import NetworkAttachment, Port, PublishMode, TaskSpec
 from tests.support.builders.docker import a_context
 
@@ -27,25 +27,25 @@ def a_spec(*ports: Port, network: str = "") -> TaskSpec:
     return a_context(task={"ports": ports, "networks": (NetworkAttachment(network=network),) if network else ()}).spec
 
 
-def a_front(tmp_path: Path, found: Home | None) -> Front:
-    front = Front(tmp_path, "data1")
-    front.home = found
+def shared_ports_of(tmp_path: Path, found: EngineNetwork | None) -> SharedPorts:
+    front = SharedPorts(tmp_path, "data1")
+    front.engine_network = found
     return front
 
 
 def test_only_numbered_tcp_and_udp_ingress_ports_are_shared(tmp_path: Path) -> None:
-    front = a_front(tmp_path, Home())
+    front = shared_ports_of(tmp_path, EngineNetwork())
     unnumbered, sctp = Port(target=82), Port(target=83, published=8083, protocol="sctp")
-    assert front.of(a_spec(WEB, ADMIN, unnumbered, sctp)) == (WEB,)
-    assert front.of(a_spec(Port(target=80, published=80), network="host")) == ()
-    assert a_front(tmp_path, None).of(a_spec(WEB)) == ()
+    assert front.ports_to_share(a_spec(WEB, ADMIN, unnumbered, sctp)) == (WEB,)
+    assert front.ports_to_share(a_spec(Port(target=80, published=80), network="host")) == ()
+    assert shared_ports_of(tmp_path, None).ports_to_share(a_spec(WEB)) == ()
 
 
 def test_host_mode_ports_are_shared_for_a_service_that_migrates_from_swarm(tmp_path: Path) -> None:
-    front = a_front(tmp_path, Home())
-    front.listening_of = lambda service: Listening.ASIDE if service == "shop_web" else Listening.OWN
-    assert front.of(a_spec(WEB, ADMIN), "shop_web") == (WEB, ADMIN)
-    assert front.of(a_spec(WEB, ADMIN), "shop_api") == (WEB,)
+    front = shared_ports_of(tmp_path, EngineNetwork())
+    front.listen_mode = lambda service: ListenMode.ASIDE if service == "shop_web" else ListenMode.OWN
+    assert front.ports_to_share(a_spec(WEB, ADMIN), "shop_web") == (WEB, ADMIN)
+    assert front.ports_to_share(a_spec(WEB, ADMIN), "shop_api") == (WEB,)
 
 
 @pytest.mark.parametrize(
@@ -54,14 +54,14 @@ def test_host_mode_ports_are_shared_for_a_service_that_migrates_from_swarm(tmp_p
 def test_shared_port_gets_a_loopback_binding_only_if_docker_uses_nat_rules(
     forwarded: bool, expected: dict[str, object]
 ) -> None:
-    body = fronted(create_body(a_context(task={"ports": (WEB, ADMIN)}), "data1", ()), [WEB], forwarded=forwarded)
+    body = with_shared_ports(create_body(a_context(task={"ports": (WEB, ADMIN)}), "data1", ()), [WEB], forwarded=forwarded)
     assert body["HostConfig"]["PortBindings"] == {"81/tcp": [{"HostIp": "", "HostPort": "8081"}], **expected}
     assert body["Labels"]["stackd.ports"] == "shared"
 
 
 def test_container_without_shared_ports_is_labelled_alone() -> None:
     before = create_body(a_context(task={"ports": (ADMIN,)}), "data1", ())
-    body = fronted(before, [], forwarded=True)
+    body = with_shared_ports(before, [], forwarded=True)
     assert body["HostConfig"] == before["HostConfig"]
     assert body["Labels"]["stackd.ports"] == "alone"
 
@@ -73,16 +73,19 @@ def bridge(gateway: str, **options: str) -> dict[str, object]:
 @pytest.fixture
 def as_root(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 0)
-    monkeypatch.setattr(home, "_has_rules", lambda: False)
+    monkeypatch.setattr(host_network, "_has_rules", lambda: False)
 
 
 @pytest.mark.usefixtures("as_root")
 def test_docker_network_is_local_only_if_its_bridge_address_is_on_this_host() -> None:
-    assert home_of({}, bridge("127.0.0.1")) is not None
-    assert home_of({}, bridge("192.0.2.1")) is None
-    assert home_of({}, None) is None
-    assert home_of({}, []) is None
-    assert home_of({"SecurityOptions": ["name=seccomp,profile=default", "name=rootless"]}, bridge("127.0.0.1")) is None
+    assert parse_engine_network({}, bridge("127.0.0.1")) is not None
+    assert parse_engine_network({}, bridge("192.0.2.1")) is None
+    assert parse_engine_network({}, None) is None
+    assert parse_engine_network({}, []) is None
+    assert (
+        parse_engine_network({"SecurityOptions": ["name=seccomp,profile=default", "name=rootless"]}, bridge("127.0.0.1"))
+        is None
+    )
 
 
 @pytest.mark.usefixtures("as_root")
@@ -103,25 +106,25 @@ def test_docker_bridge_without_a_reported_gateway_is_recognized_by_its_first_add
     monkeypatch: pytest.MonkeyPatch, pool: dict[str, str], is_on_this_host: bool
 ) -> None:
     """dockerd omits the gateway until it has been restarted once."""
-    monkeypatch.setattr(home, "is_local", {"172.17.0.1", "172.20.8.0"}.__contains__)
-    assert (home_of({}, {"IPAM": {"Config": [pool]}}) is not None) is is_on_this_host
+    monkeypatch.setattr(host_network, "is_local", {"172.17.0.1", "172.20.8.0"}.__contains__)
+    assert (parse_engine_network({}, {"IPAM": {"Config": [pool]}}) is not None) is is_on_this_host
 
 
 @pytest.mark.usefixtures("as_root")
 def test_docker_publishes_all_ports_if_stackd_lacks_nftables_or_root(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(home, "_has_rules", lambda: True)
-    monkeypatch.setattr(home, "open_nft", lambda: None)
-    assert home_of({}, bridge("127.0.0.1")) is None
-    monkeypatch.setattr(home, "open_nft", object)
-    assert home_of({}, bridge("127.0.0.1")) == Home(forwards=True)
+    monkeypatch.setattr(host_network, "_has_rules", lambda: True)
+    monkeypatch.setattr(host_network, "open_nft", lambda: None)
+    assert parse_engine_network({}, bridge("127.0.0.1")) is None
+    monkeypatch.setattr(host_network, "open_nft", object)
+    assert parse_engine_network({}, bridge("127.0.0.1")) == EngineNetwork(forwards=True)
     monkeypatch.setattr("os.geteuid", lambda: 1000)
-    assert home_of({}, bridge("127.0.0.1")) is None
+    assert parse_engine_network({}, bridge("127.0.0.1")) is None
 
 
 @pytest.mark.usefixtures("as_root")
 @pytest.mark.parametrize(("said", "expected"), [("0.0.0.0", ""), ("127.0.0.5", "127.0.0.5")])
 def test_shared_ports_use_dockers_default_host_address(said: str, expected: str) -> None:
-    found = home_of({}, bridge("127.0.0.1", **{"com.docker.network.bridge.host_binding_ipv4": said}))
+    found = parse_engine_network({}, bridge("127.0.0.1", **{"com.docker.network.bridge.host_binding_ipv4": said}))
     assert found is not None
     assert found.default_ip == expected
 
@@ -137,27 +140,29 @@ def test_container_addresses_are_parsed_from_its_network_settings() -> None:
         "FinishedAt": "0001-01-01T00:00:00Z",
     }
     inspected = {"Id": "c1", "State": state, "Config": {"Labels": {}}, "NetworkSettings": {"Networks": networks}}
-    assert container_of(inspected).addresses == (("10.1.0.2/16", "10.1.0.1"),)
+    assert parse_container(inspected).addresses == (("10.1.0.2/16", "10.1.0.1"),)
 
 
 def test_start_gate_is_unsupported_on_podman_and_with_selinux(tmp_path: Path) -> None:
-    assert home.supports_start_gate({"OSType": "linux"}, tmp_path)
-    assert not home.supports_start_gate({"OSType": "linux", "BuildahVersion": "1.28.2"}, tmp_path)
-    assert not home.supports_start_gate({"OSType": "linux", "SecurityOptions": ["name=seccomp", "name=selinux"]}, tmp_path)
+    assert host_network.supports_start_gate({"OSType": "linux"}, tmp_path)
+    assert not host_network.supports_start_gate({"OSType": "linux", "BuildahVersion": "1.28.2"}, tmp_path)
+    assert not host_network.supports_start_gate(
+        {"OSType": "linux", "SecurityOptions": ["name=seccomp", "name=selinux"]}, tmp_path
+    )
 
 
 def test_connection_draining_waits_for_in_flight_connections_before_its_first_check(monkeypatch: pytest.MonkeyPatch) -> None:
-    looked: list[float] = []
+    checks: list[float] = []
 
     async def scenario() -> None:
         def has_clients(_pid: int, _ports: Set[int]) -> bool:
-            looked.append(time.monotonic() - began)
-            return len(looked) < 3
+            checks.append(time.monotonic() - began)
+            return len(checks) < 3
 
         monkeypatch.setattr(front, "has_clients", has_clients)
         began = time.monotonic()
-        await front.until_left(1, {80}, 5.0)
+        await front.wait_drained(1, {80}, 5.0)
 
     asyncio.run(scenario())
-    assert len(looked) == 3
-    assert looked[0] >= UNDER_WAY_SECONDS
+    assert len(checks) == 3
+    assert checks[0] >= IN_FLIGHT_SECONDS

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from stackd.agent.executor.docker import DockerExecutor
-from stackd.agent.executor.docker.engine.client import EngineRefused, ping
-from stackd.agent.executor.docker.registry_logins import EngineLogins
+from stackd.agent.executor.docker.engine.client import DockerApiError, ping
+from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.base.errors import TaskFault
 from stackd.images.logins import RegistryLogin
 from stackd.spec.stack import ContainerSpec
@@ -46,7 +46,7 @@ async def prepare(executor: DockerExecutor) -> None:
         await executor.controller(a_context(image=IMAGE)).prepare()
 
 
-def play(engine: FakeEngine, tmp_path: Path) -> None:
+def prepare_one_task(engine: FakeEngine, tmp_path: Path) -> None:
     """Prepare one task on a new executor."""
 
     async def main() -> None:
@@ -103,11 +103,11 @@ def test_registry_ca_certificates_are_installed_for_docker_and_removed_when_unus
     theirs = tmp_path / "a.test" / "ca.crt"
     theirs.parent.mkdir()
     theirs.write_text("of people")
-    logins = EngineLogins("1234", tmp_path)
+    logins = DockerLogins("1234", tmp_path)
     logins.replace_all((RegistryLogin(registry="a.test", authority="A"), RegistryLogin(registry="b.test:5000", authority="B")))
     assert (tmp_path / "a.test/stackd-1234.crt").read_text() == "A"
     assert (tmp_path / "b.test:5000/stackd-1234.crt").read_text() == "B"
-    EngineLogins("1234", tmp_path).replace_all((RegistryLogin(registry="b.test:5000", authority="C"),))  # a restarted daemon
+    DockerLogins("1234", tmp_path).replace_all((RegistryLogin(registry="b.test:5000", authority="C"),))  # a restarted daemon
     assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.glob("*/*")) == [
         "a.test/ca.crt",
         "b.test:5000/stackd-1234.crt",
@@ -130,11 +130,11 @@ def test_broken_docker_credentials_only_fail_pulls_that_need_authentication(
 ) -> None:
     settings.write_text(text)
     assert ping(engine.url)
-    play(engine, tmp_path)
+    prepare_one_task(engine, tmp_path)
     engine.images.clear()
     engine.refuses = {"errorDetail": {"message": "pull access denied"}}
     with pytest.raises(TaskFault, match="pull access denied") as caught:
-        play(engine, tmp_path)
+        prepare_one_task(engine, tmp_path)
     assert caught.value.code == "agent.docker.image"
     assert "no credentials for registry.example.org: " in caught.value.message
     assert cause in caught.value.message
@@ -148,7 +148,7 @@ def test_error_during_a_pull_is_detected_in_every_docker_versions_format(
 ) -> None:
     engine.refuses = answer
     with pytest.raises(TaskFault, match="denied"):
-        play(engine, tmp_path)
+        prepare_one_task(engine, tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -161,7 +161,7 @@ def test_error_during_a_pull_is_detected_in_every_docker_versions_format(
 )
 def test_image_that_exists_only_for_another_platform_is_pulled(engine: FakeEngine, tmp_path: Path, words: str) -> None:
     engine.missing = words
-    play(engine, tmp_path)
+    prepare_one_task(engine, tmp_path)
     assert len(engine.logins) == 1
 
 
@@ -174,7 +174,7 @@ def test_failed_pull_by_digest_falls_back_to_the_local_image_with_that_tag(tmp_p
         executor = DockerExecutor(url, tmp_path / "state")
         try:
             await executor.start()
-            return (await executor.images.when_missing(wanted, EngineRefused(404, "No such image"))).image
+            return (await executor.images.pull_missing(wanted, DockerApiError(404, "No such image"))).image
         finally:
             await executor.close()
 
@@ -184,5 +184,5 @@ def test_failed_pull_by_digest_falls_back_to_the_local_image_with_that_tag(tmp_p
         engine.images = {"shop/web:1"}
         assert asyncio.run(found(engine.url)) == "shop/web:1"
         engine.images.clear()
-        with pytest.raises((EngineRefused, TaskFault), match="away"):
+        with pytest.raises((DockerApiError, TaskFault), match="away"):
             asyncio.run(found(engine.url))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.agent.executor.docker.engine.log_frames import Chunks, Frame, frames_of, terminal_frames
-from stackd.agent.executor.docker.engine.logs import lines_of
+from stackd.agent.executor.docker.engine.log_frames import ChunkedDecoder, Frame, parse_frames, terminal_frames
+from stackd.agent.executor.docker.engine.logs import parse_lines
 from stackd.agent.executor.monitor.log_file import LINE_BYTES
 
 FIRST = b"1970-01-01T00:00:01.000000000Z "
@@ -13,11 +13,11 @@ SECOND = b"1970-01-01T00:00:02.000000000Z "
 
 
 def texts(*frames: Frame) -> list[bytes]:
-    return [line.line for block in lines_of([list(frames)]) for line in block]
+    return [line.line for block in parse_lines([list(frames)]) for line in block]
 
 
 def test_docker_log_lines_keep_their_time_stream_and_text() -> None:
-    (lines,) = lines_of([[(1, FIRST + b"hello world\n"), (2, SECOND + b"\n")]])
+    (lines,) = parse_lines([[(1, FIRST + b"hello world\n"), (2, SECOND + b"\n")]])
     assert [(line.at, line.stream, line.line) for line in lines] == [
         (1_000_000_000, "stdout", b"hello world"),
         (2_000_000_000, "stderr", b""),
@@ -43,10 +43,10 @@ def test_docker_log_parser_accepts_data_in_pieces_of_any_size(size: int) -> None
     frames = [(1, FIRST + b"one\n"), (2, SECOND + b"two\n"), (1, SECOND + b"x" * 300 + b"\n")]
     chunks = [bytes([stream, 0, 0, 0]) + len(text).to_bytes(4, "big") + text for stream, text in frames]
     sent = b"".join(b"%x\r\n%s\r\n" % (len(chunk), chunk) for chunk in chunks) + b"0\r\n\r\n"
-    taken = Chunks()
-    pieces = [taken.content(sent[at : at + size]) for at in range(0, len(sent), size)]
+    taken = ChunkedDecoder()
+    pieces = [taken.feed(sent[at : at + size]) for at in range(0, len(sent), size)]
     assert taken.ended
-    assert [frame for block in frames_of(pieces) for frame in block] == frames
+    assert [frame for block in parse_frames(pieces) for frame in block] == frames
 
 
 @pytest.mark.parametrize("size", [1, 7, 100_000])

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from stackd.agent.executor.docker.adoption import swarm_migration as moves
-from stackd.agent.executor.docker.adoption.swarm_migration import Moves
+from stackd.agent.executor.docker.adoption import swarm_migration
+from stackd.agent.executor.docker.adoption.swarm_migration import SwarmMigration
 from stackd.agent.executor.docker.engine.events import ContainerWatch
 from stackd.agent.executor.docker.engine.records import ContainerEvent
-from stackd.agent.executor.docker.network.shared_ports import Front, Listening
+from stackd.agent.executor.docker.network.shared_ports import ListenMode, SharedPorts
 from stackd.api.control.swarm_migration import SwarmRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import Instant
@@ -31,10 +31,10 @@ class Engine:
     async def inspect(self, _container: str) -> dict[str, Any]:
         return {"State": {"Running": self.runs}}
 
-    async def named(self, _labels: dict[str, str], **_: bool) -> list[str]:
+    async def list_names(self, _labels: dict[str, str], **_: bool) -> list[str]:
         return []
 
-    async def ask(self, _operation: object) -> dict[str, Any]:
+    async def call(self, _operation: object) -> dict[str, Any]:
         return {}
 
 
@@ -43,8 +43,8 @@ def watch() -> ContainerWatch:
     return ContainerWatch()
 
 
-def a_move(tmp_path: Path, engine: Engine, watch: ContainerWatch) -> Moves:
-    return Moves(engine, watch, Front(tmp_path, "data1"), tmp_path / "moves.json", "data1")
+def a_migration(tmp_path: Path, engine: Engine, watch: ContainerWatch) -> SwarmMigration:
+    return SwarmMigration(engine, watch, SharedPorts(tmp_path, "data1"), tmp_path / "moves.json", "data1")
 
 
 def take(*services: str, beside: tuple[str, ...] = ()) -> SwarmRequest:
@@ -54,10 +54,10 @@ def take(*services: str, beside: tuple[str, ...] = ()) -> SwarmRequest:
 def test_migrating_task_starts_once_the_swarm_task_has_stopped(tmp_path: Path, watch: ContainerWatch) -> None:
     async def scenario() -> None:
         engine = Engine()
-        found = a_move(tmp_path, engine, watch)
-        await found.make_way("shop_db")  # no migration has started yet
-        await found.take_step(take("shop_db"))
-        waiting = asyncio.create_task(found.make_way("shop_db"))
+        found = a_migration(tmp_path, engine, watch)
+        await found.wait_for_swarm_tasks("shop_db")  # no migration has started yet
+        await found.run_step(take("shop_db"))
+        waiting = asyncio.create_task(found.wait_for_swarm_tasks("shop_db"))
         _, still = await asyncio.wait([waiting], timeout=0.05)
         assert still == {waiting}
         engine.runs = False
@@ -70,18 +70,18 @@ def test_migrating_task_starts_once_the_swarm_task_has_stopped(tmp_path: Path, w
 def test_migrating_task_times_out_instead_of_starting_next_to_the_swarm_task(
     tmp_path: Path, watch: ContainerWatch, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(moves, "WAIT_SECONDS", 0.0)
+    monkeypatch.setattr(swarm_migration, "WAIT_SECONDS", 0.0)
 
     async def scenario() -> None:
         engine = Engine()
-        await a_move(tmp_path, engine, watch).take_step(take("shop_db", "shop_web", beside=("shop_web",)))
-        later = a_move(tmp_path, engine, watch)
+        await a_migration(tmp_path, engine, watch).run_step(take("shop_db", "shop_web", beside=("shop_web",)))
+        later = a_migration(tmp_path, engine, watch)
         with pytest.raises(TaskFault, match="Swarm still runs shop_db on this host") as caught:
-            await later.make_way("shop_db")
+            await later.wait_for_swarm_tasks("shop_db")
         assert caught.value.retry is Retry.LATER
-        await later.make_way("shop_web")
-        assert later.listening_of("shop_web") is Listening.ASIDE
+        await later.wait_for_swarm_tasks("shop_web")
+        assert later.listen_mode("shop_web") is ListenMode.ASIDE
         engine.runs = False
-        await later.make_way("shop_db")
+        await later.wait_for_swarm_tasks("shop_db")
 
     asyncio.run(scenario())

@@ -18,14 +18,14 @@ IMAGE = {"Id": "sha256:1", "Config": {"Env": ["PATH=/bin"], "Cmd": ["serve"], "E
 def a_container(**config: Any) -> dict[str, Any]:
     """Return inspect data for a container that Compose created from the image with default settings."""
     labels = {"by": "them", "com.docker.compose.service": "web"}
-    told = {"Env": ["PATH=/bin"], "Cmd": ["serve"], "Entrypoint": None, "Hostname": "0123456789ab", "Labels": labels}
+    defaults = {"Env": ["PATH=/bin"], "Cmd": ["serve"], "Entrypoint": None, "Hostname": "0123456789ab", "Labels": labels}
     host = {
         "NetworkMode": "shop_default",
         "ShmSize": 67108864,
         "PidsLimit": None,
         "LogConfig": {"Type": "json-file", "Config": {}},
     }
-    return {"Image": "sha256:1", "Config": {**told, **config}, "HostConfig": host, "Mounts": []}
+    return {"Image": "sha256:1", "Config": {**defaults, **config}, "HostConfig": host, "Mounts": []}
 
 
 def compared(container: dict[str, Any], *, task: dict[str, Any] | None = None, **spec: Any) -> tuple[str, ...]:

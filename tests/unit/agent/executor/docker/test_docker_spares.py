@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from stackd.agent.executor.docker.prestart import is_probed_by_image, may_wait
+from stackd.agent.executor.docker.prestart import image_has_health_check, may_prestart
 from stackd.spec.stack import Healthcheck, Mount, MountType, NetworkAttachment, Port
 from tests.support.builders.docker import a_context
 
@@ -32,11 +32,11 @@ WEB = Port(target=80, published=8080)
 def test_container_is_prestarted_only_if_its_start_has_no_outside_effects(
     container: dict[str, Any], task: dict[str, Any], expected: bool
 ) -> None:
-    assert may_wait(a_context(task=task, **container).spec, (WEB,)) is expected
+    assert may_prestart(a_context(task=task, **container).spec, (WEB,)) is expected
 
 
 def test_prestart_detects_a_health_check_in_the_image() -> None:
-    assert is_probed_by_image({"Healthcheck": {"Test": ["CMD", "true"]}})
-    assert not is_probed_by_image({"Healthcheck": {"Test": ["NONE"]}})
-    assert not is_probed_by_image({"Healthcheck": None})
-    assert not is_probed_by_image({})
+    assert image_has_health_check({"Healthcheck": {"Test": ["CMD", "true"]}})
+    assert not image_has_health_check({"Healthcheck": {"Test": ["NONE"]}})
+    assert not image_has_health_check({"Healthcheck": None})
+    assert not image_has_health_check({})

@@ -7,7 +7,13 @@ from typing import Any
 import pytest
 
 from stackd.agent.executor.docker.engine.container_config import FileMount, create_body
-from stackd.agent.executor.docker.engine.records import container_of, description_of, event_of, exit_of, instant_of
+from stackd.agent.executor.docker.engine.records import (
+    exit_of,
+    parse_container,
+    parse_description,
+    parse_event,
+    parse_timestamp,
+)
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.spec.stack import Healthcheck, Mount, MountType, Port, Resources
 from tests.support.builders.docker import IMAGE, a_context, with_id
@@ -150,7 +156,7 @@ def test_exit_error_message_includes_the_exit_code_and_cause(code: int, oom: boo
 
 
 def test_inspect_data_is_parsed_with_the_last_health_check_output() -> None:
-    container = container_of(
+    container = parse_container(
         {
             "Id": "c1",
             "State": {
@@ -171,18 +177,18 @@ def test_inspect_data_is_parsed_with_the_last_health_check_output() -> None:
 
 
 def test_docker_and_podman_events_are_parsed_to_the_same_records() -> None:
-    died = event_of({"Action": "die", "Actor": {"ID": "c1", "Attributes": {"exitCode": "3"}}, "timeNano": 5})
-    health = event_of({"Action": "health_status: healthy", "Actor": {"ID": "c1"}, "timeNano": 6})
+    died = parse_event({"Action": "die", "Actor": {"ID": "c1", "Attributes": {"exitCode": "3"}}, "timeNano": 5})
+    health = parse_event({"Action": "health_status: healthy", "Actor": {"ID": "c1"}, "timeNano": 6})
     assert (died.action, died.exit_code, died.at) == ("die", 3, 5)
-    podman = event_of({"Action": "health_status", "Actor": {"ID": "c1"}, "timeNano": 6, "HealthStatus": "healthy"})
+    podman = parse_event({"Action": "health_status", "Actor": {"ID": "c1"}, "timeNano": 6, "HealthStatus": "healthy"})
     assert health == podman
-    removed = [event_of({"Action": action, "Actor": {"ID": "c1"}, "timeNano": 7}) for action in ("destroy", "remove")]
+    removed = [parse_event({"Action": action, "Actor": {"ID": "c1"}, "timeNano": 7}) for action in ("destroy", "remove")]
     assert [event.action for event in removed] == ["destroy", "destroy"]
     assert (health.action, health.health) == ("health", "healthy")
 
 
 def test_docker_info_is_parsed_to_a_node_description() -> None:
-    description = description_of(
+    description = parse_description(
         {
             "Name": "host1",
             "OSType": "linux",
@@ -217,4 +223,4 @@ def test_docker_info_is_parsed_to_a_node_description() -> None:
     ],
 )
 def test_docker_timestamps_are_parsed_with_nanosecond_precision(text: str, instant: int) -> None:
-    assert instant_of(text) == instant
+    assert parse_timestamp(text) == instant

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from stackd.agent.executor.docker.orphans import in_words
+from stackd.agent.executor.docker.orphans import describe_orphans
 
 USUAL = "unix:///var/run/docker.sock"
 
@@ -16,14 +16,14 @@ def of(*data_ids: str) -> list[dict[str, str]]:
 
 
 def test_nodes_own_containers_are_not_reported_as_orphans() -> None:
-    assert in_words(of("ours", "ours"), "ours", USUAL) == ""
+    assert describe_orphans(of("ours", "ours"), "ours", USUAL) == ""
 
 
 def test_orphaned_containers_are_reported_with_the_command_that_removes_them() -> None:
-    said = in_words(of("ours", "lost", "lost"), "ours", USUAL)
-    assert said.startswith("found 2 containers from an earlier installation")
-    assert "run `docker rm -f $(docker ps -q --filter label=stackd.data=lost)`" in said
-    assert "docker -H tcp://east:2375 ps -q" in in_words(of("lost"), "ours", "tcp://east:2375")
+    warning = describe_orphans(of("ours", "lost", "lost"), "ours", USUAL)
+    assert warning.startswith("found 2 containers from an earlier installation")
+    assert "run `docker rm -f $(docker ps -q --filter label=stackd.data=lost)`" in warning
+    assert "docker -H tcp://east:2375 ps -q" in describe_orphans(of("lost"), "ours", "tcp://east:2375")
 
 
 def test_containers_of_another_running_daemon_are_not_reported_as_orphans(tmp_path: Path) -> None:
@@ -35,6 +35,6 @@ def test_containers_of_another_running_daemon_are_not_reported_as_orphans(tmp_pa
     ) as daemon:
         assert daemon.stdout is not None
         daemon.stdout.readline()
-        assert in_words(of("theirs"), "ours", USUAL) == ""
+        assert describe_orphans(of("theirs"), "ours", USUAL) == ""
         daemon.communicate()
-    assert in_words(of("theirs"), "ours", USUAL)
+    assert describe_orphans(of("theirs"), "ours", USUAL)

@@ -21,4 +21,4 @@ from stackd.agent.executor.network.listeners import awaited_ports
 def test_task_without_a_health_check_must_listen_on_the_same_ports_as_other_replicas(
     others: list[set[int]], before: set[int], *, has_replicas: bool, awaited: set[int]
 ) -> None:
-    assert awaited_ports({80}, others, before, has_company=has_replicas) == awaited
+    assert awaited_ports({80}, others, before, has_replicas=has_replicas) == awaited

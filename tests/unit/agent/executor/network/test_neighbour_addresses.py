@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from stackd.agent.executor.network.hosts_files import Member, Neighbours
+from stackd.agent.executor.network.hosts_files import HostsEntry, HostsFiles
 from stackd.base.ids import TaskId
 
 
-def a_member(directory: Path, name: str, number: int, *, front: str = "") -> Member:
+def a_member(directory: Path, name: str, number: int, *, front: str = "") -> HostsEntry:
     names = {"front": (name, f"tasks.{name}")}
     addresses = {"front": front} if front else {}
-    return Member("shop", f"10.213.0.{number}", names, directory / name, "", addresses=addresses)
+    return HostsEntry("shop", f"10.213.0.{number}", names, directory / name, "", addresses=addresses)
 
 
 def test_hosts_files_use_overlay_addresses_and_fall_back_to_bridge_addresses(tmp_path: Path) -> None:
-    neighbours = Neighbours()
+    hosts_files = HostsFiles()
     for number, name in enumerate(("api", "web", "old"), start=2):
-        neighbours.enter(TaskId(name), a_member(tmp_path, name, number, front=f"10.0.0.{number}" if name != "old" else ""))
-        neighbours.announce(TaskId(name))
+        hosts_files.register(TaskId(name), a_member(tmp_path, name, number, front=f"10.0.0.{number}" if name != "old" else ""))
+        hosts_files.announce(TaskId(name))
     assert (tmp_path / "api").read_text().splitlines() == [
         "10.0.0.2\tapi tasks.api",
         "10.0.0.3\tweb tasks.web",

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from stackd.agent.executor.network import listeners
-from stackd.net.kernel import sock_diag as listening
+from stackd.net.kernel import sock_diag
 
 ADDRESSES = ("0.0.0.0", "127.0.0.1", "::", "::1", "::ffff:127.0.0.1")
 
@@ -21,7 +21,7 @@ def refused(_namespace: str) -> set[int]:
 @pytest.mark.parametrize("is_root", [True, False])
 def test_open_ports_excludes_listeners_on_loopback_addresses(is_root: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     if not is_root:
-        monkeypatch.setattr(listening, "open_ports", refused)
+        monkeypatch.setattr(sock_diag, "open_ports", refused)
     with ExitStack() as stack:
         ports = {}
         for address in ADDRESSES:

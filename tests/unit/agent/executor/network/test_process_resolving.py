@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from stackd.agent.executor.network.dns import Resolving
+from stackd.agent.executor.network.dns import TaskResolver
 from stackd.agent.executor.task_dir import NetworkRecord, ResolverRecord, TaskRecord
 from stackd.base.ids import NetworkId, TaskId
 from stackd.engine.state.values import Attachment
@@ -19,8 +19,8 @@ class Node:
     """A node with tasks named like `shop-db`, each on the network `front` and on its stack's default network."""
 
     def __init__(self, place: Path) -> None:
-        self.place = place
-        self.names = Resolving(place / "notes")
+        self.root = place
+        self.names = TaskResolver(place / "notes")
         self.records: dict[str, TaskRecord] = {}
 
     def enter(self, task: str, address: str, *, asks: bool = True, attachments: tuple[Attachment, ...] = ()) -> None:
@@ -37,14 +37,14 @@ class Node:
             resolver=ResolverRecord() if asks else None,
             attachments=attachments,
         )
-        (self.place / task).mkdir(exist_ok=True)
-        self.names.enter(TaskId(task), self.records[task], self.place / task)
+        (self.root / task).mkdir(exist_ok=True)
+        self.names.register(TaskId(task), self.records[task], self.root / task)
 
     def run(self, task: str, address: str) -> None:
         self.enter(task, address)
         self.names.announce(TaskId(task))
 
-    def found(self, by: str, name: str) -> list[str] | None:
+    def resolve(self, by: str, name: str) -> list[str] | None:
         """Return the addresses that `name` resolves to for the task `by`, or None if the name is unknown."""
         entries = self.names.view(self.records[by]).find(wire_name(name))
         return [".".join(map(str, target.v4)) for entry in entries for target in entry.targets] if entries else None
@@ -58,26 +58,26 @@ def node(tmp_path: Path) -> Node:
 def test_service_name_resolves_to_every_running_task_of_the_service(node: Node) -> None:
     node.run("shop-db", "10.0.0.2")
     node.run("shop-web", "10.0.0.3")
-    assert node.found("shop-web", "db") == node.found("shop-web", "tasks.shop_db") == ["10.0.0.2"]
-    assert node.found("shop-web", "shop_db.1.shop-db") == ["10.0.0.2"]
+    assert node.resolve("shop-web", "db") == node.resolve("shop-web", "tasks.shop_db") == ["10.0.0.2"]
+    assert node.resolve("shop-web", "shop_db.1.shop-db") == ["10.0.0.2"]
     node.names.withdraw(TaskId("shop-db"))
-    assert node.found("shop-web", "db") == []
+    assert node.resolve("shop-web", "db") == []
 
 
 def test_service_name_shared_by_two_stacks_resolves_to_the_callers_own_stack(node: Node) -> None:
     """Staging must never write to production's database, even while its own database is down."""
     for number, task in enumerate(("one-app", "one-db", "two-app"), start=1):
         node.run(task, f"10.0.0.{number}")
-    assert node.found("two-app", "db") == ["10.0.0.2"]  # stack two has no db yet
+    assert node.resolve("two-app", "db") == ["10.0.0.2"]  # stack two has no db yet
     node.run("two-db", "10.0.0.4")
-    assert (node.found("one-app", "db"), node.found("two-app", "db")) == (["10.0.0.2"], ["10.0.0.4"])
-    assert node.found("two-app", "one_db") == ["10.0.0.2"]
+    assert (node.resolve("one-app", "db"), node.resolve("two-app", "db")) == (["10.0.0.2"], ["10.0.0.4"])
+    assert node.resolve("two-app", "one_db") == ["10.0.0.2"]
     node.names.withdraw(TaskId("two-db"))
-    assert node.found("two-app", "db") == []
-    node.names.leave(TaskId("two-db"))
-    assert node.found("two-app", "db") == ["10.0.0.2"]
-    node.names.leave(TaskId("one-db"))
-    assert node.found("two-app", "db") is None
+    assert node.resolve("two-app", "db") == []
+    node.names.unregister(TaskId("two-db"))
+    assert node.resolve("two-app", "db") == ["10.0.0.2"]
+    node.names.unregister(TaskId("one-db"))
+    assert node.resolve("two-app", "db") is None
 
 
 def test_hosts_file_of_a_task_that_uses_dns_lists_only_the_task_itself(node: Node) -> None:
@@ -85,35 +85,35 @@ def test_hosts_file_of_a_task_that_uses_dns_lists_only_the_task_itself(node: Nod
     node.enter("shop-web", "10.0.0.3")
     node.enter("shop-old", "10.0.0.4", asks=False)  # prepared by an older version
     line = "10.0.0.2\tdb shop_db tasks.db tasks.shop_db shop_db.1.shop-db\n"
-    assert (node.place / "shop-web" / "hosts").read_text() == "own\n"
-    assert (node.place / "shop-old" / "hosts").read_text() == f"own\n{line}"
+    assert (node.root / "shop-web" / "hosts").read_text() == "own\n"
+    assert (node.root / "shop-old" / "hosts").read_text() == f"own\n{line}"
 
 
 def test_dns_names_on_overlay_networks_come_from_the_manager(node: Node) -> None:
     front = NetworkId("front")
     node.run("shop-web", "10.213.0.2")
     node.records["shop-api"] = replace(node.records["shop-web"], attachments=(Attachment(network=front, v4="10.0.0.3/20"),))
-    assert node.found("shop-api", "db") is None
-    node.names.heed({front: a_network(a_service("shop", "db", "10.0.0.4", v4="10.0.0.9"))})
-    assert node.found("shop-api", "db") == ["10.0.0.9"]
-    assert node.found("shop-api", "tasks.db") == ["10.0.0.4"]
-    assert node.found("shop-web", "db") is None
-    node.names.heed({})
-    assert node.found("shop-api", "db") is None
+    assert node.resolve("shop-api", "db") is None
+    node.names.apply({front: a_network(a_service("shop", "db", "10.0.0.4", v4="10.0.0.9"))})
+    assert node.resolve("shop-api", "db") == ["10.0.0.9"]
+    assert node.resolve("shop-api", "tasks.db") == ["10.0.0.4"]
+    assert node.resolve("shop-web", "db") is None
+    node.names.apply({})
+    assert node.resolve("shop-api", "db") is None
 
 
 def test_dns_tables_on_disk_match_what_each_task_resolves(node: Node) -> None:
     """This must hold even if one network's ID equals another network's name."""
     node.run("shop-db", "10.213.0.2")
     node.enter("shop-web", "10.213.0.3")
-    node.names.heed({NetworkId("front"): a_network(a_service("shop", "db", "10.0.0.4", v4="10.0.0.9"))})
+    node.names.apply({NetworkId("front"): a_network(a_service("shop", "db", "10.0.0.4", v4="10.0.0.9"))})
     node.enter("shop-api", "10.213.0.4", attachments=(Attachment(network=NetworkId("front"), v4="10.0.0.3/20"),))
 
-    def on_file(task: str) -> set[str]:
-        stack, *paths = (node.place / task / "names").read_text().splitlines()
+    def on_disk(task: str) -> set[str]:
+        stack, *paths = (node.root / task / "names").read_text().splitlines()
         assert stack == ".shop"
-        lines = [line.split() for path in paths for line in (node.place / task / path).read_text().splitlines()]
+        lines = [line.split() for path in paths for line in (node.root / task / path).read_text().splitlines()]
         return {addresses for _, addresses, *names in lines if "db" in names}
 
-    assert on_file("shop-web") == {"10.213.0.2"}
-    assert on_file("shop-api") == {"10.0.0.9"}
+    assert on_disk("shop-web") == {"10.213.0.2"}
+    assert on_disk("shop-api") == {"10.0.0.9"}

@@ -10,7 +10,14 @@ from typing import Any
 import pytest
 
 from stackd.agent.executor.monitor.plan import RightsPlan
-from stackd.agent.executor.network.hosts_files import Member, Neighbours, host_resolver, own_hosts, own_resolver, resolver
+from stackd.agent.executor.network.hosts_files import (
+    HostsEntry,
+    HostsFiles,
+    build_resolv_conf,
+    host_resolv_conf,
+    stackd_resolv_conf,
+    static_hosts,
+)
 from stackd.agent.executor.process.plan.privileges import (
     CAPABILITIES,
     DEFAULT_CAPABILITIES,
@@ -93,10 +100,10 @@ def test_sysctl_name_cannot_escape_proc_sys() -> None:
 
 def test_dns_settings_in_the_spec_override_the_host_resolv_conf() -> None:
     host = "domain lan\nsearch lan\nnameserver 1.1.1.1\noptions rotate\n"
-    assert resolver((), (), (), host).splitlines() == host.splitlines()
-    own = resolver(("10.0.0.1",), ("a", "b"), ("ndots:2",), host)
+    assert build_resolv_conf((), (), (), host).splitlines() == host.splitlines()
+    own = build_resolv_conf(("10.0.0.1",), ("a", "b"), ("ndots:2",), host)
     assert own.splitlines() == ["nameserver 10.0.0.1", "search a b", "options ndots:2"]
-    assert resolver(("10.0.0.1",), (), (), host).splitlines() == [
+    assert build_resolv_conf(("10.0.0.1",), (), (), host).splitlines() == [
         "nameserver 10.0.0.1",
         "domain lan",
         "search lan",
@@ -106,50 +113,50 @@ def test_dns_settings_in_the_spec_override_the_host_resolv_conf() -> None:
 
 def test_resolv_conf_for_embedded_dns_defaults_to_ndots_zero() -> None:
     host = "nameserver 10.0.0.9\nsearch example.org\noptions edns0\n"
-    assert own_resolver("127.0.0.11", (), (), host).splitlines() == [
+    assert stackd_resolv_conf("127.0.0.11", (), (), host).splitlines() == [
         "nameserver 127.0.0.11",
         "options edns0 ndots:0",
         "search example.org",
     ]
-    assert "options ndots:2" in own_resolver("127.0.0.11", ("a",), ("ndots:2",), host).splitlines()
+    assert "options ndots:2" in stackd_resolv_conf("127.0.0.11", ("a",), ("ndots:2",), host).splitlines()
 
 
 def test_loopback_nameserver_of_the_host_is_used_only_with_host_networking(tmp_path: Path) -> None:
     (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.53\n")
     (tmp_path / "behind").write_text("nameserver 9.9.9.9\n")
     told = {
-        reachable: host_resolver(reachable=reachable, path=tmp_path / "resolv.conf", behind=tmp_path / "behind")
+        reachable: host_resolv_conf(reachable=reachable, path=tmp_path / "resolv.conf", upstream_path=tmp_path / "behind")
         for reachable in (True, False)
     }
     assert told == {True: "nameserver 127.0.0.53\n", False: "nameserver 9.9.9.9\n"}
 
 
 def test_hosts_file_lists_the_task_before_extra_hosts() -> None:
-    text = own_hosts("box", "10.0.0.2", ("10.1.1.1 db",))
+    text = static_hosts("box", "10.0.0.2", ("10.1.1.1 db",))
     assert text.splitlines()[2:] == ["10.0.0.2\tbox", "10.1.1.1\tdb"]
 
 
 def test_hosts_file_is_truncated_when_an_entry_is_removed(tmp_path: Path) -> None:
-    neighbours = Neighbours()
+    neighbours = HostsFiles()
     for number in (1, 2):
-        member = Member("shop", f"10.0.0.{number}", {"front": (f"name-{number}",)}, tmp_path / str(number), "own\n")
-        neighbours.enter(TaskId(str(number)), member)
+        member = HostsEntry("shop", f"10.0.0.{number}", {"front": (f"name-{number}",)}, tmp_path / str(number), "own\n")
+        neighbours.register(TaskId(str(number)), member)
         neighbours.announce(TaskId(str(number)))
     assert (tmp_path / "1").read_text() == "own\n10.0.0.1\tname-1\n10.0.0.2\tname-2\n"
-    neighbours.leave(TaskId("2"))
+    neighbours.unregister(TaskId("2"))
     assert (tmp_path / "1").read_text() == "own\n10.0.0.1\tname-1\n"
     neighbours.withdraw(TaskId("2"))
 
 
 def test_service_name_used_by_two_stacks_resolves_within_the_same_stack(tmp_path: Path) -> None:
     """Staging must never connect to the production database, even while its own database is down."""
-    neighbours = Neighbours()
+    neighbours = HostsFiles()
     addresses = {"one-app": "10.0.0.1", "one-db": "10.0.0.2", "two-app": "10.0.0.3", "two-db": "10.0.0.4"}
 
     def enter(task: str) -> None:
         stack, _, service = task.partition("-")
         names = {"front": (service, f"{stack}_{service}"), f"{stack}_default": (service,)}
-        neighbours.enter(TaskId(task), Member(stack, addresses[task], names, tmp_path / task, ""))
+        neighbours.register(TaskId(task), HostsEntry(stack, addresses[task], names, tmp_path / task, ""))
         neighbours.announce(TaskId(task))
 
     def found(by: str, name: str) -> list[str]:
@@ -164,7 +171,7 @@ def test_service_name_used_by_two_stacks_resolves_within_the_same_stack(tmp_path
     assert found("two-app", "one_db") == ["10.0.0.2"]
     neighbours.withdraw(TaskId("two-db"))
     assert found("two-app", "db") == []
-    neighbours.leave(TaskId("two-db"))
+    neighbours.unregister(TaskId("two-db"))
     assert found("two-app", "db") == ["10.0.0.2"]
 
 
@@ -174,10 +181,10 @@ def test_hosts_file_update_that_failed_on_a_full_disk_succeeds_when_retried(tmp_
     disk.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64k", "tmpfs", disk], check=True)
     try:
-        neighbours = Neighbours()
+        neighbours = HostsFiles()
         long = tuple(f"name-{number}" for number in range(1000))
-        neighbours.enter(TaskId("1"), Member("shop", "10.0.0.1", {"front": ("one",)}, disk / "1", "own\n"))
-        neighbours.enter(TaskId("2"), Member("shop", "10.0.0.2", {"front": long}, tmp_path / "2", "own\n"))
+        neighbours.register(TaskId("1"), HostsEntry("shop", "10.0.0.1", {"front": ("one",)}, disk / "1", "own\n"))
+        neighbours.register(TaskId("2"), HostsEntry("shop", "10.0.0.2", {"front": long}, tmp_path / "2", "own\n"))
         ballast = disk / "ballast"
         with ballast.open("wb", buffering=0) as file, contextlib.suppress(OSError):
             while file.write(bytes(4096)):
