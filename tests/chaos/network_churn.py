@@ -30,7 +30,7 @@ from stackd.base.errors import TaskFault
 from stackd.spec.stack import Port
 from tests.support.builders.docker import IMAGE, a_context, with_id
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd, wait_until
-from tests.support.hosts.process_host import a_task, joined, no_traces
+from tests.support.hosts.process_host import a_task, assert_no_leaks, joined
 from tests.support.images.rootfs import busybox_archive
 
 NETWORKS = ("back", "front", "third")
@@ -164,7 +164,7 @@ def main(executor: str, state_dir: Path, cycles: int, seed: int = 7) -> None:
             engine = stack.enter_context(private_dockerd(firewall=True))
             engine.import_image(IMAGE, busybox_archive())
         before = objects(engine)
-        with no_traces(state_dir):
+        with assert_no_leaks(state_dir):
             happened = churn(engine, state_dir, cycles, seed)
         deadline = time.monotonic() + 10
         while sorted(after := objects(engine)) != sorted(before) and time.monotonic() < deadline:

@@ -20,7 +20,7 @@ from pathlib import Path
 import msgspec
 
 from stackd.agent.executor.base import ExitStatus
-from stackd.agent.executor.monitor.identity import identity
+from stackd.agent.executor.monitor.identity import process_identity
 from stackd.base.records import Pairs, Record, decoder, encode
 from stackd.base.time import Instant
 from stackd.engine.state.values import Attachment
@@ -134,7 +134,7 @@ class TaskDirectory:
         try:
             known = (self.path / "monitor").read_text()
             pid = int(known.split()[0])
-            return pid if identity(pid) == known else 0
+            return pid if process_identity(pid) == known else 0
         except (OSError, ValueError, IndexError):
             return 0
 

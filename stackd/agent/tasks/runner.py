@@ -20,7 +20,7 @@ from typing import assert_never
 import msgspec
 
 from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, TaskContext, TaskExitedError, TaskHandle
-from stackd.agent.executor.monitor.disk import is_full
+from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.network.dynamic_ports import Listener
 from stackd.agent.executor.pid_limit import is_out_of_processes
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
@@ -469,7 +469,7 @@ def _fault_of(error: Exception) -> TaskFault:
     """
     if isinstance(error, StackdError):
         return TaskFault(error.code, error.message, hint=error.hint, retry=error.retry)
-    if is_full(error):
+    if is_disk_full(error):
         return TaskFault("agent.host.no_room", f"no space left on the host's disk: {error}", retry=Retry.LATER)
     if isinstance(error, BlockingIOError) or is_out_of_processes(error):
         return TaskFault("agent.host.no_processes", f"no more processes can be created on the host: {error}", retry=Retry.LATER)

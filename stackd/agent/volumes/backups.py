@@ -19,7 +19,7 @@ from typing import Protocol
 
 from stackd.agent.executor.base import VolumeBackend
 from stackd.agent.executor.exec import ExecCommand
-from stackd.agent.executor.monitor.kernel import exchange
+from stackd.agent.executor.monitor.kernel import rename_exchange
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.agent.volumes.paused_tasks import PausedTasks
@@ -237,7 +237,7 @@ async def _restore_into(restic: Restic, snapshot: str, folder: Path) -> None:
 def _exchange(first: Path, second: Path) -> None:
     """Swap two directories atomically if the file system supports it, else with three renames."""
     try:
-        exchange(str(first), str(second))
+        rename_exchange(str(first), str(second))
     except OSError:
         aside = first.with_name(".exchanging")
         os.rename(first, aside)

@@ -23,7 +23,7 @@ from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.agent.executor.network.overlay import check_networks
 from stackd.agent.executor.process import detect_port_mode
 from stackd.agent.executor.process.cgroups import CGROUP_ROOT, detect
-from stackd.agent.executor.process.plan.rootless import trouble_with_images
+from stackd.agent.executor.process.plan.rootless import image_support_error
 from stackd.api.transport.addresses import DEFAULT_PORT
 from stackd.base.errors import StackdError, TaskFault
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortConflict, PortMode, RequiredPort
@@ -84,12 +84,12 @@ def probe_host(
         engine_error=error,
         confined=root and not isolated,
         isolation=_probe_isolation() if isolated else "",
-        images_error=trouble_with_images(directory),
+        images_error=image_support_error(directory),
         port_mode=PortMode(port_mode),
         port_reason=reason,
         has_nftables=open_nft() is not None,
         cgroup_version=0 if groups is None else 2 if (CGROUP_ROOT / "cgroup.controllers").is_file() else 1,
-        unlimited=tuple(filter(None, groups.lacking(_ANY_LIMIT).split(", "))) if groups else (),
+        unlimited=tuple(filter(None, groups.unsupported_limits(_ANY_LIMIT).split(", "))) if groups else (),
         clock_synchronized=_is_clock_synchronized(),
         data_dir=str(data_dir),
         writable=os.access(directory, os.W_OK | os.X_OK),

@@ -127,14 +127,14 @@ class ImageHandlers:
         if identity.executor != PROCESS:
             hint = "use `docker image` to manage them"
             raise Refused("image.engine", "this node's images are managed by its Docker Engine", hint=hint)
-        from stackd.agent.executor.process.images import store_in
-        from stackd.agent.executor.process.plan.rootless import trouble_with_images
+        from stackd.agent.executor.process.images import open_image_store
+        from stackd.agent.executor.process.plan.rootless import image_support_error
 
         directory = self._data_dir.path / PROCESS
-        if problem := trouble_with_images(directory):
+        if problem := image_support_error(directory):
             text = f"cannot run images without root on this host: {problem}"
             raise Refused("image.needs_root", text, hint="run the daemon as root, or use Docker")
-        return store_in(directory)
+        return open_image_store(directory)
 
 
 def _open_archive(path: str, mode: Literal["rb", "wb"] = "rb") -> BinaryIO:

@@ -88,9 +88,9 @@ class RegistryTagLookup:
 
 
 def _is_loaded(directory: Path, image: str) -> bool:
-    from stackd.agent.executor.process.images import store_in
+    from stackd.agent.executor.process.images import open_image_store
 
-    found = store_in(directory).find(image) if directory.is_dir() else None
+    found = open_image_store(directory).find(image) if directory.is_dir() else None
     return found is not None and not found.digest
 
 

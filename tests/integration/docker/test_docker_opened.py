@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.builders.docker import a_context
-from tests.support.contracts.task_access_contract import is_open
+from tests.support.contracts.task_access_contract import check_container_api
 
 if TYPE_CHECKING:
     from tests.integration.docker.conftest import DockerHarness
@@ -21,7 +21,7 @@ def test_docker_controller_serves_archive_top_and_stats_requests(bench: DockerHa
         async with bench.task(a_context()) as task:
             await task.prepare()
             await task.start()
-            await is_open(task)
+            await check_container_api(task)
             await task.remove()
 
     run(scenario)

@@ -14,7 +14,16 @@ import pytest
 
 from stackd.agent.executor.docker import DockerExecutor
 from tests.support.builders.docker import IMAGE
-from tests.support.contracts.key_runner import a_task_of, at, effect_of, fault_of, groups, outputs, refused, shared_directory
+from tests.support.contracts.key_runner import (
+    a_task_of,
+    effect_of,
+    fault_of,
+    groups,
+    outputs,
+    refused,
+    shared_directory,
+    value_at,
+)
 from tests.support.contracts.key_table import Effect, Inspect, Key, Network, Probe, keys
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
 from tests.support.images.rootfs import busybox_archive
@@ -40,23 +49,23 @@ def test_docker_executor_applies_or_rejects_every_setting_in_the_key_table(docke
     major, _, minor = version["ApiVersion"].partition(".")
     api = (int(major), int(minor))
 
-    async def look(executor: DockerExecutor, together: list[Key]) -> None:
+    async def check_group(executor: DockerExecutor, together: list[Key]) -> None:
         task = executor.controller(a_task_of(together, "docker"))
         try:
             handle = await task.prepare()
-            said = [""] * len(together)
+            probe_outputs = [""] * len(together)
             if not all(is_settled_by_creating(effect_of(key, "docker", api)) for key in together):
                 await task.start()
-                said = await outputs(task, len(together))
+                probe_outputs = await outputs(task, len(together))
             inspected = dockerd.inspect(handle.container_id)
-            for key, output in zip(together, said, strict=True):
+            for key, output in zip(together, probe_outputs, strict=True):
                 match effect := effect_of(key, "docker", api):
                     case Probe(output=expected):
                         seen: Any = output
                     case Inspect(path=path, value=expected):
-                        seen = at(inspected, path)
+                        seen = value_at(inspected, path)
                     case Network(path=path, value=expected):
-                        seen = at(network_of(inspected), path)
+                        seen = value_at(network_of(inspected), path)
                     case _:
                         continue
                 if seen != expected and not (expected is ... and seen):
@@ -73,7 +82,7 @@ def test_docker_executor_applies_or_rejects_every_setting_in_the_key_table(docke
         await executor.start()
         try:
             for together in groups(table, "docker", api).values():
-                await look(executor, together)
+                await check_group(executor, together)
             for key in refused(table, "docker", api):
                 code = await fault_of(executor.controller(a_task_of([key], "docker")))
                 if code != effect_of(key, "docker", api).code:

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from stackd.agent.executor.process.plan.build import make_plan
-from stackd.agent.executor.process.prepare import Place
+from stackd.agent.executor.process.prepare import TaskAllocation
 from stackd.agent.executor.templates import expand_templates
-from tests.support.contracts.key_runner import a_task_of, at, fault_of, fields, groups, outputs, refused, shared_directory
+from tests.support.contracts.key_runner import a_task_of, fault_of, fields, groups, outputs, refused, shared_directory, value_at
 from tests.support.contracts.key_table import Key, Limit, Planned, Probe, keys
-from tests.support.hosts.process_host import Bench, drive
+from tests.support.hosts.process_host import ProcessHarness, drive
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -33,12 +33,12 @@ def test_process_executor_applies_or_rejects_every_setting_in_the_key_table(tmp_
     (inside / "mark").touch()
     wrong: list[str] = []
 
-    async def look(bench: Bench, together: list[Key]) -> None:
+    async def check_group(bench: ProcessHarness, together: list[Key]) -> None:
         context = a_task_of(together, "process")
         task = await bench.running(context)
-        said = await outputs(task, len(together))
+        probe_outputs = await outputs(task, len(together))
         node = bench.executor._host.describe()
-        place = Place(
+        place = TaskAllocation(
             Path("/t"),
             "/",
             Path("/v"),
@@ -50,12 +50,12 @@ def test_process_executor_applies_or_rejects_every_setting_in_the_key_table(tmp_
         )
         plan = fields(make_plan(expand_templates(context, node), node, place))
         group = await asyncio.to_thread(Path(f"/proc/{await task.pid()}/cgroup").read_text)
-        for key, output in zip(together, said, strict=True):
+        for key, output in zip(together, probe_outputs, strict=True):
             match key.process:
                 case Probe(output=expected):
                     seen: object = output
                 case Planned(name=name, value=expected):
-                    seen = at(plan, name)
+                    seen = value_at(plan, name)
                 case Limit():
                     seen, expected = limit_of(group, key.process)
                 case _:
@@ -63,9 +63,9 @@ def test_process_executor_applies_or_rejects_every_setting_in_the_key_table(tmp_
             if seen != expected:
                 wrong.append(f"{key.field}: {seen!r}, not {expected!r}")
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         for together in groups(table, "process").values():
-            await look(bench, together)
+            await check_group(bench, together)
         for key in refused(table, "process"):
             code = await fault_of(bench.controller(a_task_of([key], "process")))
             if code != key.process.code:  # type: ignore[union-attr]

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.process.plan.rootless import trouble_with_images
+from stackd.agent.executor.process.plan.rootless import image_support_error
 from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest
@@ -22,14 +22,14 @@ from stackd.base.time import SECOND, Duration
 from stackd.images import archive
 from stackd.images.model import Platform
 from stackd.spec.stack import FileRef, Mount, MountType, Port, Resources
-from tests.support.hosts.process_host import Bench, a_task, drive, sh, until, until_logged
+from tests.support.hosts.process_host import ProcessHarness, a_task, drive, sh, until, until_logged
 from tests.support.images.archives import busybox_image, entry, layer
 
 HERE = Platform("linux", "amd64")
 
 
 def test_unprivileged_task_runs_as_a_plain_process_in_its_own_directory(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = sh("id -u; pwd; echo x > mark; grep NoNewPrivs /proc/self/status; exit 3")
         ended, output = await bench.ended(context)
         assert ended.code == 3
@@ -41,7 +41,7 @@ def test_unprivileged_task_runs_as_a_plain_process_in_its_own_directory(tmp_path
 
 
 def test_stopping_an_unprivileged_task_kills_all_its_descendants(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await bench.running(sh('setsid sleep 65.5 & (setsid sh -c "sleep 66.5; :" &); echo up; sleep 60'))
         await until_logged(task, "up")
         ended = await task.stop()
@@ -53,7 +53,7 @@ def test_stopping_an_unprivileged_task_kills_all_its_descendants(tmp_path: Path)
 
 
 def test_unprivileged_task_exits_when_its_monitor_is_killed(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = sh("sleep 67.5; :")
         task = await bench.running(context)
         os.kill(TaskDirectory(tmp_path / "tasks" / context.id).monitor_pid(), signal.SIGKILL)
@@ -64,7 +64,7 @@ def test_unprivileged_task_exits_when_its_monitor_is_killed(tmp_path: Path) -> N
 
 
 def test_unprivileged_task_that_ignores_sigterm_is_killed_after_the_grace_period(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         stubborn = "trap '' TERM; echo up; while :; do sleep 0.05; done"
         task = await bench.running(sh(stubborn, stop_grace_ns=Duration(SECOND // 5)))
         await until_logged(task, "up")
@@ -76,10 +76,10 @@ def test_unprivileged_task_that_ignores_sigterm_is_killed_after_the_grace_period
 
 
 def test_restarted_daemon_adopts_an_unprivileged_task(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = sh("sleep 60")
         task = await bench.running(context)
-        later = await bench.a_later_daemon()
+        later = await bench.restart_daemon()
         found = await later.controller(context).adopt()
         assert found is not None
         assert (found.running, found.handle.pid) == (True, await task.pid())
@@ -92,7 +92,7 @@ def test_unprivileged_task_may_publish_a_port_equal_to_its_target_port(tmp_path:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.running(a_task("sleep", "60", ports=(Port(target=port, published=port),)))
 
     drive(tmp_path, script)
@@ -121,7 +121,7 @@ def test_unprivileged_tasks_with_assigned_ports_share_a_published_port(tmp_path:
                 found.add(client.recv(9).decode())
         return found
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         assert "ports-told" in (await bench.executor.describe()).features
         ports = (Port(target=80, published=published),)
         greeter = ("python3", "-c", GREETER)
@@ -155,7 +155,7 @@ def test_unprivileged_tasks_with_assigned_ports_share_a_published_port(tmp_path:
     ],
 )
 def test_settings_that_need_root_are_rejected_with_a_hint(tmp_path: Path, code: str, more: dict[str, object]) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         with pytest.raises(TaskFault) as fault:
             await bench.controller(sh("true", files={"c": b""}, **more)).prepare()
         assert fault.value.code == code
@@ -170,7 +170,7 @@ def test_unprivileged_task_fails_to_start_if_its_port_is_in_use(tmp_path: Path) 
         taken.listen()
         number = taken.getsockname()[1]
 
-        async def script(bench: Bench) -> None:
+        async def script(bench: ProcessHarness) -> None:
             task = bench.controller(a_task("sleep", "60", ports=(Port(target=number, published=number),)))
             await task.prepare()
             with pytest.raises(TaskFault, match=f"port {number}/tcp is already in use on this host"):
@@ -183,7 +183,7 @@ def test_unprivileged_task_fails_to_start_if_its_port_is_in_use(tmp_path: Path) 
     os.geteuid() == 0 or int(Path("/proc/sys/net/ipv4/ip_unprivileged_port_start").read_text()) <= 80, reason="may bind port 80"
 )
 def test_privileged_port_is_reported_as_permission_denied_rather_than_in_use(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = bench.controller(a_task("sleep", "60", ports=(Port(target=80, published=80),)))
         await task.prepare()
         with pytest.raises(TaskFault, match="port 80/tcp can't be used: permission denied"):
@@ -193,7 +193,7 @@ def test_privileged_port_is_reported_as_permission_denied_rather_than_in_use(tmp
 
 
 def test_unprivileged_node_does_not_advertise_features_that_need_root(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         assert not {"ports-map", "namespaces", "limits"} & set((await bench.executor.describe()).features)
 
     drive(tmp_path, script)
@@ -207,7 +207,7 @@ echo new > /etc/new; touch /data/kept; grep Seccomp: /proc/self/status; ls /home
 
 def test_rootless_image_runs_in_a_user_namespace(tmp_path: Path) -> None:
     """Requires unprivileged user namespaces. Files owned by root in the task belong to the current user on the host."""
-    assert trouble_with_images(tmp_path) == ""
+    assert image_support_error(tmp_path) == ""
     old = layer(
         entry("etc/old", b"old\n"),
         entry("etc/shared", b"", uid=33, gid=33),
@@ -216,7 +216,7 @@ def test_rootless_image_runs_in_a_user_namespace(tmp_path: Path) -> None:
     new = layer(entry("etc/old", b"newer\n"), entry("locked/.wh..wh..opq"))
     file = io.BufferedReader(io.BytesIO(busybox_image(old, new, Cmd=["sh", "-c", SAID])))
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         images = bench.executor._host.images  # type: ignore[attr-defined]
         archive.load(images.store, file, HERE, "", print)
         secret = FileRef(source="key", target="key", digest=BlobDigest("k"))

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from stackd.net.ports import backend as publishing
 from stackd.spec.stack import Port
-from tests.support.hosts.process_host import Bench, a_task, drive
+from tests.support.hosts.process_host import ProcessHarness, a_task, drive
 
 FETCH = """
 import sys, time, urllib.request
@@ -64,12 +64,12 @@ def other_machine() -> Iterator[tuple[str, ...]]:
             client.kill()
 
 
-def way_in(state_dir: Path, inside: tuple[str, ...]) -> None:
+def check_inbound(state_dir: Path, inside: tuple[str, ...]) -> None:
     run("iptables", "-P", "FORWARD", "DROP")
     run("iptables", "-N", "DOCKER-USER")
     run("iptables", "-A", "FORWARD", "-j", "DOCKER-USER")
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.running(a_task("python3", "-m", "http.server", "80", ports=(Port(target=80, published=8080),)))
         run(*inside, sys.executable, "-c", FETCH)
 
@@ -78,12 +78,12 @@ def way_in(state_dir: Path, inside: tuple[str, ...]) -> None:
     assert "stackd" not in rules, rules
 
 
-def way_out(state_dir: Path, inside: tuple[str, ...]) -> None:
+def check_outbound(state_dir: Path, inside: tuple[str, ...]) -> None:
     with subprocess.Popen([*inside, sys.executable, "-c", GREET], stdout=subprocess.PIPE, text=True) as server:
         assert server.stdout is not None
         server.stdout.readline()
 
-        async def script(bench: Bench) -> None:
+        async def script(bench: ProcessHarness) -> None:
             _, output = await bench.ended(a_task("python3", "-c", ASK))
             assert output == "10.99.0.1", output
 
@@ -100,4 +100,4 @@ if __name__ == "__main__":
     if bare:
         publishing.open_nft = lambda: None
     with other_machine() as inside:
-        (way_in if way == "in" else way_out)(Path(directory), inside)
+        (check_inbound if way == "in" else check_outbound)(Path(directory), inside)

@@ -11,12 +11,21 @@ from pathlib import Path
 
 import pytest
 
-from stackd.agent.executor.process.monitor_client import Monitor
+from stackd.agent.executor.process.monitor_client import MonitorClient
 from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.base.records import encode
 from tests.integration.process.test_process_ports import a_server, answers
 from tests.support.hosts.node import free_port
-from tests.support.hosts.process_host import Bench, drive, no_traces, output_of, sh, traces, until, until_logged
+from tests.support.hosts.process_host import (
+    ProcessHarness,
+    assert_no_leaks,
+    drive,
+    host_resources,
+    output_of,
+    sh,
+    until,
+    until_logged,
+)
 
 STARTER = Path(__file__).with_name("start_and_wait.py")
 
@@ -26,11 +35,11 @@ pytestmark = pytest.mark.needs("root", "net")
 def test_restarted_daemon_adopts_a_running_task(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = a_server(port)
         task = await bench.running(context)
         await until(lambda: answers(port), "the task answers")
-        later = await bench.a_later_daemon()
+        later = await bench.restart_daemon()
         assert await later.known_tasks() == (context.id,)
         adopted = later.controller(context)
         found = await adopted.adopt()
@@ -49,17 +58,17 @@ def test_restarted_daemon_adopts_a_running_task(tmp_path: Path) -> None:
 
 def with_no_traces(tmp_path: Path, script: object) -> None:
     (tmp_path / "tasks").mkdir(exist_ok=True)
-    with no_traces(tmp_path):
+    with assert_no_leaks(tmp_path):
         drive(tmp_path, script)  # type: ignore[arg-type]
 
 
 def test_restarted_daemon_adopts_and_starts_a_prepared_task(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = a_server(port)
         await bench.controller(context).prepare()
-        later = await bench.a_later_daemon()
+        later = await bench.restart_daemon()
         adopted = later.controller(context)
         found = await adopted.adopt()
         assert found is not None
@@ -72,12 +81,12 @@ def test_restarted_daemon_adopts_and_starts_a_prepared_task(tmp_path: Path) -> N
 
 
 def test_adopt_reports_the_exit_code_of_a_task_that_exited_while_the_daemon_was_down(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = sh("echo last words; sleep 0.3; exit 42")
         await bench.running(context)
         directory = TaskDirectory(tmp_path / "tasks" / context.id)
         await until(lambda: not directory.monitor_pid(), "the task has ended")
-        later = await bench.a_later_daemon()
+        later = await bench.restart_daemon()
         adopted = later.controller(context)
         found = await adopted.adopt()
         assert found is not None
@@ -98,7 +107,7 @@ def test_task_keeps_running_when_the_daemon_is_killed(tmp_path: Path) -> None:
         daemon.kill()
     assert said == b"up\n"
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         adopted = bench.controller(context)
         found = await adopted.adopt()
         assert found is not None
@@ -111,7 +120,7 @@ def test_task_keeps_running_when_the_daemon_is_killed(tmp_path: Path) -> None:
 
 
 def test_killing_the_monitor_kills_the_task_and_reports_exit_code_137(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = sh("sleep 64.5")
         task = await bench.running(context)
         pid = await task.pid()
@@ -127,7 +136,7 @@ def test_killing_the_monitor_kills_the_task_and_reports_exit_code_137(tmp_path: 
 
 
 def test_monitor_stops_its_task_gracefully_on_sigterm(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = sh("trap 'echo bye; exit 4' TERM; echo ready; while :; do sleep 0.05; done")
         task = await bench.running(context)
         await until_logged(task, "ready")
@@ -139,11 +148,11 @@ def test_monitor_stops_its_task_gracefully_on_sigterm(tmp_path: Path) -> None:
 
 
 def test_partly_prepared_task_is_prepared_again_after_a_daemon_restart(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = sh("echo ran")
         await bench.controller(context).prepare()
         (tmp_path / "tasks" / context.id / "record").unlink()
-        later = await bench.a_later_daemon()
+        later = await bench.restart_daemon()
         adopted = later.controller(context)
         assert await adopted.adopt() is None
         await adopted.prepare()
@@ -156,7 +165,7 @@ def test_partly_prepared_task_is_prepared_again_after_a_daemon_restart(tmp_path:
 
 
 def test_remove_cleans_up_after_a_cancelled_prepare(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         for pause in (0.0, 0.005, 0.02, 0.04):
             task = bench.controller(sh("sleep 60"))
             preparing = asyncio.create_task(task.prepare())
@@ -169,15 +178,15 @@ def test_remove_cleans_up_after_a_cancelled_prepare(tmp_path: Path) -> None:
 
 
 def test_restarted_daemon_removes_links_and_rules_of_dead_tasks(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = a_server(free_port())
         task = await bench.running(context)
         os.kill(TaskDirectory(tmp_path / "tasks" / context.id).monitor_pid(), signal.SIGKILL)
         await task.wait()
-        assert traces(tmp_path)["links"]
-        await bench.a_later_daemon()
-        assert not traces(tmp_path)["links"]
-        assert not traces(tmp_path)["rules"]
+        assert host_resources(tmp_path)["links"]
+        await bench.restart_daemon()
+        assert not host_resources(tmp_path)["links"]
+        assert not host_resources(tmp_path)["rules"]
 
     drive(tmp_path, script)
 
@@ -187,6 +196,6 @@ def test_reused_pid_is_not_mistaken_for_the_monitor(tmp_path: Path) -> None:
     assert TaskDirectory(tmp_path).monitor_pid() == 0
 
     async def main() -> None:
-        assert Monitor.find(TaskDirectory(tmp_path)) is None
+        assert MonitorClient.find(TaskDirectory(tmp_path)) is None
 
     asyncio.run(main())

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import Retry, TaskFault
-from tests.support.hosts.process_host import Bench, drive, sh
+from tests.support.hosts.process_host import ProcessHarness, drive, sh
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -95,7 +95,7 @@ def test_full_disk_makes_prepare_retryable_and_does_not_affect_a_prepared_task(
 ) -> None:
     ballast = kind(small_disk)
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         refused = 0
         task = bench.controller(sh("exit 3"))
         for room in range(STEPS_MAX):

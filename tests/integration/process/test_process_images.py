@@ -17,7 +17,7 @@ from stackd.images import archive
 from stackd.images.model import Platform
 from stackd.images.store import ImageStore
 from stackd.spec.stack import Mount, MountType
-from tests.support.hosts.process_host import Bench, a_task, drive, no_traces, output_of, until_logged
+from tests.support.hosts.process_host import ProcessHarness, a_task, assert_no_leaks, drive, output_of, until_logged
 from tests.support.images.archives import busybox_image, entry, layer, tar_of
 from tests.support.images.rootfs import busybox_archive
 from tests.support.servers.registry import FakeRegistry
@@ -25,11 +25,11 @@ from tests.support.servers.registry import FakeRegistry
 pytestmark = pytest.mark.needs("root", "net")
 
 
-def bring(state_dir: Path, *layers: bytes, **said: Any) -> ImageStore:
+def load_image(state_dir: Path, *layers: bytes, **config: Any) -> ImageStore:
     """Load a busybox image named `app:1` into the node's image store."""
     (state_dir / "tasks").mkdir(parents=True, exist_ok=True)
     store = ImageStore(state_dir / "images", state_dir / "tasks")
-    file = io.BufferedReader(io.BytesIO(busybox_image(*layers, **said)))
+    file = io.BufferedReader(io.BytesIO(busybox_image(*layers, **config)))
     archive.load(store, file, Platform("linux", "amd64"), "", lambda _: None)
     return store
 
@@ -50,7 +50,7 @@ def test_task_uses_the_entrypoint_user_env_and_volumes_of_its_image(tmp_path: Pa
         entry("run/app/", kind=tarfile.DIRTYPE, uid=77),
     )
     script = "id -u; id -g; pwd; echo $HOME $COLOUR $0 $1; cat /data/seed; ls /etc; ls /run; echo x > /data/new; ls /home"
-    said = {
+    config = {
         "Entrypoint": ["/bin/sh", "-c", script],
         "Cmd": ["zero", "one"],
         "Env": ["PATH=/bin", "COLOUR=red"],
@@ -59,7 +59,7 @@ def test_task_uses_the_entrypoint_user_env_and_volumes_of_its_image(tmp_path: Pa
         "Volumes": {"/data": {}},
     }
 
-    async def script_of(bench: Bench) -> None:
+    async def script_of(bench: ProcessHarness) -> None:
         ended, output = await bench.ended(in_container())
         lines = output.splitlines()
         assert lines[:5] == ["77", "78", "/srv/web", "/srv/web red zero one", "planted"]
@@ -68,13 +68,13 @@ def test_task_uses_the_entrypoint_user_env_and_volumes_of_its_image(tmp_path: Pa
         assert "can't create /data/new" in output  # the volume inherits the owner of the image's directory
         assert ended.code == 1  # `ls /home` fails, because no host files are visible
 
-    with no_traces(tmp_path):
-        bring(tmp_path, upper, **said)
+    with assert_no_leaks(tmp_path):
+        load_image(tmp_path, upper, **config)
         drive(tmp_path, script_of)
 
 
 def test_tasks_share_image_layers_but_have_separate_writable_layers(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         first = await bench.running(in_container("sh", "-c", "echo first > /etc/motd; cat /etc/motd; sleep 60"))
         await until_logged(first, "first")
         _, output = await bench.ended(in_container("cat", "/etc/motd"))
@@ -82,23 +82,23 @@ def test_tasks_share_image_layers_but_have_separate_writable_layers(tmp_path: Pa
         assert store.find("app:1") is not None
         assert [(len(one.used_by), len(one.exited_tasks)) for one in store.list_images()] == [(1, 1)]
 
-    with no_traces(tmp_path):
-        store = bring(tmp_path, tar_of({"etc/motd": b"plain"}))
+    with assert_no_leaks(tmp_path):
+        store = load_image(tmp_path, tar_of({"etc/motd": b"plain"}))
         drive(tmp_path, script)
         assert store.prune(loaded=True)[1] > 0
 
 
 def test_task_runs_an_image_with_120_layers(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(in_container("sh", "-c", "cat /n; ls /f* | wc -l"))
         assert output.splitlines() == ["119120"]
 
-    bring(tmp_path, *(tar_of({"n": str(number).encode(), f"f{number}": b""}) for number in range(120)))
+    load_image(tmp_path, *(tar_of({"n": str(number).encode(), f"f{number}": b""}) for number in range(120)))
     drive(tmp_path, script)
 
 
 def test_adopted_task_uses_the_stop_signal_of_its_image(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = in_container(
             "sh", "-c", "trap 'echo quit; exit 0' QUIT; trap 'echo term' TERM; echo up; while :; do sleep 0.1; done"
         )
@@ -114,24 +114,24 @@ def test_adopted_task_uses_the_stop_signal_of_its_image(tmp_path: Path) -> None:
         assert (await output_of(later)).splitlines() == ["up", "quit"]
 
     check = {"Test": ["CMD-SHELL", "test -e /etc/passwd"], "Interval": 100_000_000}
-    bring(tmp_path, tar_of({"a": b""}), StopSignal="SIGQUIT", Healthcheck=check)
+    load_image(tmp_path, tar_of({"a": b""}), StopSignal="SIGQUIT", Healthcheck=check)
     drive(tmp_path, script)
 
 
 def test_start_fails_if_the_health_check_of_the_image_fails(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         with pytest.raises(TaskFault, match="unhealthy"):
             await bench.running(in_container("sleep", "60"))
 
     check = {"Test": ["CMD", "false"], "Interval": 50_000_000, "Retries": 2}
-    bring(tmp_path, tar_of({"a": b""}), Healthcheck=check)
+    load_image(tmp_path, tar_of({"a": b""}), Healthcheck=check)
     drive(tmp_path, script)
 
 
 def test_named_volume_is_populated_from_the_image_and_persists_across_tasks(tmp_path: Path) -> None:
     volume = Mount(type=MountType.VOLUME, target="/srv/data", source="kept")
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(
             in_container("sh", "-c", "cat /srv/data/seed; echo more >> /srv/data/seed", mounts=(volume,))
         )
@@ -139,14 +139,14 @@ def test_named_volume_is_populated_from_the_image_and_persists_across_tasks(tmp_
         _, output = await bench.ended(in_container("cat", "/srv/data/seed", mounts=(volume,), read_only=True))
         assert output == "seed\nmore"
 
-    bring(tmp_path, tar_of({"srv/data/seed": b"seed\n"}))
+    load_image(tmp_path, tar_of({"srv/data/seed": b"seed\n"}))
     drive(tmp_path, script)
 
 
 def test_image_runs_under_the_default_docker_seccomp_profile(tmp_path: Path) -> None:
     look = "grep -E 'Seccomp:|NoNewPrivs' /proc/self/status; unshare -m true || echo refused; ls /proc/asound /sys/firmware"
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(in_container("sh", "-c", look))
         lines = output.splitlines()
         assert lines[:2] == ["NoNewPrivs:\t1", "Seccomp:\t2"]
@@ -160,7 +160,7 @@ def test_image_runs_under_the_default_docker_seccomp_profile(tmp_path: Path) -> 
         _, output = await bench.ended(in_container("sh", "-c", look, user="1000"))
         assert "Seccomp:\t2" in output
 
-    bring(tmp_path, tar_of({"a": b""}))
+    load_image(tmp_path, tar_of({"a": b""}))
     drive(tmp_path, script)
 
 
@@ -168,7 +168,7 @@ def test_concurrent_tasks_share_a_single_image_pull(tmp_path: Path) -> None:
     registry = FakeRegistry()
     registry.tag("1", registry.blobs.put_image([busybox_archive()], {"Cmd": ["echo", "pulled"]}))
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         with registry.serving() as address:
             tasks = [in_container(image=f"{address}/shop/web:1", pull_policy="") for _ in range(3)]
             for _, output in await asyncio.gather(*map(bench.ended, tasks)):
@@ -188,7 +188,7 @@ def test_concurrent_tasks_share_a_single_image_pull(tmp_path: Path) -> None:
 
 
 def test_prepare_reports_a_missing_command_or_image(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         with pytest.raises(TaskFault, match="neither the service nor app:1 specifies") as nothing:
             await bench.controller(in_container()).prepare()
         assert nothing.value.code == "agent.process.no_command"
@@ -197,5 +197,5 @@ def test_prepare_reports_a_missing_command_or_image(tmp_path: Path) -> None:
             await bench.controller(in_container("true")).prepare()
         assert missing.value.code == "agent.process.image"
 
-    store = bring(tmp_path, tar_of({"a": b""}))
+    store = load_image(tmp_path, tar_of({"a": b""}))
     drive(tmp_path, script)

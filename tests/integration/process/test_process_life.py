@@ -15,14 +15,24 @@ from stackd.agent.executor.process.controller import ProcessController
 from stackd.base.errors import TaskFault
 from stackd.base.time import SECOND, Duration
 from stackd.spec.stack import Healthcheck
-from tests.support.hosts.process_host import Bench, a_task, drive, lines_of, no_traces, output_of, sh, until, until_logged
+from tests.support.hosts.process_host import (
+    ProcessHarness,
+    a_task,
+    assert_no_leaks,
+    drive,
+    lines_of,
+    output_of,
+    sh,
+    until,
+    until_logged,
+)
 
 pytestmark = pytest.mark.needs("root", "net")
 
 
 def test_process_task_reports_exit_code_and_output_and_is_removed_cleanly(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
-        with no_traces(tmp_path):
+    async def script(bench: ProcessHarness) -> None:
+        with assert_no_leaks(tmp_path):
             task = await bench.running(sh("echo out; echo err >&2; exit 3"))
             ended = await task.wait()
             assert (ended.code, ended.error, ended.oom) == (3, "task: non-zero exit (3)", False)
@@ -38,7 +48,7 @@ def test_process_task_reports_exit_code_and_output_and_is_removed_cleanly(tmp_pa
 
 
 def test_task_that_exits_with_zero_reports_no_error(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         ended, _ = await bench.ended(sh("exit 0"))
         assert (ended.code, ended.error) == (0, "")
 
@@ -46,7 +56,7 @@ def test_task_that_exits_with_zero_reports_no_error(tmp_path: Path) -> None:
 
 
 def test_prepared_task_does_not_run_until_it_is_started(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = bench.controller(sh("echo ran"))
         await task.prepare()
         await task.prepare()
@@ -63,7 +73,7 @@ def test_prepared_task_does_not_run_until_it_is_started(tmp_path: Path) -> None:
 
 
 def test_stopping_a_prepared_task_never_runs_its_command(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = bench.controller(sh("echo ran"))
         await task.prepare()
         assert await task.stop() is None
@@ -73,7 +83,7 @@ def test_stopping_a_prepared_task_never_runs_its_command(tmp_path: Path) -> None
 
 
 def test_starting_a_task_twice_runs_its_command_once(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await bench.running(sh("echo once; sleep 60"))
         first = await task.pid()
         assert (await task.start()).pid == first
@@ -88,7 +98,7 @@ def test_starting_a_task_twice_runs_its_command_once(tmp_path: Path) -> None:
 def test_sigterm_stops_a_task_without_a_signal_handler(tmp_path: Path) -> None:
     """The command runs under an init process. As PID 1 it would ignore signals that it has no handler for."""
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await bench.running(a_task("sleep", "60"))
         ended = await task.stop()
         assert ended is not None
@@ -98,7 +108,7 @@ def test_sigterm_stops_a_task_without_a_signal_handler(tmp_path: Path) -> None:
 
 
 def test_stop_sends_the_configured_stop_signal(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         trap = "trap 'echo got usr1; exit 5' USR1; echo ready; while :; do sleep 0.05; done"
         task = await bench.running(sh(trap, stop_signal="SIGUSR1"))
         await until_logged(task, "ready")
@@ -111,7 +121,7 @@ def test_stop_sends_the_configured_stop_signal(tmp_path: Path) -> None:
 
 
 def test_all_processes_of_a_task_are_killed_after_the_stop_grace_period(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         stubborn = "trap '' TERM; (trap '' TERM; setsid sleep 61.5) & echo ready; while :; do sleep 0.05; done"
         task = await bench.running(sh(stubborn, stop_grace_ns=Duration(SECOND // 5)))
         await until_logged(task, "ready")
@@ -124,7 +134,7 @@ def test_all_processes_of_a_task_are_killed_after_the_stop_grace_period(tmp_path
 
 
 def test_background_processes_are_killed_when_the_main_process_exits(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         ended, _ = await bench.ended(sh("setsid sleep 62.5 & exit 0"))
         assert ended.code == 0
         await until(lambda: not _running("62.5"), "the orphan is gone")
@@ -133,7 +143,7 @@ def test_background_processes_are_killed_when_the_main_process_exits(tmp_path: P
 
 
 def test_task_killed_by_an_external_sigkill_reports_exit_code_137(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await bench.running(a_task("sleep", "60"))
         os.kill(await task.pid(), signal.SIGKILL)
         ended = await task.wait()
@@ -151,7 +161,7 @@ def test_task_killed_by_an_external_sigkill_reports_exit_code_137(tmp_path: Path
     ],
 )
 def test_start_reports_a_readable_error_when_exec_fails(tmp_path: Path, command: tuple[str, ...], words: str) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = bench.controller(a_task(*command))
         await task.prepare()
         with pytest.raises(TaskFault) as fault:
@@ -162,7 +172,7 @@ def test_start_reports_a_readable_error_when_exec_fails(tmp_path: Path, command:
 
 
 def test_task_without_a_command_is_rejected_with_a_hint(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         with pytest.raises(TaskFault) as fault:
             await bench.controller(a_task()).prepare()
         assert fault.value.code == "agent.process.no_command"
@@ -172,10 +182,10 @@ def test_task_without_a_command_is_rejected_with_a_hint(tmp_path: Path) -> None:
 
 
 def test_failed_prepare_leaks_no_host_resources(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = sh("exit 0", user="nobody-of-that-name")
         task = bench.controller(context)
-        with no_traces(tmp_path):
+        with assert_no_leaks(tmp_path):
             with pytest.raises(TaskFault) as fault:
                 await task.prepare()
             assert fault.value.message == "unable to find user nobody-of-that-name: no matching entries in passwd file"
@@ -184,7 +194,7 @@ def test_failed_prepare_leaks_no_host_resources(tmp_path: Path) -> None:
 
 
 def test_start_waits_until_the_task_is_healthy(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         tenth = Duration(SECOND // 10)
         check = Healthcheck(test=("CMD-SHELL", "test -e /tmp/up"), interval_ns=tenth, start_period_ns=Duration(60 * SECOND))
         task = bench.controller(sh("sleep 0.5; touch /tmp/up; sleep 60", healthcheck=check))
@@ -197,7 +207,7 @@ def test_start_waits_until_the_task_is_healthy(tmp_path: Path) -> None:
 
 
 def test_start_reports_the_exit_code_of_a_task_that_exits_before_it_is_healthy(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = bench.controller(sh("sleep 0.2; exit 9", healthcheck=Healthcheck(test=("CMD", "false"))))
         await task.prepare()
         with pytest.raises(TaskExitedError) as fault:
@@ -208,7 +218,7 @@ def test_start_reports_the_exit_code_of_a_task_that_exits_before_it_is_healthy(t
 
 
 def test_unhealthy_task_is_stopped_and_its_error_includes_the_health_check_output(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         check = Healthcheck(
             test=("CMD-SHELL", "test -e /tmp/up || { seq 1000; echo no longer up; exit 1; }"),
             interval_ns=Duration(SECOND // 10),
@@ -225,7 +235,7 @@ def test_unhealthy_task_is_stopped_and_its_error_includes_the_health_check_outpu
 
 
 def test_health_check_that_times_out_is_killed_and_counts_as_failed(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         quick = Duration(SECOND // 10)
         check = Healthcheck(test=("CMD", "sleep", "63.5"), interval_ns=quick, timeout_ns=quick, retries=1)
         task = bench.controller(a_task("sleep", "60", healthcheck=check))
@@ -238,7 +248,7 @@ def test_health_check_that_times_out_is_killed_and_counts_as_failed(tmp_path: Pa
 
 
 def test_tasks_keep_running_and_starting_after_the_monitor_fork_server_is_killed(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         first = await bench.running(a_task("sleep", "60"))
         zygote = parent_of(monitor_of(first))
         with open(os.pidfd_open(zygote), "rb") as process:

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.hosts.process_host import Bench, drive, lines_of, sh, until_logged
+from tests.support.hosts.process_host import ProcessHarness, drive, lines_of, sh, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 
 
 def test_following_a_log_yields_every_line_until_the_task_exits(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await bench.running(sh("echo 0; for i in 1 2 3; do sleep 0.1; echo $i; done; printf 4"))
         lines = await lines_of(task, follow=True)
         assert [line.line for line in lines] == [b"0", b"1", b"2", b"3", b"4"]
@@ -24,7 +24,7 @@ def test_following_a_log_yields_every_line_until_the_task_exits(tmp_path: Path) 
 
 
 def test_logs_are_filtered_by_tail_and_since(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await bench.running(sh("for i in $(seq 9); do echo $i; done; sleep 0.1; echo late"))
         await task.wait()
         assert [line.line for line in await lines_of(task, tail=2)] == [b"9", b"late"]
@@ -38,7 +38,7 @@ def test_logs_are_filtered_by_tail_and_since(tmp_path: Path) -> None:
 def test_following_a_log_across_rotation_yields_lines_in_order_without_duplicates(tmp_path: Path) -> None:
     """Writes 22 MB with 10 MB per log file. A follower and a later reader must see the same most recent lines."""
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         write = "import sys\nfor i in range(220000): sys.stdout.write(f'{i:09d}' + 'x' * 90 + chr(10))"
         task = bench.controller(sh(f'exec python3 -c "{write}"'))
         await task.prepare()
@@ -58,7 +58,7 @@ def test_following_a_log_across_rotation_yields_lines_in_order_without_duplicate
 
 
 def test_log_splits_long_lines_and_preserves_non_utf8_bytes(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await bench.running(sh("head -c 40000 /dev/zero | tr '\\0' a; echo; printf '\\377\\n\\n'"))
         await task.wait()
         lines = [line.line for line in await lines_of(task)]
@@ -69,7 +69,7 @@ def test_log_splits_long_lines_and_preserves_non_utf8_bytes(tmp_path: Path) -> N
 
 
 def test_task_without_output_has_an_empty_log(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = sh("true")
         assert await lines_of(bench.controller(context)) == []
         task = await bench.running(context)
@@ -80,7 +80,7 @@ def test_task_without_output_has_an_empty_log(tmp_path: Path) -> None:
 
 
 def test_cancelling_a_log_follower_does_not_affect_the_task(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await bench.running(sh("echo first; sleep 60"))
         await until_logged(task, "first")
         following = asyncio.create_task(lines_of(task, follow=True))

@@ -14,7 +14,7 @@ from stackd.agent.executor.process.controller import ProcessController
 from stackd.net.ports import backend as publishing
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Port, TaskSpec
 from tests.support.hosts.node import free_port
-from tests.support.hosts.process_host import Bench, drive, no_traces, output_of, sh, until_logged
+from tests.support.hosts.process_host import ProcessHarness, assert_no_leaks, drive, output_of, sh, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -39,7 +39,7 @@ def no_rules(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(publishing, "open_nft", lambda: None)
 
 
-def hosts_of(bench: Bench, context: TaskContext) -> str:
+def hosts_of(bench: ProcessHarness, context: TaskContext) -> str:
     return (bench.state_dir / "tasks" / context.id / "hosts").read_text()
 
 
@@ -47,7 +47,7 @@ def hosts_of(bench: Bench, context: TaskContext) -> str:
 def test_hosts_file_lists_the_running_tasks_on_the_same_networks(tmp_path: Path) -> None:
     web, db, stranger = on(STAY, "front"), on(STAY, "front", "back", alias="db"), on(STAY, "other", alias="stranger")
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.running(web)
         task = await bench.running(db)
         await bench.running(stranger)
@@ -58,7 +58,7 @@ def test_hosts_file_lists_the_running_tasks_on_the_same_networks(tmp_path: Path)
         await task.stop()
         assert " tasks.db " not in hosts_of(bench, web)
 
-    with no_traces(tmp_path):
+    with assert_no_leaks(tmp_path):
         drive(tmp_path, script)
 
 
@@ -66,7 +66,7 @@ def test_hosts_file_lists_the_running_tasks_on_the_same_networks(tmp_path: Path)
 def test_hosts_file_of_a_running_task_is_updated_when_another_task_starts(tmp_path: Path) -> None:
     wait = "until grep -q tasks.db /etc/hosts; do sleep 0.05; done; getent hosts db >/dev/null && echo found; sleep 100 & wait"
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         early = await bench.running(on(wait, "front"))
         await bench.running(on(STAY, "front", alias="db"))
         await until_logged(early, "found")
@@ -78,7 +78,7 @@ def test_hosts_file_of_a_running_task_is_updated_when_another_task_starts(tmp_pa
 def test_task_is_not_added_to_hosts_files_until_it_starts(tmp_path: Path) -> None:
     web, db = on(STAY, "front"), on(STAY, "front", alias="db")
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.running(web)
         task = bench.controller(db)
         await task.prepare()
@@ -93,10 +93,10 @@ def test_task_is_not_added_to_hosts_files_until_it_starts(tmp_path: Path) -> Non
 def test_restarted_daemon_keeps_hosts_files_up_to_date(tmp_path: Path) -> None:
     web, db = on(STAY, "front"), on(STAY, "front", alias="db")
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.running(web)
         await bench.running(db)
-        await bench.a_later_daemon()
+        await bench.restart_daemon()
         found = bench.controller(db)
         await found.adopt()
         await found.stop()
@@ -106,7 +106,7 @@ def test_restarted_daemon_keeps_hosts_files_up_to_date(tmp_path: Path) -> None:
     drive(tmp_path, script)
 
 
-async def seen_by(bench: Bench, context: TaskContext) -> str:
+async def seen_by(bench: ProcessHarness, context: TaskContext) -> str:
     task: ProcessController = await bench.running(context)
     await task.wait()
     return await output_of(task)
@@ -115,7 +115,7 @@ async def seen_by(bench: Bench, context: TaskContext) -> str:
 def test_task_on_an_internal_network_has_no_default_route_unless_it_publishes_ports(tmp_path: Path) -> None:
     ports = (Port(target=9, published=free_port()),)
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         assert "default via" not in await seen_by(bench, on(LOOK, "back", internal=True))
         assert "default via" in await seen_by(bench, on(LOOK, "back", internal=True, ports=ports))
         assert "default via" in await seen_by(bench, on(LOOK, "front"))
@@ -124,7 +124,7 @@ def test_task_on_an_internal_network_has_no_default_route_unless_it_publishes_po
 
 
 def test_task_on_the_none_network_has_only_a_loopback_interface(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         seen = await seen_by(bench, on(LOOK, "none"))
         assert "127.0.0.1/8" in seen
         assert "eth0" not in seen
@@ -133,7 +133,7 @@ def test_task_on_the_none_network_has_only_a_loopback_interface(tmp_path: Path) 
 
 
 def test_task_on_the_host_network_shares_the_network_namespace_and_hostname_of_the_host(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         said = await seen_by(bench, on("readlink /proc/self/ns/net; echo; hostname", "host"))
         assert said.split() == [await asyncio.to_thread(os.readlink, "/proc/self/ns/net"), os.uname().nodename]
 

@@ -17,7 +17,7 @@ from stackd.base.errors import TaskFault
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
 from tests.chaos import network_churn
-from tests.support.hosts.process_host import Bench, a_task, drive, joined, no_traces, output_of, until_logged
+from tests.support.hosts.process_host import ProcessHarness, a_task, assert_no_leaks, drive, joined, output_of, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -61,18 +61,18 @@ def intent(**members: TaskContext) -> NodeNetworks:
 
 
 def test_overlay_interface_exists_before_the_task_command_starts(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         assert CLUSTER_NETWORKS_FEATURE in (await bench.executor.describe()).features
         _, said = await bench.ended(on_front(a_task("ip", "-brief", "-4", "address"), "10.9.0.7"))
         assert [line.split()[0].partition("@")[0] for line in said.splitlines()] == ["lo", "eth0", "eth1"]
         assert "10.9.0.7/24" in said
 
-    with no_traces(tmp_path):
+    with assert_no_leaks(tmp_path):
         drive(tmp_path, script)
 
 
 def test_service_virtual_ip_accepts_connections_only_while_a_task_runs(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "one"), "10.9.0.2")
         bench.executor.networks.apply(intent(web=web))
         client = await bench.running(on_front(a_task("python3", "-c", CLIENT), "10.9.0.3"))
@@ -83,12 +83,12 @@ def test_service_virtual_ip_accepts_connections_only_while_a_task_runs(tmp_path:
         late = await bench.running(on_front(a_task("python3", "-c", CLIENT), "10.9.0.4"))
         await until_logged(late, "ConnectionRefusedError")
 
-    with no_traces(tmp_path):
+    with assert_no_leaks(tmp_path):
         drive(tmp_path, script)
 
 
 def test_overlay_subnet_that_overlaps_the_node_bridge_is_rejected(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         first = a_task("sleep", "100")
         await bench.running(first)
         record = TaskDirectory(bench.state_dir / "tasks" / first.id).record()
@@ -97,28 +97,28 @@ def test_overlay_subnet_that_overlaps_the_node_bridge_is_rejected(tmp_path: Path
             await bench.running(joined(a_task("sleep", "100"), {"front": record.address}))
         assert refusal.value.code == "net.subnet.overlap"
 
-    with no_traces(tmp_path):
+    with assert_no_leaks(tmp_path):
         drive(tmp_path, script)
 
 
 def test_restarted_daemon_restores_the_overlay_networks_of_its_tasks(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "one"), "10.9.0.2")
         bench.executor.networks.apply(intent(web=web))
         await until_logged(await bench.running(web), "listens")
-        await bench.a_later_daemon()
+        await bench.restart_daemon()
         client = await bench.running(on_front(a_task("python3", "-c", CLIENT), "10.9.0.3"))
         await until_logged(client, "answer: one")
         assert "Refused" not in await output_of(client)
 
-    with no_traces(tmp_path):
+    with assert_no_leaks(tmp_path):
         drive(tmp_path, script)
 
 
 def test_virtual_ip_reaches_a_task_that_has_no_overlay_address(tmp_path: Path) -> None:
     """Tasks started by an older release have no overlay address."""
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         web = on_front(a_task("python3", "-c", SERVER % "old"), "10.9.0.2")
         bench.executor.networks.apply(intent(web=web))
         earlier = replace(
@@ -129,7 +129,7 @@ def test_virtual_ip_reaches_a_task_that_has_no_overlay_address(tmp_path: Path) -
         client = await bench.running(on_front(a_task("python3", "-c", CLIENT), "10.9.0.3"))
         await until_logged(client, "answer: old")
 
-    with no_traces(tmp_path):
+    with assert_no_leaks(tmp_path):
         drive(tmp_path, script)
 
 

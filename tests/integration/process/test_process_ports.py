@@ -19,7 +19,16 @@ from stackd.net.bridge.host_network import BridgeNetwork
 from stackd.net.ports import backend as publishing
 from stackd.spec.stack import Port, PublishMode
 from tests.support.hosts.node import free_port
-from tests.support.hosts.process_host import Bench, a_task, drive, no_traces, sh, traces, until, until_logged
+from tests.support.hosts.process_host import (
+    ProcessHarness,
+    a_task,
+    assert_no_leaks,
+    drive,
+    host_resources,
+    sh,
+    until,
+    until_logged,
+)
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -68,8 +77,8 @@ def address_of_this_host() -> str:
 def test_published_port_forwards_to_the_target_port_of_the_task(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
-        with no_traces(tmp_path):
+    async def script(bench: ProcessHarness) -> None:
+        with assert_no_leaks(tmp_path):
             task = await bench.running(a_server(port))
             await until(lambda: answers(port), "the task answers on localhost")
             assert answers(port, address_of_this_host())
@@ -84,7 +93,7 @@ def test_published_port_forwards_to_the_target_port_of_the_task(tmp_path: Path) 
 def test_port_relay_accepts_connections_on_ipv6_loopback(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.running(a_server(port))
         await until(lambda: answers(port, "::1"), "the task answers on ::1")
         assert "ports-relay" in (await bench.executor.describe()).features
@@ -95,7 +104,7 @@ def test_port_relay_accepts_connections_on_ipv6_loopback(tmp_path: Path) -> None
 def test_port_can_be_published_on_an_ipv6_address_when_nftables_is_available(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.running(a_server(port, host_ip="::1"))
         await until(lambda: answers(port, "::1"), "the task answers on ::1")
         assert not answers(port)
@@ -109,7 +118,7 @@ def test_relayed_port_survives_a_daemon_restart_even_if_nftables_becomes_availab
 ) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         with monkeypatch.context() as bare:
             bare.setattr(publishing, "open_nft", lambda: None)
             await bench.executor.start()
@@ -135,7 +144,7 @@ def test_relayed_port_survives_a_daemon_restart_even_if_nftables_becomes_availab
 def test_two_tasks_can_use_the_same_target_port(tmp_path: Path) -> None:
     first, second = free_port(), free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.running(a_server(first))
         await bench.running(a_server(second))
         await until(lambda: answers(first) and answers(second), "both answer")
@@ -147,7 +156,7 @@ def test_two_tasks_can_use_the_same_target_port(tmp_path: Path) -> None:
 def test_port_with_host_ip_is_published_only_on_that_address(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.running(a_server(port, host_ip="127.0.0.1"))
         await until(lambda: answers(port), "the task answers on localhost")
         if address_of_this_host() != "127.0.0.1":
@@ -160,7 +169,7 @@ def test_port_with_host_ip_is_published_only_on_that_address(tmp_path: Path) -> 
 def test_task_reaches_the_published_port_of_another_task_through_the_host_address(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.running(a_server(port))
         await until(lambda: answers(port), "the task answers on localhost")
         fetch = f"import urllib.request as r; print(r.urlopen('http://{address_of_this_host()}:{port}/', timeout=10).status)"
@@ -177,7 +186,7 @@ def test_task_cannot_connect_to_the_loopback_address_of_the_host(tmp_path: Path)
         listener.listen()
         port = listener.getsockname()[1]
 
-        async def script(bench: Bench) -> None:
+        async def script(bench: ProcessHarness) -> None:
             _, output = await bench.ended(
                 sh(f"python3 -c 'import socket; socket.create_connection((\"127.0.0.1\", {port}), 2)'")
             )
@@ -192,7 +201,7 @@ def test_published_udp_port_forwards_datagrams_to_the_task(tmp_path: Path) -> No
     echo = "import socket; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 53)); print('up', flush=True)\n"
     echo += "while True:\n    data, who = s.recvfrom(99)\n    s.sendto(data, who)\n"
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await bench.running(a_task("python3", "-c", echo, ports=(Port(target=53, published=port, protocol="udp"),)))
         await until_logged(task, "up")
         with socket.socket(type=socket.SOCK_DGRAM) as client:
@@ -210,7 +219,7 @@ def test_port_in_use_error_names_the_process_that_holds_the_port(tmp_path: Path)
         listener.listen()
         port = listener.getsockname()[1]
 
-        async def script(bench: Bench) -> None:
+        async def script(bench: ProcessHarness) -> None:
             task = bench.controller(a_server(port))
             await task.prepare()
             with pytest.raises(TaskFault) as fault:
@@ -224,7 +233,7 @@ def test_port_in_use_error_names_the_process_that_holds_the_port(tmp_path: Path)
 
 @pytest.mark.usefixtures("either_way")
 def test_start_fails_if_host_ip_is_not_a_local_address(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = bench.controller(a_server(free_port(), host_ip="203.0.113.7"))
         await task.prepare()
         with pytest.raises(TaskFault, match=r"can't be used on 203\.0\.113\.7: cannot assign requested address"):
@@ -238,7 +247,7 @@ def test_published_port_is_released_as_soon_as_its_task_stops(tmp_path: Path) ->
     """A stop-first update prepares the new task while the old task still holds the port, which host mode doesn't share."""
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         old = await bench.running(a_server(port, mode=PublishMode.HOST))
         new = bench.controller(a_server(port, mode=PublishMode.HOST))
         await new.prepare()
@@ -254,10 +263,10 @@ def test_published_port_is_released_as_soon_as_its_task_stops(tmp_path: Path) ->
 def test_executor_repairs_external_changes_to_the_bridge_and_its_nftables_rules(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.running(a_server(port))
         await until(lambda: answers(port), "the task answers")
-        (bridge,) = traces(tmp_path)["links"]
+        (bridge,) = host_resources(tmp_path)["links"]
         for harm in (
             ("nft", "delete", "table", "ip", bridge),
             ("ip", "address", "flush", "dev", bridge),
@@ -269,7 +278,7 @@ def test_executor_repairs_external_changes_to_the_bridge_and_its_nftables_rules(
             await until(lambda: bench.executor.networks.repair_count > before, f"{' '.join(harm)} is noticed")  # noqa: B023
             await until(lambda: answers(port), f"{' '.join(harm)} is mended")
 
-    with no_traces(tmp_path):
+    with assert_no_leaks(tmp_path):
         drive(tmp_path, script)
 
 
@@ -301,14 +310,14 @@ def test_daemon_leaves_alone_the_bridge_of_another_daemon_that_reused_its_bridge
     one, two = map(BridgeNetwork, owners)
     try:
         one.allocate("sdone")
-        (bridge,) = traces(owners[0])["links"]
+        (bridge,) = host_resources(owners[0])["links"]
         subprocess.run(("ip", "link", "delete", bridge), check=True)
         two.allocate("sdtwo")  # reuses the name of the deleted bridge
-        theirs = traces(owners[1])
+        theirs = host_resources(owners[1])
         assert one.repair()
-        assert traces(owners[1]) == theirs
+        assert host_resources(owners[1]) == theirs
         one.release("sdone")
-        assert traces(owners[1]) == theirs
+        assert host_resources(owners[1]) == theirs
     finally:
         for network, endpoint in ((one, "sdone"), (two, "sdtwo")):
             network.release(endpoint)

@@ -19,7 +19,17 @@ import pytest
 from stackd.agent.executor.base import TaskContext
 from stackd.net.kernel.namespaces import inside
 from stackd.spec.stack import NetworkSpec
-from tests.support.hosts.process_host import SECONDS, Bench, a_task, drive, joined, no_traces, traces, until, until_logged
+from tests.support.hosts.process_host import (
+    SECONDS,
+    ProcessHarness,
+    a_task,
+    assert_no_leaks,
+    drive,
+    host_resources,
+    joined,
+    until,
+    until_logged,
+)
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -83,12 +93,12 @@ def reached(addresses: Iterable[str], interface: str, expected: set[str]) -> set
 
 
 def test_tasks_can_connect_to_each_other_only_on_shared_networks(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         servers = {name: await bench.running(a_server(addresses)) for name, addresses in TASKS.items()}
         for server in servers.values():
             await until_logged(server, "listens")
         namespaces = {name: f"/proc/{await server.pid()}/ns/net" for name, server in servers.items()}
-        (bridge,) = traces(tmp_path)["links"]
+        (bridge,) = host_resources(tmp_path)["links"]
         for place in (("eth0", namespace) for namespace in namespaces.values()):
             await until(lambda: len(usable(*place)) == 2, "it has an address of each version")  # noqa: B023
         await until(lambda: len(usable(bridge)) == 2, "so has the host")
@@ -117,5 +127,5 @@ def test_tasks_can_connect_to_each_other_only_on_shared_networks(tmp_path: Path)
         await until(lambda: bench.executor.networks.repair_count > before, "the flushed isolation filter is restored")
         assert await asyncio.to_thread(inside, namespaces["two"], lambda: reached(own["one"], "eth0", set())) == set()
 
-    with no_traces(tmp_path):
+    with assert_no_leaks(tmp_path):
         drive(tmp_path, script)

@@ -19,7 +19,17 @@ from stackd.base.time import SECOND, Duration
 from stackd.net.ports import backend as publishing
 from stackd.spec.stack import Healthcheck, Mount, MountType, Port, PublishMode
 from tests.support.hosts.node import free_port
-from tests.support.hosts.process_host import PATIENCE, Bench, a_task, drive, no_traces, output_of, traces, until, until_logged
+from tests.support.hosts.process_host import (
+    GRACE_PERIOD,
+    ProcessHarness,
+    a_task,
+    assert_no_leaks,
+    drive,
+    host_resources,
+    output_of,
+    until,
+    until_logged,
+)
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -58,7 +68,7 @@ def a_greeter(name: str, port: int, protocol: str = "tcp", seconds: float = 0, *
     return a_task("python3", "-c", GREETER, name, protocol, str(seconds), ports=ports, **more)
 
 
-async def up(bench: Bench, context: TaskContext) -> ProcessController:
+async def up(bench: ProcessHarness, context: TaskContext) -> ProcessController:
     task = await bench.running(context)
     await until_logged(task, "up")
     return task
@@ -78,8 +88,8 @@ def greeters(port: int, number: int = 40) -> set[str]:
 def test_published_port_is_balanced_across_the_running_tasks_of_a_service(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
-        with no_traces(tmp_path):
+    async def script(bench: ProcessHarness) -> None:
+        with assert_no_leaks(tmp_path):
             tasks = [await up(bench, a_greeter(name, port)) for name in "abc"]
             assert greeters(port) == {"a", "b", "c"}
             await tasks[0].stop()
@@ -98,7 +108,7 @@ def test_published_port_is_balanced_across_the_running_tasks_of_a_service(tmp_pa
 def test_open_connections_are_drained_before_the_stop_signal_is_sent(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await up(bench, a_greeter("a", port, seconds=0.4))
         asked = asyncio.create_task(asyncio.to_thread(greeting, port))
         await until_logged(task, "asked")  # the client is connected and the response is still pending
@@ -115,7 +125,7 @@ def test_task_receives_connections_only_after_it_is_healthy(tmp_path: Path) -> N
     check = Healthcheck(test=("CMD", "test", "-e", "/signs/healthy"), interval_ns=Duration(SECOND // 20), retries=1000)
     mount = Mount(type=MountType.BIND, source=str(signs), target="/signs")
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await up(bench, a_greeter("a", port))
         new = bench.controller(a_greeter("b", port, healthcheck=check, mounts=(mount,)))
         await new.prepare()
@@ -132,11 +142,11 @@ def test_task_receives_connections_only_after_it_is_healthy(tmp_path: Path) -> N
 def test_restarted_daemon_does_not_route_connections_to_a_draining_task(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         contexts = [a_greeter(name, port) for name in "abc"]
         for context in contexts:
             await up(bench, context)
-        (bridge,) = traces(tmp_path)["links"]
+        (bridge,) = host_resources(tmp_path)["links"]
         bench.executor._host.close_ports(contexts[0].id)
         await bench.executor.close()
         await asyncio.to_thread(subprocess.run, ("nft", "delete", "table", "ip", bridge), check=True)
@@ -150,7 +160,7 @@ def test_restarted_daemon_does_not_route_connections_to_a_draining_task(tmp_path
 def test_udp_client_sticks_to_one_task_and_fails_over_when_it_stops(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         tasks = {name: await up(bench, a_greeter(name, port, "udp")) for name in "ab"}
         with socket.socket(type=socket.SOCK_DGRAM) as client:
             client.settimeout(5)
@@ -178,7 +188,7 @@ def test_udp_client_sticks_to_one_task_and_fails_over_when_it_stops(tmp_path: Pa
 def test_host_mode_task_cannot_share_a_published_port(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await up(bench, a_greeter("a", port))
         alone = a_task("sleep", "60", ports=(Port(target=80, published=port, mode=PublishMode.HOST),))
         task = bench.controller(alone)
@@ -194,12 +204,12 @@ def test_host_mode_task_cannot_share_a_published_port(tmp_path: Path) -> None:
 def test_task_without_open_connections_stops_without_waiting_for_the_drain_time(tmp_path: Path) -> None:
     port = free_port()
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await up(bench, a_greeter("a", port))
         await until(lambda: greeting(port) == "a", "it answers")
         began = time.monotonic()
         await task.stop()
-        assert time.monotonic() - began < PATIENCE / SECOND, "it waited for clients that it didn't have"
+        assert time.monotonic() - began < GRACE_PERIOD / SECOND, "it waited for clients that it didn't have"
 
     drive(tmp_path, script)
 
@@ -215,7 +225,7 @@ def test_no_connection_is_refused_during_a_rolling_update(tmp_path: Path, start_
         while not over.is_set():
             heard.append(greeting(port))
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         tasks = [await up(bench, a_greeter(f"old{number}", port, seconds=0.005)) for number in range(3)]
         asking = asyncio.create_task(asyncio.to_thread(ask))
         try:

@@ -16,14 +16,14 @@ from stackd.agent.executor.process import ProcessExecutor
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.spec.stack import FileRef, Mount, MountType, Resources
-from tests.support.hosts.process_host import Bench, drive, sh
+from tests.support.hosts.process_host import ProcessHarness, drive, sh
 from tests.support.images.rootfs import busybox_archive
 
 pytestmark = pytest.mark.needs("root", "net")
 
 
 def test_process_task_runs_in_its_own_namespaces(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         inside = "for n in mnt uts ipc net pid; do readlink /proc/self/ns/$n; done; hostname; ls /proc | grep -c '^[0-9]'"
         _, output = await bench.ended(sh(inside, hostname="box"))
         *spaces, name, processes = output.split()
@@ -35,7 +35,7 @@ def test_process_task_runs_in_its_own_namespaces(tmp_path: Path) -> None:
 
 
 def test_files_written_by_a_task_are_invisible_to_the_host_and_other_tasks(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         await bench.ended(sh("echo x > /etc/of-the-task; echo y > /tmp/of-the-task; rm /etc/passwd"))
         assert not Path("/etc/of-the-task").exists()
         assert Path("/etc/passwd").exists()
@@ -52,7 +52,7 @@ def test_host_mount_nested_in_a_skipped_mount_is_skipped_too(tmp_path: Path) -> 
     chroot = Path(tempfile.mkdtemp(dir="/var/tmp"))  # not under /tmp, which is always hidden from tasks
     below = chroot / "fs" / "cgroup"
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(sh(f"ls -A {chroot}; echo works"))
         assert output == "works"
 
@@ -68,7 +68,7 @@ def test_host_mount_nested_in_a_skipped_mount_is_skipped_too(tmp_path: Path) -> 
 def test_data_directory_and_host_tmp_are_hidden_from_tasks(tmp_path: Path) -> None:
     (tmp_path / "key").write_text("secret")
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(sh(f"cat {tmp_path}/key; ls -A /tmp /run"))
         assert "secret" not in output
 
@@ -81,7 +81,7 @@ def test_data_directory_outside_tmp_is_hidden_from_tasks() -> None:
     try:
         (place / "key").write_text("secret")
 
-        async def script(bench: Bench) -> None:
+        async def script(bench: ProcessHarness) -> None:
             _, output = await bench.ended(
                 sh(f"cat {place}/key {place}/tasks/*/record; ls {place}; echo x > /var/lib/of-the-task")
             )
@@ -100,7 +100,7 @@ def test_host_home_directories_and_password_hashes_are_hidden_by_default(tmp_pat
     try:
         (home / "note").write_text("private")
 
-        async def script(bench: Bench) -> None:
+        async def script(bench: ProcessHarness) -> None:
             _, output = await bench.ended(sh(f"cd /ho*e; cat ./{home.name}/note; ls -A; grep -c '[$]' /etc/shadow"))
             assert output.splitlines()[1:] == ["0"]
             _, output = await bench.ended(sh("cat note; echo more > note; cat note", working_dir=str(home)))
@@ -123,7 +123,7 @@ def test_overlay_upper_directory_falls_back_to_tmpfs_if_the_disk_is_unsuitable(t
     subprocess.run(["mount", "-t", "overlay", "-o", layers, "overlay", str(tmp_path / "merged")], check=True)
     try:
 
-        async def script(bench: Bench) -> None:
+        async def script(bench: ProcessHarness) -> None:
             ended, output = await bench.ended(sh("echo x > /etc/of-the-task && cat /etc/of-the-task && ls /usr"))
             assert ended.code == 0
             assert output.split()[0] == "x"
@@ -140,7 +140,7 @@ def test_task_sees_a_host_mount_but_its_writes_do_not_reach_the_host(tmp_path: P
     try:
         (place / "data").write_text("host\n")
 
-        async def script(bench: Bench) -> None:
+        async def script(bench: ProcessHarness) -> None:
             _, output = await bench.ended(sh(f"cd '{place}'; cat data; echo task > data; cat data"))
             assert output.split() == ["host", "task"]
             assert (place / "data").read_text() == "host\n"
@@ -152,7 +152,7 @@ def test_task_sees_a_host_mount_but_its_writes_do_not_reach_the_host(tmp_path: P
 
 
 def test_root_in_a_task_has_only_the_default_capabilities(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(
             sh("grep -E 'Cap(Prm|Eff|Bnd)|NoNewPrivs' /proc/self/status; mount -t tmpfs x /mnt; id -u")
         )
@@ -165,7 +165,7 @@ def test_root_in_a_task_has_only_the_default_capabilities(tmp_path: Path) -> Non
 
 
 def test_task_cannot_write_to_proc_and_sys_or_create_devices(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         writes = "echo h > /proc/sysrq-trigger; echo 1 > /proc/sys/kernel/sysrq; echo 0 > /sys/kernel/mm/ksm/run"
         _, output = await bench.ended(sh(f"{writes}; mknod /dev/disk b 8 0; umount /proc/sys"))
         assert len(output.splitlines()) == 5  # one error per command
@@ -177,7 +177,7 @@ def test_task_cannot_write_to_proc_and_sys_or_create_devices(tmp_path: Path) -> 
     ("user", "told"), [("nobody", "65534 65534"), ("1234:77", "1234 77"), ("nobody:daemon", "65534 1"), ("0", "0 0")]
 )
 def test_task_runs_as_the_user_in_its_spec(tmp_path: Path, user: str, told: str) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(sh("echo $(id -u) $(id -g); grep CapEff /proc/self/status", user=user))
         first, capabilities = output.splitlines()
         assert first == told
@@ -190,7 +190,7 @@ def test_non_root_task_can_bind_privileged_ports_in_its_network_namespace(tmp_pa
     listen = "perl -MIO::Socket::INET -e 'IO::Socket::INET->new(LocalPort => 80, Listen => 1) or die $!; print qq(listens\\n)'"
     ping = "cat /proc/sys/net/ipv4/ping_group_range"
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(sh(f"{listen}; {ping}", user="65534"))
         assert output.split() == ["listens", "0", "2147483647"]
         strict = (("net.ipv4.ip_unprivileged_port_start", "1024"),)
@@ -201,7 +201,7 @@ def test_non_root_task_can_bind_privileged_ports_in_its_network_namespace(tmp_pa
 
 
 def test_task_uses_the_environment_and_working_directory_from_its_spec(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         context = sh("echo $COLOUR $HOME $HOSTNAME; pwd", env=("COLOUR=red=ish",), working_dir="/srv/new/place", hostname="box")
         _, output = await bench.ended(context)
         assert output == "red=ish /root box\n/srv/new/place"
@@ -215,7 +215,7 @@ def test_task_inherits_no_environment_variables_or_descriptors_from_the_daemon(
 ) -> None:
     monkeypatch.setenv("PASSWORD_OF_THE_DAEMON", "x")
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(sh("env; ls -l /proc/self/fd | wc -l"))
         assert "PASSWORD" not in output
         assert int(output.split()[-1]) <= 6
@@ -227,7 +227,7 @@ def test_configs_and_secrets_are_read_only_files_with_the_configured_owner_and_m
     configs = (FileRef(source="motd", target="/etc/app/motd", digest=BlobDigest("c"), mode=0o444),)
     secrets = (FileRef(source="key", target="key", uid="1234", gid="77", mode=0o400, digest=BlobDigest("s")),)
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         both = "/etc/app/motd /run/secrets/key"
         context = sh(
             f"cat {both}; stat -c '%a %u %g %n' {both}; echo x > /run/secrets/key",
@@ -249,7 +249,7 @@ def test_configs_and_secrets_are_read_only_files_with_the_configured_owner_and_m
 
 
 def test_prepare_is_retried_later_if_a_config_has_not_arrived(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         with pytest.raises(TaskFault) as fault:
             await bench.controller(sh("true", configs=(FileRef(source="motd", target="/m", digest=BlobDigest("c")),))).prepare()
         assert (fault.value.code, fault.value.retry.value) == ("agent.process.content_missing", "later")
@@ -261,7 +261,7 @@ def test_config_target_behind_an_absolute_symlink_is_resolved_inside_the_task(tm
     """On most hosts /var/run is an absolute symlink to /run. Resolved outside the task, it would point to the host's /run."""
     configs = (FileRef(source="c", target="/var/run/of-the-task/config", digest=BlobDigest("c")),)
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(sh("cat /run/of-the-task/config", configs=configs, files={"c": b"inside"}))
         assert output == "inside"
         assert not Path("/run/of-the-task").exists()
@@ -281,7 +281,7 @@ def test_task_mounts_binds_named_volumes_anonymous_volumes_and_tmpfs(tmp_path: P
         Mount(type=MountType.TMPFS, target="/data/memory", size_bytes=1 << 20),
     )
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         write = "cat /data/bind/given /data/file; for v in bind named anonymous memory; do echo $v > /data/$v/mark; done"
         more = "echo x > /data/file; head -c 2000000 /dev/zero > /data/memory/big; ls /data/*/mark"
         _, output = await bench.ended(sh(f"{write}; {more}", mounts=mounts))
@@ -300,7 +300,7 @@ def test_task_mounts_binds_named_volumes_anonymous_volumes_and_tmpfs(tmp_path: P
 def test_prepare_fails_if_a_bind_source_does_not_exist(tmp_path: Path) -> None:
     mounts = (Mount(type=MountType.BIND, source="/no/such/place", target="/data"),)
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         with pytest.raises(TaskFault, match="bind source path does not exist: /no/such/place"):
             await bench.controller(sh("true", mounts=mounts)).prepare()
 
@@ -317,7 +317,7 @@ def test_registered_root_directory_is_used_as_the_image_and_populates_new_volume
     os.chown(root / "data/from-image", 12, 34)
     mounts = (Mount(type=MountType.VOLUME, source="v", target="/data"),)
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(sh("pwd; ls /; stat -c '%u %g' /data/from-image; echo x > /written", mounts=mounts))
         assert output.splitlines()[0] == "/"
         assert "home" not in output.split()
@@ -328,7 +328,7 @@ def test_registered_root_directory_is_used_as_the_image_and_populates_new_volume
 
 
 def test_task_that_exceeds_its_memory_limit_is_reported_as_oom_killed(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         eat = "python3 -c 'x = bytearray(200_000_000)'"
         ended, _ = await bench.ended(sh(f"exec {eat}", limits=Resources(memory_bytes=50_000_000)))
         assert (ended.code, ended.oom) == (137, True)
@@ -340,7 +340,7 @@ def test_task_that_exceeds_its_memory_limit_is_reported_as_oom_killed(tmp_path: 
 def test_resource_limits_apply_to_all_processes_of_a_task(tmp_path: Path) -> None:
     limits = Resources(nano_cpus=500_000_000, memory_bytes=64 << 20, pids=20)
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         task = await bench.running(sh("for i in 1 2 3; do sleep 60 & done; wait", limits=limits))
         groups = Path(f"/proc/{await task.pid()}/cgroup").read_text()
         assert groups.count("/stackd-") >= 1
@@ -358,7 +358,7 @@ def test_task_can_read_its_limits_from_a_read_only_cgroup_mount(tmp_path: Path) 
         mkdir /sys/fs/cgroup/new /sys/fs/cgroup/memory/new
     """
 
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         _, output = await bench.ended(sh(look, limits=Resources(memory_bytes=64 << 20)))
         limit, *groups, _, _ = output.splitlines()
         assert limit == str(64 << 20)
@@ -369,7 +369,7 @@ def test_task_can_read_its_limits_from_a_read_only_cgroup_mount(tmp_path: Path) 
 
 
 def test_resource_limits_are_rejected_on_a_host_without_cgroups(tmp_path: Path) -> None:
-    async def script(bench: Bench) -> None:
+    async def script(bench: ProcessHarness) -> None:
         executor = ProcessExecutor(tmp_path / "other", cgroup_root=tmp_path / "none")
         with pytest.raises(TaskFault, match="cannot enforce resource limits on this host"):
             await executor.controller(sh("true", limits=Resources(pids=3))).prepare()

@@ -112,7 +112,7 @@ async def fault_of(controller: Controller) -> str:
     return ""
 
 
-def at(value: Any, path: str) -> Any:
+def value_at(value: Any, path: str) -> Any:
     """Return the value at a dotted path in nested mappings and lists.
 
     A segment `=X` selects the mapping item whose key matches the glob X, or the list item whose `Target` is X.

@@ -915,19 +915,21 @@ def _networks() -> tuple[Key, ...]:
     )
 
 
-def page(table: tuple[Key, ...]) -> str:
+def render_table(table: tuple[Key, ...]) -> str:
     """Render the Markdown table for docs/executors.md: the keys that differ between the executors, grouped by behaviour."""
     alike: dict[tuple[str, str], list[str]] = {}
     for written in dict.fromkeys(key.written for key in table):
         rows = [key for key in table if key.written == written]
-        docker, process = ("; ".join(dict.fromkeys(_told(key.effect(name)) for key in rows)) for name in ("docker", "process"))
+        docker, process = (
+            "; ".join(dict.fromkeys(_describe(key.effect(name)) for key in rows)) for name in ("docker", "process")
+        )
         if (docker, process) != ("yes", "yes") and any(key.docker != key.process for key in rows):
             alike.setdefault((docker, process), []).append(written)
     lines = (f"| {_codes(keys)} | {docker} | {process} |" for (docker, process), keys in alike.items())
     return "\n".join(("| key | Docker | process |", "|---|---|---|", *lines)) + "\n"
 
 
-def _told(effect: Effect) -> str:
+def _describe(effect: Effect) -> str:
     match effect:
         case Refused():
             return f"refused: {effect.why}"

@@ -13,7 +13,7 @@ from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.api.agent.task_request import HEAD, TaskResponseHead, read_head, read_request
 
 
-async def said(running: ExecSession, given: bytes = b"") -> tuple[TaskResponseHead, bytes]:
+async def read_response(running: ExecSession, given: bytes = b"") -> tuple[TaskResponseHead, bytes]:
     """Send `given` as the request body, and return the complete response head and body."""
 
     async def feed() -> None:
@@ -40,14 +40,14 @@ def an_archive(**files: bytes) -> bytes:
     return stream.getvalue()
 
 
-async def is_open(task: Controller) -> None:
+async def check_container_api(task: Controller) -> None:
     """Check that a task supports the container API, and kill it.
 
     The task must run `sleep`, directly or from a shell, as root in its own root filesystem.
     """
 
-    async def ask(text: str, given: bytes = b"") -> tuple[int, bytes]:
-        head, body = await said(await task.handle_request(read_request(text)), given)
+    async def request(text: str, given: bytes = b"") -> tuple[int, bytes]:
+        head, body = await read_response(await task.handle_request(read_request(text)), given)
         return head.status, body
 
     async def run(line: str, **more: object) -> bytes:
@@ -57,39 +57,39 @@ async def is_open(task: Controller) -> None:
         finally:
             await running.close()
 
-    ended = asyncio.create_task(ask("POST wait"))
+    ended = asyncio.create_task(request("POST wait"))
 
     # Copying files
-    assert await ask("PUT archive?path=/tmp&noOverwriteDirNonDir=true", an_archive(new=b"x" * 300_000)) == (200, b"")
+    assert await request("PUT archive?path=/tmp&noOverwriteDirNonDir=true", an_archive(new=b"x" * 300_000)) == (200, b"")
     assert await run("wc -c < /tmp/new; ln -s ../../../.. /tmp/up") == b"300000\n"
-    status, body = await ask("GET archive?path=/tmp/up/tmp/new")
+    status, body = await request("GET archive?path=/tmp/up/tmp/new")
     assert status == 200
     with tarfile.open(fileobj=io.BytesIO(body)) as archive:
         assert [(entry.name, entry.size) for entry in archive] == [("new", 300_000)]
-    assert (await ask("HEAD archive?path=/tmp"))[0] == 200
+    assert (await request("HEAD archive?path=/tmp"))[0] == 200
     for text in ("GET archive?path=/no", "PUT archive?path=/no"):
-        assert (await ask(text, an_archive(new=b"")))[0] == 404, text
-    assert (await ask("PUT archive?path=/tmp/new", an_archive(new=b"")))[0] in (400, 500)  # older Docker Engines return 500
+        assert (await request(text, an_archive(new=b"")))[0] == 404, text
+    assert (await request("PUT archive?path=/tmp/new", an_archive(new=b"")))[0] in (400, 500)  # older Docker Engines return 500
 
     # Processes and stats
-    top = json.loads((await ask("GET top?ps_args=-eo+pid,args"))[1])
+    top = json.loads((await request("GET top?ps_args=-eo+pid,args"))[1])
     assert any("sleep" in row[1] for row in top["Processes"])
     assert len(top["Processes"]) < 5
-    figures = json.loads((await ask("GET stats?stream=0&one-shot=1"))[1])
-    assert figures["memory_stats"]["usage"] > 0
-    assert figures["pids_stats"]["current"] > 0
+    stats = json.loads((await request("GET stats?stream=0&one-shot=1"))[1])
+    assert stats["memory_stats"]["usage"] > 0
+    assert stats["pids_stats"]["current"] > 0
 
     # Detached exec
     assert await run("sleep 0.3; tty > /tmp/done", detached=True, terminal=True) == b""
     await _until(lambda: run("cat /tmp/done"), b"/dev/")
 
     # Kill and wait
-    assert (await ask("POST kill?signal=KILL"))[0] == 204
+    assert (await request("POST kill?signal=KILL"))[0] == 204
     status, body = await ended
     assert (status, json.loads(body)["StatusCode"]) == (200, 137)
 
 
-async def _until(look: Callable[[], Awaitable[bytes]], wanted: bytes) -> None:
+async def _until(read: Callable[[], Awaitable[bytes]], wanted: bytes) -> None:
     async with asyncio.timeout(20):
-        while wanted not in await look():
+        while wanted not in await read():
             await asyncio.sleep(0.1)

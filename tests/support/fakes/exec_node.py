@@ -11,9 +11,9 @@ from typing import Any
 
 from stackd.agent.exec import ExecHandler as AgentCommands
 from stackd.agent.executor.exec import ExecCommand, ExecSession
-from stackd.agent.executor.monitor.plan import Plan, RightsPlan
-from stackd.agent.executor.process.container_api import Subject, answer_of
-from stackd.agent.executor.process.exec import Visit
+from stackd.agent.executor.monitor.plan import MonitorPlan, PrivilegesPlan
+from stackd.agent.executor.process.container_api import TargetTask, handle_request
+from stackd.agent.executor.process.exec import ProcessExecSession
 from stackd.api.agent.messages import CommandInput, CommandOutput, CommandRequest, LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.time import Instant
@@ -57,8 +57,8 @@ class FakeExecNode:
     async def run(self, command: ExecCommand) -> ExecSession:
         self.running += 1
         env = (f"PATH={os.environ['PATH']}", "TASK=1", *command.env)
-        rights = RightsPlan(no_new_privileges=False)
-        plan = Plan(
+        rights = PrivilegesPlan(no_new_privileges=False)
+        plan = MonitorPlan(
             argv=command.argv,
             env=env,
             working_dir="/",
@@ -67,13 +67,13 @@ class FakeExecNode:
             terminal=command.terminal,
             detached=command.detached,
         )
-        return await Visit.begin(os.getpid(), plan, command.rows, command.columns)
+        return await ProcessExecSession.begin(os.getpid(), plan, command.rows, command.columns)
 
     async def handle_request(self, request: TaskRequest) -> ExecSession:
         self.running += 1
-        return answer_of(
+        return handle_request(
             request,
-            Subject(
+            TargetTask(
                 pid=os.getpid(),
                 id="t1",
                 name="web.1.t1",

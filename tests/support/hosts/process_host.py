@@ -31,7 +31,7 @@ from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Por
 SECONDS = 30.0
 """Timeout for all waits, several hundred times what they take on an idle machine."""
 
-PATIENCE = Duration(20 * SECOND)
+GRACE_PERIOD = Duration(20 * SECOND)
 """Default stop grace period and drain time of test tasks. It is long so that it doesn't affect unrelated tests."""
 
 _numbers = itertools.count(time.time_ns())
@@ -53,7 +53,7 @@ def a_task(
         number, digit = divmod(number, 36)
         name += digits[digit]
     id = TaskId(id or name.ljust(25, "0"))
-    container.setdefault("stop_grace_ns", PATIENCE)
+    container.setdefault("stop_grace_ns", GRACE_PERIOD)
     assignment = Assignment(
         id=id,
         service_id=ServiceId("service"),
@@ -69,7 +69,7 @@ def a_task(
         container=ContainerSpec(image="example:1", command=command or None, **container),
         ports=ports,
         limits=limits or Resources(),
-        drain_time_ns=PATIENCE,
+        drain_time_ns=GRACE_PERIOD,
     )
     return TaskContext(assignment, spec, {BlobDigest(digest): data for digest, data in (files or {}).items()})
 
@@ -91,7 +91,7 @@ def joined(context: TaskContext, addresses: dict[str, str]) -> TaskContext:
     )
 
 
-class Bench:
+class ProcessHarness:
     """A process executor under test and the controllers created on it. `restart_daemon` replaces the executor."""
 
     def __init__(self, state_dir: Path) -> None:
@@ -100,7 +100,7 @@ class Bench:
         self.executors = [self.executor]
         self.controllers: list[ProcessController] = []
 
-    async def a_later_daemon(self) -> ProcessExecutor:
+    async def restart_daemon(self) -> ProcessExecutor:
         """Simulate a daemon restart: close the executor and start a new one on the same state directory."""
         await self.executor.close()
         self.executor = ProcessExecutor(self.state_dir)
@@ -142,11 +142,11 @@ class Bench:
         return ended, await output_of(made)
 
 
-def drive(state_dir: Path, script: Callable[[Bench], Awaitable[None]]) -> None:
+def drive(state_dir: Path, script: Callable[[ProcessHarness], Awaitable[None]]) -> None:
     """Run `script` against a new executor, and remove all tasks afterwards even if it fails."""
 
     async def main() -> None:
-        bench = Bench(state_dir)
+        bench = ProcessHarness(state_dir)
         await bench.executor.start()
         try:
             async with asyncio.timeout(3 * SECONDS):
@@ -181,11 +181,11 @@ async def until_logged(controller: ProcessController, text: str, seconds: float 
     return output
 
 
-def traces(state_dir: Path) -> dict[str, list[str]]:
+def host_resources(state_dir: Path) -> dict[str, list[str]]:
     """Return the host resources (links, rules, mounts, processes, cgroups, namespaces) that belong to a state directory."""
-    links = json.loads(_said("ip", "-j", "-d", "link"))
+    links = json.loads(_command_output("ip", "-j", "-d", "link"))
     ours = [link["ifname"] for link in links if str(state_dir) in link.get("ifalias", "")]
-    rules = [line for line in _said("nft", "list", "tables").splitlines() if line.split()[-1] in ours]
+    rules = [line for line in _command_output("nft", "list", "tables").splitlines() if line.split()[-1] in ours]
     mounts = [line for line in Path("/proc/self/mountinfo").read_text().splitlines() if str(state_dir) in line]
     commands = (_content(path).decode(errors="replace") for path in Path("/proc").glob("[0-9]*/cmdline"))
     zygote = f"{state_dir}/tasks/---"  # the zygote runs for as long as the executor
@@ -197,18 +197,18 @@ def traces(state_dir: Path) -> dict[str, list[str]]:
 
 
 @contextmanager
-def no_traces(state_dir: Path) -> Iterator[None]:
+def assert_no_leaks(state_dir: Path) -> Iterator[None]:
     """Assert that the enclosed block leaks no host resources or task directories."""
-    before = traces(state_dir)
+    before = host_resources(state_dir)
     yield
     deadline = time.monotonic() + SECONDS
-    while (after := traces(state_dir)) != before and time.monotonic() < deadline:
+    while (after := host_resources(state_dir)) != before and time.monotonic() < deadline:
         time.sleep(0.05)  # the kernel tears down namespaces asynchronously
     assert after == before, after
     assert not list((state_dir / "tasks").iterdir())
 
 
-def _said(*command: str) -> str:
+def _command_output(*command: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout or "[]"
 
 

@@ -17,86 +17,86 @@ import signal
 import socket
 from functools import partial
 
-from stackd.agent.executor.monitor.dns_sockets import Names, receive_with
+from stackd.agent.executor.monitor.dns_sockets import DnsSocketHolder, receive_with_sockets
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
 _REQUEST_BYTES = 8192
-_LISTEN_SECONDS = 1.0
+_REQUEST_TIMEOUT_SECONDS = 1.0
 """Timeout for reading a request. It is short because the daemon sends each request in one piece."""
 
-_LOOK_SECONDS = 10.0
+_POLL_TIMEOUT_SECONDS = 10.0
 
 
 def main(control: socket.socket) -> None:
     """Run the keeper until no containers remain."""
     for number in (signal.SIGHUP, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
-    keeper = Keeper(control)
+    keeper = DnsKeeper(control)
     while keeper.is_needed:
-        keeper.turn(_LOOK_SECONDS)
+        keeper.run_once(_POLL_TIMEOUT_SECONDS)
 
 
-class Keeper:
+class DnsKeeper:
     """Event loop of the DNS keeper. It tracks containers by task directory and reads the daemon's requests from `control`."""
 
     def __init__(self, control: socket.socket) -> None:
         self._control = control
         self._epoll = select.epoll()
         self._handlers: dict[int, Callable[[], None]] = {}
-        self._kept: dict[str, _Kept] = {}
+        self._containers: dict[str, _ContainerSockets] = {}
         self._is_new = True
-        self._watch(control.fileno(), self._hear)
+        self._watch(control.fileno(), self._handle_control_request)
 
     @property
     def is_needed(self) -> bool:
-        return self._is_new or bool(self._kept)
+        return self._is_new or bool(self._containers)
 
-    def turn(self, seconds: float) -> None:
+    def run_once(self, seconds: float) -> None:
         """Wait up to `seconds` for readable file descriptors and run their handlers."""
         for descriptor, _ in self._epoll.poll(seconds):
             if handler := self._handlers.get(descriptor):  # an earlier handler may have closed the descriptor
                 handler()
 
-    def _hear(self) -> None:
+    def _handle_control_request(self) -> None:
         daemon, _ = self._control.accept()
         with daemon:
-            daemon.settimeout(_LISTEN_SECONDS)
+            daemon.settimeout(_REQUEST_TIMEOUT_SECONDS)
             try:
-                request, sockets = receive_with(daemon, _REQUEST_BYTES)
-                word, _, rest = request.decode().strip().partition(" ")
-                if word == "keep":
+                request, sockets = receive_with_sockets(daemon, _REQUEST_BYTES)
+                command, _, rest = request.decode().strip().partition(" ")
+                if command == "keep":
                     pid, _, directory = rest.partition(" ")
-                    self._keep(int(pid), directory, sockets[0])
+                    self._add_container(int(pid), directory, sockets[0])
                 else:
-                    self._drop(rest)
+                    self._remove_container(rest)
                 daemon.sendall(b"ok\n")
             except (OSError, ValueError, IndexError):
                 pass  # the daemon disconnected mid-request and will retry
 
-    def _keep(self, pid: int, directory: str, listener: socket.socket) -> None:
+    def _add_container(self, pid: int, directory: str, listener: socket.socket) -> None:
         process = os.pidfd_open(pid)
-        self._drop(directory)
-        self._kept[directory] = _Kept(directory, listener, process, self._watch, self._forget)
-        self._watch(process, partial(self._drop, directory))
+        self._remove_container(directory)
+        self._containers[directory] = _ContainerSockets(directory, listener, process, self._watch, self._unwatch)
+        self._watch(process, partial(self._remove_container, directory))
         self._is_new = False
 
-    def _drop(self, directory: str) -> None:
-        if kept := self._kept.pop(directory, None):
-            kept.close()
+    def _remove_container(self, directory: str) -> None:
+        if container := self._containers.pop(directory, None):
+            container.close()
 
     def _watch(self, descriptor: int, handler: Callable[[], None]) -> None:
         self._handlers[descriptor] = handler
         self._epoll.register(descriptor, select.EPOLLIN)
 
-    def _forget(self, descriptor: int) -> None:
+    def _unwatch(self, descriptor: int) -> None:
         if self._handlers.pop(descriptor, None):
             self._epoll.unregister(descriptor)
 
 
-class _Kept:
+class _ContainerSockets:
     """The DNS sockets of one container, and the listener on which the daemon passes them."""
 
     def __init__(
@@ -111,36 +111,38 @@ class _Kept:
         self._listener = listener
         self._process = process
         self._watch = watch
-        self._forget = forget
-        self._names = Names(lambda descriptor, handler: watch(descriptor, partial(self._at_home, handler)), forget)
+        self._unwatch = forget
+        self._dns_sockets = DnsSocketHolder(
+            lambda descriptor, handler: watch(descriptor, partial(self._run_in_task_dir, handler)), forget
+        )
         watch(listener.fileno(), self._accept)
 
     def close(self) -> None:
-        self._forget(self._process)
+        self._unwatch(self._process)
         os.close(self._process)
-        self._forget(self._listener.fileno())
+        self._unwatch(self._listener.fileno())
         self._listener.close()
-        self._names.close()
+        self._dns_sockets.close()
 
-    def _at_home(self, handler: Callable[[], None]) -> None:
+    def _run_in_task_dir(self, handler: Callable[[], None]) -> None:
         """Run `handler` in the task directory, because the paths of the DNS record files are relative to it."""
         try:
             os.chdir(self._directory)
         except OSError:
-            self._names.close()  # the task directory was removed, so no more queries will arrive
+            self._dns_sockets.close()  # the task directory was removed, so no more queries will arrive
             return
         handler()
 
     def _accept(self) -> None:
         daemon, _ = self._listener.accept()
-        daemon.settimeout(_LISTEN_SECONDS)
+        daemon.settimeout(_REQUEST_TIMEOUT_SECONDS)
         try:
-            request, sockets = receive_with(daemon, _REQUEST_BYTES)
-            word, *resolvers = request.decode().split()
+            request, sockets = receive_with_sockets(daemon, _REQUEST_BYTES)
+            command, *resolvers = request.decode().split()
         except (OSError, ValueError):
             daemon.close()
             return
-        if word == "lend":
-            self._names.lend(daemon, sockets, resolvers)
+        if command == "lend":
+            self._dns_sockets.lend(daemon, sockets, resolvers)
         else:
-            self._names.borrow(daemon)
+            self._dns_sockets.borrow(daemon)

@@ -37,7 +37,7 @@ _GO_BITS = {stat.S_ISUID: 23, stat.S_ISGID: 22, stat.S_ISVTX: 20}
 _GO_CHARACTER = 1 << 26 | 1 << 21
 """File type and permission bits of Go's `os.FileMode`, which differ from those of stat(2)."""
 
-_PACKERS = ("zlib", "bz2", "lzma")
+_COMPRESSION_MODULES = ("zlib", "bz2", "lzma")
 """Decompression modules to import in advance, if this interpreter has them."""
 
 _STATUS = {errno.ENOENT: 404, errno.ENOTDIR: 400, errno.EACCES: 403, errno.EPERM: 403, errno.EROFS: 403}
@@ -50,19 +50,19 @@ def main(pid: int, root: str, method: str, path: str, options: tuple[str, ...]) 
     """
     place = os.path.join("/", path)
     try:
-        has_users = _enter(pid, root)
+        has_users = _enter_task_root(pid, root)
         if method == "PUT":
             _put(place, options, has_users=has_users)
-            _answer(200)
+            _write_response(200)
             return
-        found = os.lstat(place)
+        file_stat = os.lstat(place)
     except (InvalidArchive, LookupError, tarfile.TarError, EOFError) as error:
-        _answer(400, why=str(error))
+        _write_response(400, why=str(error))
         return
     except OSError as error:
-        _answer(_STATUS.get(error.errno or 0, 500), why=f"{error.filename or path}: {error.strerror or error}")
+        _write_response(_STATUS.get(error.errno or 0, 500), why=f"{error.filename or path}: {error.strerror or error}")
         return
-    _answer(200, {STAT: _told(place, found), "Content-Type": "application/x-tar"})
+    _write_response(200, {STAT: _encode_path_stat(place, file_stat), "Content-Type": "application/x-tar"})
     if method == "GET":
         pack(place, archive_base_name(place), sys.stdout.buffer)
 
@@ -71,55 +71,55 @@ def _put(place: str, options: tuple[str, ...], *, has_users: bool) -> None:
     if not os.path.isdir(place):
         os.stat(place)
         raise NotADirectoryError(errno.ENOTDIR, "the extraction point is not a directory", place)
-    person = users.resolve(options[options.index("as") + 1]) if has_users and "as" in options else None
-    owner = (person.uid, person.gid) if person is not None else None
+    user = users.resolve(options[options.index("as") + 1]) if has_users and "as" in options else None
+    owner = (user.uid, user.gid) if user is not None else None
     unpack(sys.stdin.buffer, place, owner=owner, keeps_owners=has_users, keeps_kinds="replace" not in options)
 
 
-def _enter(pid: int, root: str) -> bool:
+def _enter_task_root(pid: int, root: str) -> bool:
     """Enter the task's root filesystem for good. Return True if users other than root can own files there."""
-    for name in _PACKERS:
+    for name in _COMPRESSION_MODULES:
         with contextlib.suppress(ImportError):
             __import__(name)
     if root and os.geteuid():
         userns.enter()
     elif not root:
-        _join(pid, "user", kernel.CLONE_NEWUSER)
+        _enter_namespace(pid, "user", kernel.CLONE_NEWUSER)
     with open("/proc/self/uid_map") as numbers:
         has_users = int(numbers.read().split()[2]) > 1
     if root:
         os.chroot(root)
     else:
-        _join(pid, "mnt", kernel.CLONE_NEWNS)
+        _enter_namespace(pid, "mnt", kernel.CLONE_NEWNS)
     sys.meta_path.clear()
     os.chdir("/")
     os.umask(0)
     return has_users
 
 
-def _join(pid: int, name: str, kind: int) -> None:
+def _enter_namespace(pid: int, name: str, kind: int) -> None:
     theirs = f"/proc/{pid}/ns/{name}"
     if os.stat(theirs).st_ino != os.stat(f"/proc/self/ns/{name}").st_ino:
-        kernel.join(theirs, kind)
+        kernel.setns(theirs, kind)
 
 
-def _told(path: str, found: os.stat_result) -> str:
-    mode = stat.S_IMODE(found.st_mode) & 0o777
-    kind = stat.S_IFMT(found.st_mode)
+def _encode_path_stat(path: str, file_stat: os.stat_result) -> str:
+    mode = stat.S_IMODE(file_stat.st_mode) & 0o777
+    kind = stat.S_IFMT(file_stat.st_mode)
     mode |= _GO_CHARACTER if kind == stat.S_IFCHR else 1 << _GO_MODES[kind] if kind in _GO_MODES else 0
     for bit, place in _GO_BITS.items():
-        mode |= 1 << place if found.st_mode & bit else 0
-    moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(found.st_mtime))
-    target = os.path.realpath(path) if stat.S_ISLNK(found.st_mode) else ""
-    told = {"name": archive_base_name(path), "size": found.st_size, "mode": mode, "mtime": moment, "linkTarget": target}
-    return base64.b64encode(json.dumps(told).encode()).decode()
+        mode |= 1 << place if file_stat.st_mode & bit else 0
+    moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(file_stat.st_mtime))
+    target = os.path.realpath(path) if stat.S_ISLNK(file_stat.st_mode) else ""
+    fields = {"name": archive_base_name(path), "size": file_stat.st_size, "mode": mode, "mtime": moment, "linkTarget": target}
+    return base64.b64encode(json.dumps(fields).encode()).decode()
 
 
-def _answer(status: int, headers: dict[str, str] | None = None, *, why: str = "") -> None:
+def _write_response(status: int, headers: dict[str, str] | None = None, *, why: str = "") -> None:
     """Write the status and headers to stdout, followed by a JSON error body if `why` is given."""
-    told = headers or ({"Content-Type": "application/json"} if why else {})
+    fields = headers or ({"Content-Type": "application/json"} if why else {})
     body = json.dumps({"message": why}) + "\n" if why else ""
-    sys.stdout.buffer.write(f"{json.dumps({'status': status, 'headers': told})}\n{body}".encode())
+    sys.stdout.buffer.write(f"{json.dumps({'status': status, 'headers': fields})}\n{body}".encode())
     sys.stdout.buffer.flush()
 
 

@@ -5,6 +5,6 @@ from __future__ import annotations
 import errno
 
 
-def is_full(error: BaseException) -> bool:
+def is_disk_full(error: BaseException) -> bool:
     """Return True if the error is caused by a full disk or an exceeded disk quota."""
     return isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT)

@@ -23,12 +23,12 @@ DESCRIPTORS = 3
 _DESCRIPTOR_BYTES = 4
 
 
-class Names:
+class DnsSocketHolder:
     """Holder of one task's DNS sockets. `watch` and `forget` add and remove read handlers in the monitor's event loop."""
 
     def __init__(self, watch: Callable[[int, Callable[[], None]], None], forget: Callable[[int], None]) -> None:
         self._watch = watch
-        self._forget = forget
+        self._unwatch = forget
         self._sockets: list[socket.socket] = []
         self._resolvers: Sequence[str] = ()
         self._daemon: socket.socket | None = None
@@ -37,63 +37,63 @@ class Names:
         """Keep the sockets passed by the daemon, and close any earlier ones."""
         from stackd.net.dns.fallback import FallbackDnsServer  # import now: the package may be gone once the daemon exits
 
-        self._make_stand_in = FallbackDnsServer
-        self._leave_to(daemon)
+        self._fallback_class = FallbackDnsServer
+        self._hand_over_to(daemon)
         for old in self._sockets:
             old.close()
         self._sockets, self._resolvers = sockets, resolvers
-        _tell(daemon, b"held\n", ())
+        _send_response(daemon, b"held\n", ())
 
     def borrow(self, daemon: socket.socket) -> None:
         """Pass the DNS sockets to a new daemon."""
-        self._leave_to(daemon)
-        _tell(daemon, b"held\n" if self._sockets else b"none\n", self._sockets)
+        self._hand_over_to(daemon)
+        _send_response(daemon, b"held\n" if self._sockets else b"none\n", self._sockets)
 
     def close(self) -> None:
         """Close the DNS sockets and stop serving queries."""
         for one in (*self._sockets, *([self._daemon] if self._daemon else [])):
-            self._forget(one.fileno())
+            self._unwatch(one.fileno())
             one.close()
         self._sockets, self._daemon = [], None
 
-    def _leave_to(self, daemon: socket.socket) -> None:
+    def _hand_over_to(self, daemon: socket.socket) -> None:
         """Stop serving DNS queries for as long as `daemon` stays connected."""
         for one in (*self._sockets, *([self._daemon] if self._daemon else [])):
-            self._forget(one.fileno())
+            self._unwatch(one.fileno())
         if self._daemon is not None:
             self._daemon.close()
         self._daemon = daemon
-        self._watch(daemon.fileno(), self._stand_in)
+        self._watch(daemon.fileno(), self._start_fallback)
 
-    def _stand_in(self) -> None:
+    def _start_fallback(self) -> None:
         """Start serving DNS queries after the daemon has disconnected."""
         assert self._daemon is not None
-        self._forget(self._daemon.fileno())
+        self._unwatch(self._daemon.fileno())
         self._daemon.close()
         self._daemon = None
         if not self._sockets:
             return
-        questions, _, *way_out = self._sockets
-        answering = self._make_stand_in(questions, NAMES_FILE, way_out[0] if way_out else None, self._resolvers)
-        self._watch(questions.fileno(), answering.handle_query)
-        if way_out:
-            self._watch(way_out[0].fileno(), answering.handle_response)
+        udp_socket, _, *upstream = self._sockets
+        fallback = self._fallback_class(udp_socket, NAMES_FILE, upstream[0] if upstream else None, self._resolvers)
+        self._watch(udp_socket.fileno(), fallback.handle_query)
+        if upstream:
+            self._watch(upstream[0].fileno(), fallback.handle_response)
 
 
-def _tell(daemon: socket.socket, data: bytes, sockets: Sequence[socket.socket]) -> None:
+def _send_response(daemon: socket.socket, data: bytes, sockets: Sequence[socket.socket]) -> None:
     try:
-        send_with(daemon, data, sockets)
+        send_with_sockets(daemon, data, sockets)
     except OSError:
         pass  # the daemon exited; EOF on its connection triggers the fallback
 
 
-def send_with(target: socket.socket, data: bytes, sockets: Sequence[socket.socket]) -> None:
+def send_with_sockets(target: socket.socket, data: bytes, sockets: Sequence[socket.socket]) -> None:
     """Send `data` and pass `sockets` along as SCM_RIGHTS ancillary data."""
     passed = b"".join(one.fileno().to_bytes(_DESCRIPTOR_BYTES, sys.byteorder) for one in sockets)
     target.sendmsg([data], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, passed)] if passed else [])
 
 
-def receive_with(source: socket.socket, size: int) -> tuple[bytes, list[socket.socket]]:
+def receive_with_sockets(source: socket.socket, size: int) -> tuple[bytes, list[socket.socket]]:
     """Receive up to `size` bytes, and return them with any sockets passed through SCM_RIGHTS."""
     data, passed, _, _ = source.recvmsg(size, socket.CMSG_SPACE(DESCRIPTORS * _DESCRIPTOR_BYTES), socket.MSG_CMSG_CLOEXEC)
     numbers = b"".join(content for _, _, content in passed)

@@ -32,7 +32,7 @@ from stackd.agent.executor.monitor.rootfs import users
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stackd.agent.executor.monitor.launch import Streams
-    from stackd.agent.executor.monitor.plan import Plan
+    from stackd.agent.executor.monitor.plan import MonitorPlan
 
 _NAMESPACES = (
     ("user", kernel.CLONE_NEWUSER),
@@ -44,20 +44,20 @@ _NAMESPACES = (
 )
 """Namespaces in setns(2) order. The user namespace grants the capabilities for the rest; the mount namespace hides /proc."""
 
-_PATIENCE_MS = 1000
+_KILL_DELAY_MS = 1000
 """Time between SIGHUP and SIGKILL for a command whose client has disconnected."""
 
 
 def main(pid: int, control: socket.socket, streams: Streams | None) -> None:
     """Run the command and wait for it to exit. For a detached command, fork and return at once."""
-    if not (words := sys.stdin.buffer.read()):
+    if not (encoded := sys.stdin.buffer.read()):
         return  # the daemon disconnected before sending a plan
-    told = marshal.loads(words)
-    plan: Plan = SimpleNamespace(**{**told, "rights": SimpleNamespace(**told["rights"])})  # type: ignore[assignment]
+    fields = marshal.loads(encoded)
+    plan: MonitorPlan = SimpleNamespace(**{**fields, "rights": SimpleNamespace(**fields["rights"])})  # type: ignore[assignment]
     if plan.detached and os.fork():
         return
     try:
-        launcher = _enter(pid, plan)
+        launcher = _enter_namespaces(pid, plan)
         ours, theirs = os.openpty() if streams is None else (-1, -1)
         child = launcher.start(plan.argv, streams or (theirs, theirs, theirs), terminal=streams is None)
     except ExecFailed as failure:
@@ -71,7 +71,7 @@ def main(pid: int, control: socket.socket, streams: Streams | None) -> None:
     with contextlib.suppress(OSError):  # the daemon disconnected, which `_wait` also detects
         socket.send_fds(control, [b"running"], [ours] if ours >= 0 and not plan.detached else [])
     if plan.detached:
-        code = _outlive(child, ours)
+        code = _wait_detached(child, ours)
     else:
         if ours >= 0:
             os.close(ours)
@@ -80,7 +80,7 @@ def main(pid: int, control: socket.socket, streams: Streams | None) -> None:
         control.send(b"exited %d" % code)
 
 
-def _enter(pid: int, plan: Plan) -> Launcher:
+def _enter_namespaces(pid: int, plan: MonitorPlan) -> Launcher:
     """Enter the task's namespaces and return a launcher for commands in them."""
     groups = [os.open(path, os.O_WRONLY) for path in plan.limit_groups]
     if not plan.isolated:
@@ -88,11 +88,11 @@ def _enter(pid: int, plan: Plan) -> Launcher:
     for name, kind in _NAMESPACES:
         theirs, ours = f"/proc/{pid}/ns/{name}", f"/proc/self/ns/{name}"
         if os.stat(theirs).st_ino != os.stat(ours).st_ino:
-            kernel.join(theirs, kind)
+            kernel.setns(theirs, kind)
     os.chdir("/")
-    person = users.resolve(plan.user)
-    person.groups = [*person.groups, *map(users.group_id, plan.rights.groups)]
-    return Launcher(plan, person, groups)
+    user = users.resolve(plan.user)
+    user.groups = [*user.groups, *map(users.group_id, plan.rights.groups)]
+    return Launcher(plan, user, groups)
 
 
 def _wait(child: int, control: socket.socket) -> int:
@@ -104,22 +104,22 @@ def _wait(child: int, control: socket.socket) -> int:
     if process not in dict(poll.poll()):
         os.killpg(child, signal.SIGHUP)
         poll.unregister(control)
-        if not poll.poll(_PATIENCE_MS):
+        if not poll.poll(_KILL_DELAY_MS):
             os.killpg(child, signal.SIGKILL)
-    return _code_of(child)
+    return _wait_exit_code(child)
 
 
-def _outlive(child: int, terminal: int) -> int:
+def _wait_detached(child: int, terminal: int) -> int:
     """Wait for a detached command and return its exit code, discarding its terminal output."""
     while terminal >= 0:
         try:
             os.read(terminal, 65536)
         except OSError:
             break  # the last user of the pty slave closed it
-    return _code_of(child)
+    return _wait_exit_code(child)
 
 
-def _code_of(child: int) -> int:
+def _wait_exit_code(child: int) -> int:
     _, status = os.waitpid(child, 0)
     code = os.waitstatus_to_exitcode(status)
     return code if code >= 0 else 128 - code

@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.agent.executor.monitor.files import read
 
 
-def identity(pid: int) -> str:
+def process_identity(pid: int) -> str:
     """Return `PID STARTTIME BOOT_ID` for a process (proc(5), field 22). Raises OSError if it is missing or a zombie."""
     fields = read(f"/proc/{pid}/stat").rpartition(")")[2].split()
     if fields[0] in "ZX":

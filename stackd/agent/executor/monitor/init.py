@@ -18,15 +18,15 @@ import signal
 import time
 
 from stackd.agent.executor.monitor import kernel
-from stackd.agent.executor.monitor.disk import is_full
+from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
-from stackd.agent.executor.monitor.rootfs import build as root
+from stackd.agent.executor.monitor.rootfs import build as rootfs
 from stackd.agent.executor.monitor.rootfs import users
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from stackd.agent.executor.monitor.launch import Streams
-    from stackd.agent.executor.monitor.plan import Plan
+    from stackd.agent.executor.monitor.plan import MonitorPlan
 
 PROBE_TIMED_OUT = -1
 """Exit code reported for a health check that was killed after its timeout."""
@@ -35,14 +35,14 @@ _PROBE_TEXT_BYTES = 300
 """Number of bytes reported from the end of a health check's output, where the cause of a failure usually is."""
 
 
-_PERSON_BYTES = 1 << 16
+_USER_RECORD_BYTES = 1 << 16
 """Maximum size of the marshalled user record. This is the capacity of a pipe, enough for thousands of groups."""
 
 
-class Init:
+class TaskInit:
     """State and event loop of a task's init process."""
 
-    def __init__(self, plan: Plan, commands: int, reports: int, output: int, errors: int) -> None:
+    def __init__(self, plan: MonitorPlan, commands: int, reports: int, output: int, errors: int) -> None:
         self._plan = plan
         self._commands = commands
         self._reports = reports
@@ -61,7 +61,7 @@ class Init:
         try:
             self._launcher = self._prepare()
         except (OSError, LookupError, ValueError) as error:
-            self._report(refusal(error))
+            self._report(setup_error_report(error))
             os._exit(1)
         waker, wakeup = os.pipe()
         os.set_blocking(waker, False)
@@ -73,13 +73,13 @@ class Init:
         self._poll.register(self._commands, select.POLLIN)
         self._poll.register(waker, select.POLLIN)
         while True:
-            for descriptor, _ in self._poll.poll(self._patience_ms()):
+            for descriptor, _ in self._poll.poll(self._poll_timeout_ms()):
                 if descriptor == waker:
                     os.read(waker, 4096)
                 elif descriptor == self._terminal:
                     self._copy_terminal()
                 else:
-                    self._obey()
+                    self._handle_commands()
             self._reap()
             if self._probe and time.monotonic() >= self._probe_deadline:
                 self._end_probe(PROBE_TIMED_OUT)
@@ -88,19 +88,19 @@ class Init:
         plan = self._plan
         groups = [os.open(path, os.O_WRONLY) for path in plan.limit_groups]
         if not plan.isolated:
-            kernel.adopt_orphans()
+            kernel.set_child_subreaper()
             return Launcher(plan, None, groups)
         os.umask(0o022)
-        kernel.die_with_parent(signal.SIGKILL)
+        kernel.set_parent_death_signal(signal.SIGKILL)
         network = 0 if plan.host_network else kernel.CLONE_NEWNET
         kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWUTS | kernel.CLONE_NEWIPC | network)
         kernel.set_hostname(plan.hostname)
-        person = self._lay_out()
+        user = self._set_up_rootfs()
         os.chdir("/")  # after pivot_root, this is the task's root
         plan.files = plan.etc = ()  # type: ignore[misc]  # drop secrets from memory
-        return Launcher(plan, person, groups)
+        return Launcher(plan, user, groups)
 
-    def _lay_out(self) -> users.TaskUser:
+    def _set_up_rootfs(self) -> users.TaskUser:
         """Build the task's root filesystem and return the user that the task runs as.
 
         A child process does the work, so that the init doesn't keep the memory for the task's lifetime. The child reports its
@@ -113,40 +113,40 @@ class Init:
                 os.write(writer, marshal.dumps(self._build_root()))
                 os._exit(0)
             except (OSError, LookupError, ValueError) as error:
-                self._report(refusal(error))
+                self._report(setup_error_report(error))
                 os._exit(1)
         os.close(writer)
-        said = os.read(reader, _PERSON_BYTES)
+        output = os.read(reader, _USER_RECORD_BYTES)
         os.close(reader)
         os.waitpid(child, 0)
-        if not said:
+        if not output:
             os._exit(1)
-        return users.TaskUser(*marshal.loads(said))
+        return users.TaskUser(*marshal.loads(output))
 
     def _build_root(self) -> tuple[int, int, list[int], str]:
         plan = self._plan
-        root.build(plan)
-        person = users.resolve(plan.user)
+        rootfs.build(plan)
+        user = users.resolve(plan.user)
         groups = [users.group_id(name) for name in plan.rights.groups]
         os.makedirs(plan.working_dir, exist_ok=True)
         if plan.read_only:
-            root.make_read_only(plan)
-        return person.uid, person.gid, [*person.groups, *groups], person.home
+            rootfs.make_read_only(plan)
+        return user.uid, user.gid, [*user.groups, *groups], user.home
 
-    def _obey(self) -> None:
+    def _handle_commands(self) -> None:
         data = os.read(self._commands, 4096)
         if not data:
             self._finish(128 + signal.SIGKILL)
         *lines, self._buffer = (self._buffer + data).split(b"\n")
         for line in lines:
-            word, *arguments = line.decode().split(" ")
-            if word == "start":
+            keyword, *arguments = line.decode().split(" ")
+            if keyword == "start":
                 self._start()
-            elif word == "signal" and self._task:
+            elif keyword == "signal" and self._task:
                 _kill(self._task, int(arguments[0]))
-            elif word == "kill":
+            elif keyword == "kill":
                 self._kill_all()
-            elif word == "probe":
+            elif keyword == "probe":
                 self._start_probe(int(arguments[0]))
 
     def _start(self) -> None:
@@ -176,24 +176,24 @@ class Init:
     def _copy_terminal(self) -> bool:
         """Copy terminal output to the log pipe. Return False once the pty slave has been closed."""
         try:
-            shown = os.read(self._terminal, 65536)
+            output = os.read(self._terminal, 65536)
         except OSError:
-            shown = b""
-        if shown:
-            os.write(self._output, shown.replace(b"\r\n", b"\n"))
+            output = b""
+        if output:
+            os.write(self._output, output.replace(b"\r\n", b"\n"))
             return True
         self._poll.unregister(self._terminal)
         os.close(self._terminal)
         self._terminal = -1
         return False
 
-    def _start_probe(self, patience_ms: int) -> None:
+    def _start_probe(self, timeout_ms: int) -> None:
         """Start a health check. A check that cannot be started is reported as failed."""
         self._probe_output = os.memfd_create("probe")
         null = os.open(os.devnull, os.O_RDONLY)
         try:
             self._probe = self._launcher.start(self._plan.probe, (null, self._probe_output, self._probe_output))
-            self._probe_deadline = time.monotonic() + patience_ms / 1000
+            self._probe_deadline = time.monotonic() + timeout_ms / 1000
         except ExecFailed as failure:
             os.close(self._probe_output)
             self._report(f"probed {failure.code} {failure.text}")
@@ -205,9 +205,11 @@ class Init:
             _kill(-self._probe, signal.SIGKILL)  # kill the check's whole process group
         self._probe = 0
         end = os.fstat(self._probe_output).st_size
-        said = os.pread(self._probe_output, _PROBE_TEXT_BYTES, max(0, end - _PROBE_TEXT_BYTES)).decode(errors="replace").strip()
+        output = (
+            os.pread(self._probe_output, _PROBE_TEXT_BYTES, max(0, end - _PROBE_TEXT_BYTES)).decode(errors="replace").strip()
+        )
         os.close(self._probe_output)
-        self._report(f"probed {code} {said}")
+        self._report(f"probed {code} {output}")
 
     def _reap(self) -> None:
         while True:
@@ -226,7 +228,7 @@ class Init:
     def _finish(self, code: int) -> None:
         """Kill the task's remaining processes, report its exit code to the monitor, and exit."""
         self._task = self._probe = 0
-        self._end_descendants()
+        self._kill_descendants()
         while self._terminal >= 0 and self._copy_terminal():
             pass  # drain the terminal; all writers are dead
         self._report(f"exited {code}")
@@ -239,7 +241,7 @@ class Init:
             _kill(-self._task, signal.SIGKILL)  # its process group; _finish kills any others
             _kill(self._task, signal.SIGKILL)
 
-    def _end_descendants(self) -> None:
+    def _kill_descendants(self) -> None:
         """Kill and reap children until none remain. Orphans are reparented to the init, so this covers all descendants."""
         while True:
             if self._plan.isolated:
@@ -252,7 +254,7 @@ class Init:
             except ChildProcessError:
                 return
 
-    def _patience_ms(self) -> int | None:
+    def _poll_timeout_ms(self) -> int | None:
         return max(0, int((self._probe_deadline - time.monotonic()) * 1000) + 1) if self._probe else None
 
     def _report(self, line: str) -> None:
@@ -269,13 +271,13 @@ def _kill(pid: int, number: int) -> None:
         pass  # already exited and will be reaped
 
 
-def refusal(error: Exception) -> str:
+def setup_error_report(error: Exception) -> str:
     """Return the report for a setup error: `no-room TEXT` for a full disk, which is retried, or else `refused TEXT`."""
-    word = "no-room" if is_full(error) else "refused"
-    return f"{word} {_sentence(error)}"
+    keyword = "no-room" if is_disk_full(error) else "refused"
+    return f"{keyword} {_error_message(error)}"
 
 
-def _sentence(error: Exception) -> str:
+def _error_message(error: Exception) -> str:
     if isinstance(error, OSError) and error.strerror:
         return f"{error.filename}: {error.strerror}".lower() if error.filename else error.strerror.lower()
     return str(error.args[0]) if error.args else type(error).__name__

@@ -114,7 +114,7 @@ def unshare(flags: int) -> None:
     _call("unshare", flags)
 
 
-def join(namespace: str, kind: int) -> None:
+def setns(namespace: str, kind: int) -> None:
     """Enter the namespace at the path `namespace` with setns(2)."""
     descriptor = os.open(namespace, os.O_RDONLY)
     try:
@@ -129,12 +129,12 @@ def set_hostname(name: str) -> None:
     _call("sethostname", data, ctypes.c_size_t(len(data)))
 
 
-def die_with_parent(number: int) -> None:
+def set_parent_death_signal(number: int) -> None:
     """Request signal `number` when the parent process exits (PR_SET_PDEATHSIG)."""
     _prctl(_PR_SET_PDEATHSIG, number)
 
 
-def adopt_orphans() -> None:
+def set_child_subreaper() -> None:
     """Make this process a child subreaper, so that orphaned descendants are reparented to it."""
     _prctl(_PR_SET_CHILD_SUBREAPER, 1)
 
@@ -144,7 +144,7 @@ def no_new_privileges() -> None:
     _prctl(_PR_SET_NO_NEW_PRIVS, 1)
 
 
-def confine(program: bytes) -> None:
+def install_seccomp_filter(program: bytes) -> None:
     """Install a seccomp BPF filter for this process and its descendants."""
     code = ctypes.create_string_buffer(program, len(program))
     # struct sock_fprog: the number of 8-byte instructions, and a pointer to them
@@ -152,17 +152,17 @@ def confine(program: bytes) -> None:
     _call("prctl", _PR_SET_SECCOMP, ctypes.c_ulong(_SECCOMP_MODE_FILTER), filter, about="seccomp")
 
 
-def take_terminal(descriptor: int) -> None:
+def set_controlling_terminal(descriptor: int) -> None:
     """Make `descriptor` the controlling terminal of this process, which must be a session leader."""
     _call("ioctl", ctypes.c_int(descriptor), ctypes.c_ulong(_TIOCSCTTY), ctypes.c_int(0), about="terminal")
 
 
-def set_limit(number: int, soft: int, hard: int) -> None:
+def set_rlimit(number: int, soft: int, hard: int) -> None:
     """Set a resource limit with setrlimit(2). -1 means unlimited."""
     _call("setrlimit", ctypes.c_int(number), (ctypes.c_ulong * 2)(soft, hard), about="ulimit")
 
 
-def bound_capabilities(kept: int) -> None:
+def limit_bounding_set(kept: int) -> None:
     """Remove every capability that is not in the bit set `kept` from the bounding set."""
     for number in range(_last_capability() + 1):
         if not kept >> number & 1:
@@ -197,7 +197,7 @@ def _prctl(option: int, value: int) -> None:
     _call("prctl", option, ctypes.c_ulong(value), ctypes.c_ulong(0), ctypes.c_ulong(0), ctypes.c_ulong(0))
 
 
-def exchange(first: str, second: str) -> None:
+def rename_exchange(first: str, second: str) -> None:
     """Swap two paths atomically with RENAME_EXCHANGE. They must be on the same filesystem, which must support the flag."""
     at, flags = ctypes.c_int(_AT_FDCWD), ctypes.c_uint(_RENAME_EXCHANGE)
     _call("renameat2", at, os.fsencode(first), at, os.fsencode(second), flags, about=first)

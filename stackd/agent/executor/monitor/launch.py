@@ -10,7 +10,7 @@ from stackd.agent.executor.monitor import kernel
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from stackd.agent.executor.monitor.plan import Plan
+    from stackd.agent.executor.monitor.plan import MonitorPlan
     from stackd.agent.executor.monitor.rootfs.users import TaskUser
 
     Streams = tuple[int, int, int]
@@ -33,14 +33,14 @@ class ExecFailed(Exception):
 class Launcher:
     """Starts the task's main process and its health checks inside the task's namespaces."""
 
-    def __init__(self, plan: Plan, person: TaskUser | None, groups: list[int]) -> None:
+    def __init__(self, plan: MonitorPlan, user: TaskUser | None, groups: list[int]) -> None:
         """Create a launcher. If `user` is None, programs keep the current user. `groups` are open `cgroup.procs` files."""
         self._plan = plan
-        self._person = person
-        self._groups = groups
+        self._user = user
+        self._cgroup_fds = groups
         self._env = dict(item.split("=", 1) for item in plan.env if "=" in item)
-        if person is not None:
-            self._env.setdefault("HOME", person.home)
+        if user is not None:
+            self._env.setdefault("HOME", user.home)
 
     def start(self, argv: tuple[str, ...], streams: Streams, *, terminal: bool = False) -> int:
         """Start `argv` and return its PID after a successful exec. Raises ExecFailed otherwise.
@@ -50,20 +50,20 @@ class Launcher:
         reader, writer = os.pipe()
         child = os.fork()
         if child == 0:
-            self._become(argv, streams, terminal, writer)
+            self._run_child(argv, streams, terminal, writer)
         os.close(writer)
         with open(reader, "rb") as pipe:
-            said = pipe.read()  # empty if a successful exec closed the pipe
-        if not said:
+            failure_report = pipe.read()  # empty if a successful exec closed the pipe
+        if not failure_report:
             return child
         os.waitpid(child, 0)
-        code, _, text = said.decode(errors="replace").partition(" ")
+        code, _, text = failure_report.decode(errors="replace").partition(" ")
         raise ExecFailed(text, int(code))
 
-    def _become(self, argv: tuple[str, ...], streams: Streams, terminal: bool, writer: int) -> None:
+    def _run_child(self, argv: tuple[str, ...], streams: Streams, terminal: bool, writer: int) -> None:
         """Set up the forked child and exec `argv`, writing any error to `writer`. Never returns."""
         try:
-            self._dress(streams, terminal)
+            self._set_up_child(streams, terminal)
             self._execute(argv)
         except ExecFailed as failure:
             os.write(writer, f"{failure.code} {failure.text}".encode())
@@ -73,46 +73,46 @@ class Launcher:
         finally:
             os._exit(NOT_FOUND)
 
-    def _dress(self, streams: Streams, terminal: bool) -> None:
+    def _set_up_child(self, streams: Streams, terminal: bool) -> None:
         """Set up the child between fork and exec. The order matters: each step needs privileges that later steps drop."""
-        for descriptor in self._groups:
+        for descriptor in self._cgroup_fds:
             os.write(descriptor, b"0")
-        if self._groups:
-            _see_own_groups_only()
+        if self._cgroup_fds:
+            _unshare_cgroup_namespace()
         os.setsid()
         for target, source in enumerate(streams):
             os.dup2(source, target)
         if terminal:
-            kernel.take_terminal(0)
+            kernel.set_controlling_terminal(0)
         signal.set_wakeup_fd(-1)
         for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP, 32, 33}:
             signal.signal(number, signal.SIG_DFL)
         os.umask(0o022)
         rights = self._plan.rights
         for limit, soft, hard in rights.limits:
-            kernel.set_limit(limit, soft, hard)
+            kernel.set_rlimit(limit, soft, hard)
         if rights.oom_score_adj:
             with open("/proc/self/oom_score_adj", "w") as score:
                 score.write(str(rights.oom_score_adj))
         if rights.seccomp:
-            kernel.confine(rights.seccomp)
-        if self._person is not None:
-            self._switch(self._person, rights.capabilities)
+            kernel.install_seccomp_filter(rights.seccomp)
+        if self._user is not None:
+            self._switch_user(self._user, rights.capabilities)
         if rights.no_new_privileges:
             kernel.no_new_privileges()
         try:
             os.chdir(self._plan.working_dir)
         except OSError as error:
             where = self._plan.working_dir
-            raise ExecFailed(f'chdir to working directory "{where}": {_words(error)}', NOT_EXECUTABLE) from error
+            raise ExecFailed(f'chdir to working directory "{where}": {_error_message(error)}', NOT_EXECUTABLE) from error
 
-    def _switch(self, person: TaskUser, capabilities: int) -> None:
-        kernel.bound_capabilities(capabilities)
+    def _switch_user(self, user: TaskUser, capabilities: int) -> None:
+        kernel.limit_bounding_set(capabilities)
         if not self._plan.rootless:
-            os.setgroups(person.groups)
-        os.setresgid(person.gid, person.gid, person.gid)
-        os.setresuid(person.uid, person.uid, person.uid)
-        kernel.set_capabilities(capabilities if person.uid == 0 else 0)
+            os.setgroups(user.groups)
+        os.setresgid(user.gid, user.gid, user.gid)
+        os.setresuid(user.uid, user.uid, user.uid)
+        kernel.set_capabilities(capabilities if user.uid == 0 else 0)
 
     def _execute(self, argv: tuple[str, ...]) -> None:
         """Execute `argv` like execvpe(3), using the task's PATH and working directory."""
@@ -121,7 +121,7 @@ class Launcher:
         if "/" in program:
             candidates = [program]
         else:
-            candidates = [os.path.join(place, program) for place in self._env.get("PATH", "").split(":") if place]
+            candidates = [os.path.join(directory, program) for directory in self._env.get("PATH", "").split(":") if directory]
         for path in candidates:
             try:
                 os.execve(path, argv, self._env)
@@ -131,10 +131,10 @@ class Launcher:
         if found is None:
             raise ExecFailed(f'exec: "{program}": executable file not found in $PATH', NOT_FOUND)
         code = NOT_FOUND if found.errno == errno.ENOENT else NOT_EXECUTABLE
-        raise ExecFailed(f'exec: "{program}": {_words(found)}', code)
+        raise ExecFailed(f'exec: "{program}": {_error_message(found)}', code)
 
 
-def _see_own_groups_only() -> None:
+def _unshare_cgroup_namespace() -> None:
     """Enter a new cgroup namespace. Do nothing on kernels before Linux 4.6, where the task sees the host's cgroup paths."""
     try:
         kernel.unshare(kernel.CLONE_NEWCGROUP)
@@ -143,5 +143,5 @@ def _see_own_groups_only() -> None:
             raise
 
 
-def _words(error: OSError) -> str:
+def _error_message(error: OSError) -> str:
     return (error.strerror or str(error)).lower()

@@ -12,7 +12,7 @@ import time
 LINE_BYTES = 16384
 
 
-class NoLog:
+class NullLog:
     """Log writer that discards all output, for the `none` log driver."""
 
     def write(self, stream: str, data: bytes) -> None:

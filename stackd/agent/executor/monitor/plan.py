@@ -60,7 +60,7 @@ class DevicePlan:
 
 
 @dataclass(frozen=True, slots=True)
-class RightsPlan:
+class PrivilegesPlan:
     """Privileges and resource limits of the task's processes.
 
     - `capabilities`: bit set of the capabilities that root keeps.
@@ -80,7 +80,7 @@ class RightsPlan:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class MonitorPlan:
     """Runtime configuration of one task.
 
     - `isolated`: use new namespaces and a separate root filesystem (needs root); otherwise run a plain child process.
@@ -121,7 +121,7 @@ class Plan:
     stop_grace_seconds: float = 10.0
     log_bytes: int = 10_000_000
     log_files: int = 3
-    rights: RightsPlan = RightsPlan()
+    rights: PrivilegesPlan = PrivilegesPlan()
     devices: tuple[DevicePlan, ...] = ()
     sysctls: tuple[tuple[str, str], ...] = ()
     shm_bytes: int = 0
@@ -133,7 +133,7 @@ class Plan:
     detached: bool = False
 
 
-def encode_plan(plan: Plan) -> bytes:
+def encode_plan(plan: MonitorPlan) -> bytes:
     """Encode a plan as its length in decimal, a newline and the marshalled fields."""
     body = marshal.dumps(asdict(plan))
     return b"%d\n%s" % (len(body), body)

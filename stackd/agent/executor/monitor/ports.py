@@ -13,31 +13,31 @@ if TYPE_CHECKING:
     from stackd.agent.executor.monitor.plan import PortPlan
 
 
-class Ports:
+class PortReservations:
     """Host ports reserved for one task. They are released when the monitor exits."""
 
     def __init__(self, plans: tuple[PortPlan, ...]) -> None:
         self._plans = plans
-        self._held: list[socket.socket] = []
-        self._taken = False
+        self._sockets: list[socket.socket] = []
+        self._reserved = False
 
-    def take(self) -> str:
+    def reserve(self) -> str:
         """Bind all ports or none, and return `ok` or `unusable NUMBER/PROTOCOL ERRNO`. Idempotent."""
-        if self._taken:
+        if self._reserved:
             return "ok"
         for port in self._plans:
             try:
-                self._hold(port)
+                self._bind(port)
             except OSError as error:
-                self._give_back()
+                self._release()
                 return f"unusable {port.number}/{port.protocol} {error.errno}"
-        self._taken = True
+        self._reserved = True
         return "ok"
 
-    def _hold(self, port: PortPlan) -> None:
+    def _bind(self, port: PortPlan) -> None:
         kind = socket.SOCK_STREAM if port.protocol == "tcp" else socket.SOCK_DGRAM
         holder = socket.socket(socket.AF_INET, kind)
-        self._held.append(holder)
+        self._sockets.append(holder)
         if port.shared:
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if kind == socket.SOCK_STREAM:
@@ -49,7 +49,7 @@ class Ports:
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
             holder.shutdown(socket.SHUT_RDWR)
 
-    def _give_back(self) -> None:
-        for holder in self._held:
+    def _release(self) -> None:
+        for holder in self._sockets:
             holder.close()
-        self._held.clear()
+        self._sockets.clear()

@@ -26,23 +26,23 @@ from functools import partial
 from types import SimpleNamespace
 
 from stackd.agent.executor.monitor import kernel
-from stackd.agent.executor.monitor.dns_sockets import Names, receive_with
+from stackd.agent.executor.monitor.dns_sockets import DnsSocketHolder, receive_with_sockets
 from stackd.agent.executor.monitor.files import read, write
-from stackd.agent.executor.monitor.identity import identity
-from stackd.agent.executor.monitor.init import Init, refusal
-from stackd.agent.executor.monitor.log_file import LogFile, NoLog
-from stackd.agent.executor.monitor.ports import Ports
+from stackd.agent.executor.monitor.identity import process_identity
+from stackd.agent.executor.monitor.init import TaskInit, setup_error_report
+from stackd.agent.executor.monitor.log_file import LogFile, NullLog
+from stackd.agent.executor.monitor.ports import PortReservations
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from stackd.agent.executor.monitor.plan import Plan
+    from stackd.agent.executor.monitor.plan import MonitorPlan
 
 _READ_BYTES = 65536
 _REQUEST_BYTES = 1024
 _RECORD_BYTES = 4096
-_KILL_PATIENCE_SECONDS = 10.0
+_KILL_TIMEOUT_SECONDS = 10.0
 """Time that the init has to carry out a `kill` command before the monitor kills the init itself."""
 
 
@@ -53,19 +53,19 @@ def main(directory: str) -> None:
     daemon = socket.socket(fileno=0)
     plan = receive_plan(daemon)
     if plan is not None:
-        supervisor = Supervisor(plan, daemon)
+        supervisor = TaskSupervisor(plan, daemon)
         try:
-            write("monitor.new", identity(os.getpid()).encode())
+            write("monitor.new", process_identity(os.getpid()).encode())
             os.replace("monitor.new", "monitor")
             supervisor.begin()
         except OSError as error:  # the init exits together with this process
-            _answer(daemon, refusal(error))
+            _respond(daemon, setup_error_report(error))
             os._exit(1)
         supervisor.serve()
     os._exit(0)  # skip interpreter shutdown, because the daemon is waiting for this exit
 
 
-def receive_plan(daemon: socket.socket) -> Plan | None:
+def receive_plan(daemon: socket.socket) -> MonitorPlan | None:
     """Read the plan from the daemon. Return None if the connection closes before the plan is complete."""
     start = b""
     while b"\n" not in start:
@@ -79,7 +79,7 @@ def receive_plan(daemon: socket.socket) -> Plan | None:
             return None
         pieces.append(data)
         left -= len(data)
-    plan: Plan = _with_attributes(marshal.loads(b"".join(pieces)))  # type: ignore[assignment]  # has Plan's fields
+    plan: MonitorPlan = _with_attributes(marshal.loads(b"".join(pieces)))  # type: ignore[assignment]  # has Plan's fields
     return plan
 
 
@@ -90,18 +90,18 @@ def _with_attributes(value: object) -> object:
     return tuple(map(_with_attributes, value)) if isinstance(value, tuple) else value
 
 
-class Supervisor:
+class TaskSupervisor:
     """State and event loop of a task's monitor process."""
 
-    def __init__(self, plan: Plan, daemon: socket.socket) -> None:
+    def __init__(self, plan: MonitorPlan, daemon: socket.socket) -> None:
         self._plan = plan
         self._daemon = daemon
         self._handlers: dict[int, Callable[[], None]] = {}
         self._poll = select.poll()
-        self._asked_start: list[socket.socket] = []
-        self._asked_probe: list[socket.socket] = []
-        self._ports = Ports(plan.ports)
-        self._names = Names(self._watch, self._forget)
+        self._start_waiters: list[socket.socket] = []
+        self._probe_waiters: list[socket.socket] = []
+        self._ports = PortReservations(plan.ports)
+        self._dns_sockets = DnsSocketHolder(self._watch, self._unwatch)
         self._reports = b""
         self._state = "preparing"
         self._task_pid = 0
@@ -116,7 +116,7 @@ class Supervisor:
             signal.signal(number, signal.SIG_IGN)
         self._outputs = self._fork_init()
         self._plan.files = self._plan.etc = ()  # type: ignore[misc]  # the init has its own copy of the secrets
-        self._log = LogFile(self._plan.log_bytes, self._plan.log_files) if self._plan.log_files else NoLog()
+        self._log = LogFile(self._plan.log_bytes, self._plan.log_files) if self._plan.log_files else NullLog()
         write("exit.new", b" " * _RECORD_BYTES)  # reserve disk space for the exit record
         write("started.new", b"")
         self._listen()
@@ -127,7 +127,7 @@ class Supervisor:
     def serve(self) -> None:
         """Handle events until the init exits, then write the exit record."""
         while self._init_pid:
-            for descriptor, _ in self._poll.poll(self._patience_ms()):
+            for descriptor, _ in self._poll.poll(self._poll_timeout_ms()):
                 if descriptor in self._handlers:
                     self._handlers[descriptor]()
             if self._deadline is not None and time.monotonic() >= self._deadline:
@@ -157,12 +157,12 @@ class Supervisor:
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
             for descriptor in (self._commands, self._reports_end, output_end, errors_end):
                 os.close(descriptor)
-            Init(self._plan, commands, reports, output, errors).run()
+            TaskInit(self._plan, commands, reports, output, errors).run()
         if needs_root:
-            kernel.join("/proc/self/ns/pid", kernel.CLONE_NEWPID)  # otherwise the kernel refuses to create threads
+            kernel.setns("/proc/self/ns/pid", kernel.CLONE_NEWPID)  # otherwise the kernel refuses to create threads
         for descriptor in (commands, reports, output, errors):
             os.close(descriptor)
-        self._watch(self._reports_end, self._hear_init)
+        self._watch(self._reports_end, self._read_init_reports)
         return output_end, errors_end
 
     def _listen(self) -> None:
@@ -187,7 +187,7 @@ class Supervisor:
         self._handlers[descriptor] = handler
         self._poll.register(descriptor, select.POLLIN)
 
-    def _forget(self, descriptor: int) -> None:
+    def _unwatch(self, descriptor: int) -> None:
         if self._handlers.pop(descriptor, None):
             self._poll.unregister(descriptor)
 
@@ -200,49 +200,49 @@ class Supervisor:
 
     def _serve(self, client: socket.socket) -> None:
         """Handle one request, which fits in a single packet. Responses to `start` and `probe` wait for the init's report."""
-        self._forget(client.fileno())
+        self._unwatch(client.fileno())
         try:
-            request, sockets = receive_with(client, _REQUEST_BYTES)
-            word, *arguments = request.decode().split()
+            request, sockets = receive_with_sockets(client, _REQUEST_BYTES)
+            keyword, *arguments = request.decode().split()
         except (OSError, ValueError):
             client.close()
             return
-        if word == "start" and self._state == "ready":
-            self._asked_start.append(client)
-            self._open_gate()
-        elif word == "start" and self._state == "starting":
-            self._asked_start.append(client)
-        elif word == "probe" and self._state == "running":
-            self._asked_probe.append(client)
-            if len(self._asked_probe) == 1:
-                self._tell(f"probe {arguments[0]}")
-        elif word == "reserve":
-            _answer(client, self._ports.take())
-        elif word == "stop":
+        if keyword == "start" and self._state == "ready":
+            self._start_waiters.append(client)
+            self._start_task()
+        elif keyword == "start" and self._state == "starting":
+            self._start_waiters.append(client)
+        elif keyword == "probe" and self._state == "running":
+            self._probe_waiters.append(client)
+            if len(self._probe_waiters) == 1:
+                self._send_to_init(f"probe {arguments[0]}")
+        elif keyword == "reserve":
+            _respond(client, self._ports.reserve())
+        elif keyword == "stop":
             self._stop(int(arguments[0]), float(arguments[1]))
-            _answer(client, "ok")
-        elif word == "kill":
+            _respond(client, "ok")
+        elif keyword == "kill":
             self._kill()
-            _answer(client, "ok")
-        elif word == "lend":
-            self._names.lend(client, sockets, arguments)
-        elif word == "borrow":
-            self._names.borrow(client)
+            _respond(client, "ok")
+        elif keyword == "lend":
+            self._dns_sockets.lend(client, sockets, arguments)
+        elif keyword == "borrow":
+            self._dns_sockets.borrow(client)
         else:
-            _answer(client, self._status())
+            _respond(client, self._status())
 
     def _status(self) -> str:
         return f"{self._state} {self._init_pid} {self._task_pid}"
 
-    def _open_gate(self) -> None:
+    def _start_task(self) -> None:
         self._state = "starting"
         os.replace("started.new", "started")
-        self._tell("start")
+        self._send_to_init("start")
 
     def _stop(self, number: int, grace_seconds: float) -> None:
         """Send the stop signal and schedule SIGKILL after the grace period. A task that hasn't started is killed at once."""
         if self._state == "running" and not self._killed:
-            self._tell(f"signal {number}")
+            self._send_to_init(f"signal {number}")
             deadline = time.monotonic() + grace_seconds
             self._deadline = min(self._deadline or deadline, deadline)
         else:
@@ -255,30 +255,30 @@ class Supervisor:
             self._deadline = None
             return
         self._killed = True
-        self._tell("kill")
-        self._deadline = time.monotonic() + _KILL_PATIENCE_SECONDS
+        self._send_to_init("kill")
+        self._deadline = time.monotonic() + _KILL_TIMEOUT_SECONDS
 
-    def _tell(self, line: str) -> None:
+    def _send_to_init(self, line: str) -> None:
         try:
             os.write(self._commands, line.encode() + b"\n")
         except BrokenPipeError:
             pass  # the init is exiting; EOF on the report pipe handles that
 
-    def _patience_ms(self) -> int | None:
+    def _poll_timeout_ms(self) -> int | None:
         return None if self._deadline is None else max(0, int((self._deadline - time.monotonic()) * 1000) + 1)
 
     # Reports from the init
 
-    def _hear_init(self) -> None:
+    def _read_init_reports(self) -> None:
         data = os.read(self._reports_end, _READ_BYTES)
         *lines, self._reports = (self._reports + data).split(b"\n")
         for line in lines:
-            word, _, rest = line.decode().partition(" ")
-            self._heard(word, rest)
+            keyword, _, rest = line.decode().partition(" ")
+            self._handle_report(keyword, rest)
         if not data:
             # The init has exited, normally after all other processes. Namespace teardown is slow, so wait for it only if the
             # init was killed: in that case the teardown is what kills the remaining processes.
-            self._forget(self._reports_end)
+            self._unwatch(self._reports_end)
             if self._code is None:
                 os.waitpid(self._init_pid, 0)
             if self._code is None and self._state not in ("preparing", "ready"):
@@ -286,27 +286,27 @@ class Supervisor:
             self._ended_at = time.time_ns()
             self._init_pid = 0
 
-    def _heard(self, word: str, rest: str) -> None:
-        if word == "ready":
+    def _handle_report(self, keyword: str, rest: str) -> None:
+        if keyword == "ready":
             self._state = "ready"
-            _answer(self._daemon, f"ready {self._init_pid}")
-        elif word in ("refused", "no-room"):
-            _answer(self._daemon, f"{word} {rest}")
-        elif word == "running":
+            _respond(self._daemon, f"ready {self._init_pid}")
+        elif keyword in ("refused", "no-room"):
+            _respond(self._daemon, f"{keyword} {rest}")
+        elif keyword == "running":
             self._task_pid = _only_child(self._init_pid)
             self._state = "running"
-            self._answer_all(self._asked_start, f"running {self._task_pid}")
-        elif word == "failed":
+            self._respond_to_all(self._start_waiters, f"running {self._task_pid}")
+        elif keyword == "failed":
             self._error = rest.partition(" ")[2]
-            self._answer_all(self._asked_start, f"failed {self._error}")
-        elif word == "probed":
-            self._answer_all(self._asked_probe, f"probed {rest}")
-        elif word == "exited":
+            self._respond_to_all(self._start_waiters, f"failed {self._error}")
+        elif keyword == "probed":
+            self._respond_to_all(self._probe_waiters, f"probed {rest}")
+        elif keyword == "exited":
             self._code = int(rest)
 
-    def _answer_all(self, clients: list[socket.socket], line: str) -> None:
+    def _respond_to_all(self, clients: list[socket.socket], line: str) -> None:
         for client in clients:
-            _answer(client, line)
+            _respond(client, line)
         clients.clear()
 
     # Output and exit
@@ -316,7 +316,7 @@ class Supervisor:
         if data:
             self._log.write(stream, data)
         else:
-            self._forget(descriptor)
+            self._unwatch(descriptor)
 
     def _drain(self, descriptor: int, stream: str) -> None:
         """Copy the rest of a pipe to the log without blocking. Without namespaces, a writer may have survived the task."""
@@ -340,7 +340,7 @@ class Supervisor:
         os.replace("exit.new", "exit")
 
 
-def _answer(client: socket.socket, line: str) -> None:
+def _respond(client: socket.socket, line: str) -> None:
     try:
         client.sendall(line.encode() + b"\n")
     except OSError:

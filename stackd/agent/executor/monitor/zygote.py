@@ -21,14 +21,14 @@ from stackd.agent.executor.monitor.supervisor import main as monitor
 _PATH_BYTES = 4096
 
 
-def main(room: str) -> None:
+def main(placeholder: str) -> None:
     """Serve fork requests on file descriptor 0 until the daemon closes it.
 
     `placeholder` is the last command-line argument. Each monitor overwrites it with its task directory.
     """
     requests = socket.socket(fileno=0)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # let the kernel reap the monitors
-    title = _last_word(os.fsencode(room))
+    title = _locate_last_argument(os.fsencode(placeholder))
     import stackd.net.dns.fallback  # noqa: F401 - each monitor of a task with names would load it for itself
 
     gc.freeze()
@@ -41,12 +41,12 @@ def main(room: str) -> None:
         if child == 0:
             requests.detach()
             _become_monitor(directory, descriptors, title)
-        _introduce(child, descriptors[0])
+        _send_pidfd(child, descriptors[0])
         for descriptor in descriptors:
             os.close(descriptor)
 
 
-def _introduce(child: int, descriptor: int) -> None:
+def _send_pidfd(child: int, descriptor: int) -> None:
     """Send the new monitor's PID and pidfd to the daemon. A send error means that the daemon has disconnected, and is
     ignored.
     """
@@ -54,13 +54,13 @@ def _introduce(child: int, descriptor: int) -> None:
         process = os.pidfd_open(child)
     except ProcessLookupError:
         return
-    answer = socket.socket(fileno=os.dup(descriptor))
+    connection = socket.socket(fileno=os.dup(descriptor))
     try:
-        socket.send_fds(answer, [b"%d\n" % child], [process])
+        socket.send_fds(connection, [b"%d\n" % child], [process])
     except OSError:
         pass
     finally:
-        answer.close()
+        connection.close()
         os.close(process)
 
 
@@ -69,8 +69,8 @@ def _become_monitor(directory: bytes, descriptors: list[int], title: tuple[int, 
     try:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         os.setsid()
-        daemon, faults = descriptors
-        for target, source in enumerate((daemon, faults, faults)):
+        daemon, error_log = descriptors
+        for target, source in enumerate((daemon, error_log, error_log)):
             os.dup2(source, target)
         for descriptor in descriptors:
             os.close(descriptor)
@@ -84,9 +84,9 @@ def _become_monitor(directory: bytes, descriptors: list[int], title: tuple[int, 
         os._exit(1)
 
 
-def _last_word(word: bytes) -> tuple[int, int]:
+def _locate_last_argument(argument: bytes) -> tuple[int, int]:
     """Return the memory address and length of the last command-line argument (`arg_end` in proc(5))."""
     with open("/proc/self/stat") as file:
         end = int(file.read().rpartition(")")[2].split()[46])
-    start = end - len(word) - 1
-    return (start, len(word)) if ctypes.string_at(start, len(word)) == word else (start, -1)
+    start = end - len(argument) - 1
+    return (start, len(argument)) if ctypes.string_at(start, len(argument)) == argument else (start, -1)

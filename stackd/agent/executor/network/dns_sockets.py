@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Sequence
 
-from stackd.agent.executor.monitor.dns_sockets import receive_with, send_with
+from stackd.agent.executor.monitor.dns_sockets import receive_with_sockets, send_with_sockets
 from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.net.control_socket import control_address
 
@@ -37,8 +37,8 @@ def _request(
         connection.settimeout(_TIMEOUT_SECONDS)
         with control_address(directory.path) as address:
             connection.connect(address)
-        send_with(connection, request.encode() + b"\n", sockets)
-        response, held = receive_with(connection, _RESPONSE_BYTES)
+        send_with_sockets(connection, request.encode() + b"\n", sockets)
+        response, held = receive_with_sockets(connection, _RESPONSE_BYTES)
         if response != b"held\n":
             raise ConnectionError(f"the monitor holds no DNS sockets: {response!r}")
     except BaseException:

@@ -19,7 +19,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from stackd.agent.executor.monitor.disk import is_full
+from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.base.ids import TaskId
 
 _LOOPBACK = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n"
@@ -179,7 +179,7 @@ class HostsFiles:
         try:
             descriptor = os.open(member.file, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW, 0o644)
         except OSError as error:
-            if is_full(error):
+            if is_disk_full(error):
                 raise
             member.stale = False  # the task's directory is being removed
             return

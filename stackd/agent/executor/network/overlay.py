@@ -12,7 +12,7 @@ from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.monitor.identity import identity
+from stackd.agent.executor.monitor.identity import process_identity
 from stackd.agent.executor.network.previous_ports import PreviousPorts
 from stackd.agent.executor.network.proxy_namespace import ProxyNamespace
 from stackd.agent.executor.task_dir import TaskDirectory, TaskRecord
@@ -250,7 +250,7 @@ def endpoint_name(task_id: TaskId) -> str:
 def _is_alive(record: TaskRecord) -> bool:
     """Return True if the task's init process is alive. Records from older versions name no process, and count as alive."""
     try:
-        return not record.init or identity(int(record.init.split()[0])) == record.init
+        return not record.init or process_identity(int(record.init.split()[0])) == record.init
     except OSError:
         return False
 

@@ -17,31 +17,31 @@ from typing import Protocol
 from stackd.spec.stack import Resources
 
 CGROUP_ROOT = Path("/sys/fs/cgroup")
-_OWN = Path("/proc/self/cgroup")
+_PROC_SELF_CGROUP = Path("/proc/self/cgroup")
 _PERIOD_US = 100_000
 _SMALLEST_QUOTA_US = 1_000
 """The kernel's lower bound for a CPU quota."""
 
-_MOVES = 10
+_MAX_MOVE_ATTEMPTS = 10
 """Maximum number of attempts to move all processes out of a cgroup. They may fork during an attempt."""
 
 
 @dataclass(frozen=True, slots=True)
-class Group:
+class TaskCgroup:
     """A task's cgroup: the `cgroup.procs` files for joining it, and the file that contains its `oom_kill` count."""
 
     join_files: tuple[str, ...]
     oom_counter: str = ""
 
 
-class Groups(Protocol):
+class CgroupDriver(Protocol):
     """Manager of the cgroups of one data directory. All operations are idempotent."""
 
-    def lacking(self, limits: Resources) -> str:
+    def unsupported_limits(self, limits: Resources) -> str:
         """Return the names of the limits that this host cannot enforce, separated by commas, or "" if there are none."""
         ...
 
-    def create(self, name: str, limits: Resources) -> Group:
+    def create(self, name: str, limits: Resources) -> TaskCgroup:
         """Create a cgroup and set its limits. Raises OSError."""
         ...
 
@@ -58,13 +58,13 @@ class Groups(Protocol):
         ...
 
 
-def detect(parent: str, root: Path = CGROUP_ROOT, own: Path = _OWN) -> Groups | None:
+def detect(parent: str, root: Path = CGROUP_ROOT, own: Path = _PROC_SELF_CGROUP) -> CgroupDriver | None:
     """Return the driver for this host's cgroup version, or None if no cgroup is writable. `own` is /proc/self/cgroup."""
     if (root / "cgroup.controllers").is_file():
-        place = root if (root / parent).exists() else _delegated(root, own)
-        return GroupsV2(parent, place) if os.access(place / "cgroup.subtree_control", os.W_OK) else None
+        base = root if (root / parent).exists() else _delegated(root, own)
+        return CgroupV2Driver(parent, base) if os.access(base / "cgroup.subtree_control", os.W_OK) else None
     found = [name for name in ("memory", "cpu", "pids") if os.access(root / name / "cgroup.procs", os.W_OK)]
-    return GroupsV1(parent, root, frozenset(found)) if found else None
+    return CgroupV1Driver(parent, root, frozenset(found)) if found else None
 
 
 def _delegated(root: Path, own: Path) -> Path:
@@ -82,17 +82,17 @@ def _delegated(root: Path, own: Path) -> Path:
     return Path(os.path.normpath(above)) if delegated else root
 
 
-def _asked(limits: Resources) -> dict[str, str]:
+def _required_controllers(limits: Resources) -> dict[str, str]:
     """Map each cgroup controller that `limits` needs to the user-facing name of the limit."""
     wanted = {"memory": ("memory", limits.memory_bytes), "cpu": ("cpus", limits.nano_cpus), "pids": ("pids", limits.pids)}
-    return {controller: word for controller, (word, value) in wanted.items() if value}
+    return {controller: limit_name for controller, (limit_name, value) in wanted.items() if value}
 
 
 def _quota_us(nano_cpus: int) -> int:
     return max(_SMALLEST_QUOTA_US, nano_cpus * _PERIOD_US // 1_000_000_000)
 
 
-class GroupsV1:
+class CgroupV1Driver:
     """cgroup v1 driver. It creates a task's cgroup in the hierarchy of each required controller."""
 
     def __init__(self, parent: str, root: Path, controllers: frozenset[str]) -> None:
@@ -100,12 +100,16 @@ class GroupsV1:
         self._root = root
         self._controllers = controllers
 
-    def lacking(self, limits: Resources) -> str:
-        return ", ".join(word for controller, word in _asked(limits).items() if controller not in self._controllers)
+    def unsupported_limits(self, limits: Resources) -> str:
+        return ", ".join(
+            limit_name
+            for controller, limit_name in _required_controllers(limits).items()
+            if controller not in self._controllers
+        )
 
-    def create(self, name: str, limits: Resources) -> Group:
+    def create(self, name: str, limits: Resources) -> TaskCgroup:
         joins = []
-        for controller in _asked(limits):
+        for controller in _required_controllers(limits):
             group = self._root / controller / self._parent / name
             group.mkdir(parents=True, exist_ok=True)
             joins.append(str(group / "cgroup.procs"))
@@ -118,11 +122,11 @@ class GroupsV1:
                 case _:
                     _write(group / "pids.max", limits.pids)
         counter = self._root / "memory" / self._parent / name / "memory.oom_control"
-        return Group(tuple(joins), str(counter) if limits.memory_bytes else "")
+        return TaskCgroup(tuple(joins), str(counter) if limits.memory_bytes else "")
 
     def names(self) -> tuple[str, ...]:
-        homes = [self._root / controller / self._parent for controller in self._controllers]
-        return tuple(sorted({name for home in homes for name in _children(home)}))
+        parents = [self._root / controller / self._parent for controller in self._controllers]
+        return tuple(sorted({name for home in parents for name in _children(home)}))
 
     def kill(self, name: str) -> None:
         for controller in self._controllers:
@@ -143,23 +147,25 @@ def _limit_memory_v1(group: Path, limit: int) -> None:
         _write(swap, 2 * limit)
 
 
-class GroupsV2:
+class CgroupV2Driver:
     """cgroup v2 driver, for the unified hierarchy in which a parent enables controllers for its children."""
 
     def __init__(self, parent: str, root: Path) -> None:
         self._root = root
-        self._home = root / parent
+        self._parent = root / parent
 
-    def lacking(self, limits: Resources) -> str:
+    def unsupported_limits(self, limits: Resources) -> str:
         present = (self._root / "cgroup.controllers").read_text().split()
-        return ", ".join(word for controller, word in _asked(limits).items() if controller not in present)
+        return ", ".join(
+            limit_name for controller, limit_name in _required_controllers(limits).items() if controller not in present
+        )
 
-    def create(self, name: str, limits: Resources) -> Group:
-        group = self._home / name
+    def create(self, name: str, limits: Resources) -> TaskCgroup:
+        group = self._parent / name
         group.mkdir(parents=True, exist_ok=True)
-        handed = " ".join(f"+{controller}" for controller in _asked(limits))
-        for above in (self._root, self._home):
-            _hand_down(above, handed)
+        handed = " ".join(f"+{controller}" for controller in _required_controllers(limits))
+        for above in (self._root, self._parent):
+            _enable_controllers(above, handed)
         if limits.memory_bytes:
             _write(group / "memory.max", limits.memory_bytes)
             if (group / "memory.swap.max").exists():
@@ -168,28 +174,28 @@ class GroupsV2:
             _write(group / "cpu.max", f"{_quota_us(limits.nano_cpus)} {_PERIOD_US}")
         if limits.pids:
             _write(group / "pids.max", limits.pids)
-        return Group((str(group / "cgroup.procs"),), str(group / "memory.events") if limits.memory_bytes else "")
+        return TaskCgroup((str(group / "cgroup.procs"),), str(group / "memory.events") if limits.memory_bytes else "")
 
     def names(self) -> tuple[str, ...]:
-        return _children(self._home)
+        return _children(self._parent)
 
     def kill(self, name: str) -> None:
         try:
-            _write(self._home / name / "cgroup.kill", 1)
+            _write(self._parent / name / "cgroup.kill", 1)
         except OSError:  # the kernel is older than 5.14, or the cgroup doesn't exist
-            _kill_each(self._home / name / "cgroup.procs")
+            _kill_each(self._parent / name / "cgroup.procs")
 
     def remove(self, name: str) -> bool:
-        return _remove(self._home, name)
+        return _remove(self._parent, name)
 
 
-def _hand_down(group: Path, controllers: str) -> None:
+def _enable_controllers(group: Path, controllers: str) -> None:
     """Enable controllers for the children of a cgroup.
 
     Only the host's root cgroup may both do this and contain processes. In a container the visible root is an ordinary cgroup,
     so its processes are first moved to a child.
     """
-    for _ in range(_MOVES):
+    for _ in range(_MAX_MOVE_ATTEMPTS):
         try:
             _write(group / "cgroup.subtree_control", controllers)
             return

@@ -19,7 +19,7 @@ import msgspec
 
 from stackd.agent.executor import monitor
 from stackd.agent.executor.exec import ExecSession
-from stackd.agent.executor.process.stats import Usage, memory_of_host, processes_of, usage_of
+from stackd.agent.executor.process.stats import ResourceUsage, memory_of_host, processes_of, usage_of
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import HEAD, TaskRequest, TaskResponseHead
 from stackd.base.errors import TaskFault
@@ -27,14 +27,14 @@ from stackd.base.time import Instant
 
 _SCRIPT = str(Path(monitor.__file__).with_name("archive.py"))
 _CHUNK = 64 * 1024
-_SECOND = 1.0
+_STATS_INTERVAL_SECONDS = 1.0
 """Interval between two stats samples, as in Docker."""
 
 _STREAMS = {"stdout": 1, "stderr": 2}
 _JSON = {"Content-Type": "application/json"}
 _RAW = {"Content-Type": "application/vnd.docker.raw-stream"}
 
-Pieces = AsyncGenerator[tuple[str, bytes], None]
+ResponseChunks = AsyncGenerator[tuple[str, bytes], None]
 
 
 class Logs(Protocol):
@@ -42,7 +42,7 @@ class Logs(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Subject:
+class TargetTask:
     """The task that an API request refers to. `root` is its home directory if it has no root filesystem; `ended` awaits its
     exit code.
     """
@@ -58,13 +58,13 @@ class Subject:
     ended: Callable[[], Awaitable[int]]
 
 
-class Answer:
+class LocalResponse:
     """A response stream generated in the daemon. Implements `ExecSession`."""
 
-    def __init__(self, pieces: Pieces) -> None:
+    def __init__(self, pieces: ResponseChunks) -> None:
         self._pieces = pieces
 
-    def output(self) -> Pieces:
+    def output(self) -> ResponseChunks:
         return self._pieces
 
     async def write(self, data: bytes) -> None:
@@ -80,22 +80,22 @@ class Answer:
         await self._pieces.aclose()
 
 
-def answer_of(request: TaskRequest, task: Subject) -> ExecSession:
+def handle_request(request: TaskRequest, task: TargetTask) -> ExecSession:
     match request.step:
         case "archive":
-            return Archive(request, task)
+            return ArchiveTransfer(request, task)
         case "attach":
-            return Answer(_attach(request, task))
+            return LocalResponse(_attach(request, task))
         case "stats":
-            return Answer(_stats(request, task))
+            return LocalResponse(_stats(request, task))
         case "top":
-            return Answer(_top(request, task))
+            return LocalResponse(_top(request, task))
         case "kill":
-            return Answer(_kill(request, task))
+            return LocalResponse(_kill(request, task))
         case "wait":
-            return Answer(_wait(task))
+            return LocalResponse(_wait(task))
         case _:
-            return Answer(_refused(501, "this operation is not supported for process tasks"))
+            return LocalResponse(_error_response(501, "this operation is not supported for process tasks"))
 
 
 def _head(status: int = 200, headers: dict[str, str] = _JSON) -> tuple[str, bytes]:
@@ -106,12 +106,12 @@ def _body(value: object) -> tuple[str, bytes]:
     return "", msgspec.json.encode(value) + b"\n"
 
 
-async def _refused(status: int, why: str) -> Pieces:
+async def _error_response(status: int, why: str) -> ResponseChunks:
     yield _head(status)
     yield _body({"message": why})
 
 
-async def _attach(request: TaskRequest, task: Subject) -> Pieces:
+async def _attach(request: TaskRequest, task: TargetTask) -> ResponseChunks:
     """Stream the task's new output, preceded by earlier output if `logs` is set. Stdin is not attached."""
     yield _head(headers=_RAW)
     wanted = [stream for stream in _STREAMS if request.says(stream)]
@@ -124,12 +124,12 @@ async def _attach(request: TaskRequest, task: Subject) -> Pieces:
                 yield "", struct.pack(">BxxxI", _STREAMS[line.stream], len(line.line) + 1) + line.line + b"\n"
 
 
-async def _kill(request: TaskRequest, task: Subject) -> Pieces:
+async def _kill(request: TaskRequest, task: TargetTask) -> ResponseChunks:
     name = request.query.get("signal") or "SIGKILL"
     try:
         number = signal.Signals(int(name)) if name.isdigit() else signal.Signals[f"SIG{name.upper().removeprefix('SIG')}"]
     except (KeyError, ValueError):
-        async for piece in _refused(400, f"invalid signal: {name}"):
+        async for piece in _error_response(400, f"invalid signal: {name}"):
             yield piece
         return
     with contextlib.suppress(ProcessLookupError):
@@ -137,12 +137,12 @@ async def _kill(request: TaskRequest, task: Subject) -> Pieces:
     yield _head(204, {})
 
 
-async def _wait(task: Subject) -> Pieces:
+async def _wait(task: TargetTask) -> ResponseChunks:
     yield _head()  # send the headers first, because clients wait for them
     yield _body({"StatusCode": await task.ended()})
 
 
-async def _top(request: TaskRequest, task: Subject) -> Pieces:
+async def _top(request: TaskRequest, task: TargetTask) -> ResponseChunks:
     """Run `ps` with the requested options and return the rows of the task's processes. The output needs a PID column."""
     options = (request.query.get("ps_args") or "-ef").split()
     try:
@@ -151,11 +151,11 @@ async def _top(request: TaskRequest, task: Subject) -> Pieces:
         )
     except FileNotFoundError:
         raise TaskFault("agent.command.refused", "`ps` is not installed on the node") from None
-    said, complaint = await process.communicate()
-    titles, *rows = [line.split() for line in said.decode(errors="replace").splitlines()] or [[]]
+    stdout, stderr = await process.communicate()
+    titles, *rows = [line.split() for line in stdout.decode(errors="replace").splitlines()] or [[]]
     if process.returncode or "PID" not in titles:
-        why = complaint.decode(errors="replace").strip().partition("\n")[0] or "the output has no PID column"
-        async for piece in _refused(400, f"ps: {why}"):
+        why = stderr.decode(errors="replace").strip().partition("\n")[0] or "the output has no PID column"
+        async for piece in _error_response(400, f"ps: {why}"):
             yield piece
         return
     column, own = titles.index("PID"), set(map(str, await asyncio.to_thread(processes_of, task.pid)))
@@ -165,7 +165,7 @@ async def _top(request: TaskRequest, task: Subject) -> Pieces:
     yield _body({"Titles": titles, "Processes": shown})
 
 
-async def _stats(request: TaskRequest, task: Subject) -> Pieces:
+async def _stats(request: TaskRequest, task: TargetTask) -> ResponseChunks:
     """Stream a stats sample every second, or send a single sample.
 
     A single sample includes the CPU usage of one second earlier, unless `one-shot` is set.
@@ -174,7 +174,7 @@ async def _stats(request: TaskRequest, task: Subject) -> Pieces:
     follows, before = request.says("stream", usual=True), None
     if not follows and not request.says("one-shot"):
         before = await asyncio.to_thread(usage_of, task.pid)
-        await asyncio.sleep(_SECOND)
+        await asyncio.sleep(_STATS_INTERVAL_SECONDS)
     limit = task.memory_bytes or memory_of_host()
     while True:
         now = await asyncio.to_thread(usage_of, task.pid)
@@ -184,10 +184,10 @@ async def _stats(request: TaskRequest, task: Subject) -> Pieces:
         if not follows:
             return
         before = now
-        await asyncio.sleep(_SECOND)
+        await asyncio.sleep(_STATS_INTERVAL_SECONDS)
 
 
-def stats_body(task: Subject, limit: int, now: Usage, before: Usage | None) -> dict[str, Any]:
+def stats_body(task: TargetTask, limit: int, now: ResourceUsage, before: ResourceUsage | None) -> dict[str, Any]:
     """Return a stats sample in the Docker Engine's format, with the fields that clients use."""
     moves = [("read", now.read_bytes), ("write", now.written_bytes)]
     return {
@@ -195,8 +195,8 @@ def stats_body(task: Subject, limit: int, now: Usage, before: Usage | None) -> d
         "id": task.id,
         "name": f"/{task.name}",
         "pids_stats": {"current": now.threads},
-        "cpu_stats": _processor(now),
-        "precpu_stats": _processor(before) if before is not None else {"cpu_usage": {"total_usage": 0}},
+        "cpu_stats": _cpu_stats(now),
+        "precpu_stats": _cpu_stats(before) if before is not None else {"cpu_usage": {"total_usage": 0}},
         "memory_stats": {"usage": now.memory_bytes, "limit": limit, "stats": {}},
         "blkio_stats": {
             "io_service_bytes_recursive": [{"major": 0, "minor": 0, "op": op, "value": size} for op, size in moves]
@@ -205,27 +205,27 @@ def stats_body(task: Subject, limit: int, now: Usage, before: Usage | None) -> d
     }
 
 
-def _processor(usage: Usage) -> dict[str, Any]:
+def _cpu_stats(usage: ResourceUsage) -> dict[str, Any]:
     total = usage.user_ns + usage.system_ns
     times = {"total_usage": total, "usage_in_kernelmode": usage.system_ns, "usage_in_usermode": usage.user_ns}
     return {"cpu_usage": times, "system_cpu_usage": usage.host_ns, "online_cpus": os.cpu_count() or 1}
 
 
-class Archive:
+class ArchiveTransfer:
     """A copy of files into or out of a task, carried out by the `monitor.archive` helper. Implements `ExecSession`."""
 
-    def __init__(self, request: TaskRequest, task: Subject) -> None:
+    def __init__(self, request: TaskRequest, task: TargetTask) -> None:
         replaces = () if request.says("noOverwriteDirNonDir") else ("replace",)
         owner = ("as", task.user) if request.says("copyUIDGID") else ()
         path = request.query.get("path") or "/"
-        self._words = (str(task.pid), task.root, request.method, path, *replaces, *owner)
+        self._args = (str(task.pid), task.root, request.method, path, *replaces, *owner)
         self._process: asyncio.subprocess.Process | None = None
         self._started = asyncio.Event()
         self._is_ended = False
 
-    async def output(self) -> Pieces:
+    async def output(self) -> ResponseChunks:
         pipe = asyncio.subprocess.PIPE
-        command = (sys.executable, "-I", "-S", "-X", "utf8", _SCRIPT, *self._words)
+        command = (sys.executable, "-I", "-S", "-X", "utf8", _SCRIPT, *self._args)
         self._process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, limit=_CHUNK)
         self._started.set()
         assert self._process.stdout is not None

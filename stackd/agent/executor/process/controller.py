@@ -23,20 +23,20 @@ from stackd.agent.executor.base import (
 )
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.host_policy import check_host_access
-from stackd.agent.executor.monitor.plan import Plan
+from stackd.agent.executor.monitor.plan import MonitorPlan
 from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS, awaited_ports, has_clients, open_ports, wait_listening
-from stackd.agent.executor.process.container_api import Subject, answer_of
-from stackd.agent.executor.process.exec import Visit, environment_of, groups_of
+from stackd.agent.executor.process.container_api import TargetTask, handle_request
+from stackd.agent.executor.process.exec import ProcessExecSession, cgroup_procs_files, environment_of
 from stackd.agent.executor.process.freezer import freeze, thaw
-from stackd.agent.executor.process.health import Check, Health, Tally, check_of
+from stackd.agent.executor.process.health import HealthStatus, HealthTracker, ResolvedHealthCheck, resolve_health_check
 from stackd.agent.executor.process.host import ProcessHost, check_port_free, port_fault
 from stackd.agent.executor.process.logs import read_log
-from stackd.agent.executor.process.monitor_client import Monitor, MonitorGone
-from stackd.agent.executor.process.plan.build import rights_in, stop_signal
-from stackd.agent.executor.process.plan.image_defaults import dressed
-from stackd.agent.executor.process.plan.rootless import check_rootless, on_hosts_network, trouble_with_images
+from stackd.agent.executor.process.monitor_client import MonitorClient, MonitorGone
+from stackd.agent.executor.process.plan.build import resolve_privileges, stop_signal
+from stackd.agent.executor.process.plan.image_defaults import with_image_defaults
+from stackd.agent.executor.process.plan.rootless import check_rootless, image_support_error, with_host_network
 from stackd.agent.executor.process.plan.unsupported import check_command, check_supported, host_network, runs_image
-from stackd.agent.executor.process.prepare import in_thread, lay_out
+from stackd.agent.executor.process.prepare import in_thread, prepare_task
 from stackd.agent.executor.task_dir import exit_of
 from stackd.agent.executor.templates import expand_templates
 from stackd.api.agent.messages import LogLine
@@ -49,9 +49,9 @@ from stackd.spec.templating import uses_task_port
 KILL_SECONDS = 15.0
 """Time to wait for a task to exit after SIGKILL. A task that takes longer is stuck in the kernel, and the stop is retried."""
 
-FAREWELL_PAUSE_SECONDS = 0.02
+DRAIN_POLL_SECONDS = 0.02
 
-_GROUP_PATIENCE_SECONDS = 3.0
+_CGROUP_REMOVE_TIMEOUT_SECONDS = 3.0
 """Time to wait for a cgroup to become removable after its last process was killed."""
 
 
@@ -62,17 +62,17 @@ class ProcessController:
         self._host = host
         self._context = context
         self._directory = host.directory(context.id)
-        self._known: Monitor | None = None
+        self._cached_monitor: MonitorClient | None = None
         self._cause = ""
         self._is_paused = False
         self._container = context.spec.container
         image = host.images.claimed(self._directory.path)
-        self._take_up(dressed(self._container, image.settings) if image else self._container)
+        self._set_container_spec(with_image_defaults(self._container, image.settings) if image else self._container)
 
-    def _take_up(self, container: ContainerSpec) -> None:
+    def _set_container_spec(self, container: ContainerSpec) -> None:
         """Set the effective container spec, which includes the image's defaults, and derive the health check from it."""
         self._container = container
-        self._check = check_of(container.healthcheck)
+        self._check = resolve_health_check(container.healthcheck)
 
     async def adopt(self) -> AdoptedTask | None:
         ended = self._directory.exit()
@@ -81,11 +81,11 @@ class ProcessController:
             return AdoptedTask(TaskHandle(), running=False, exit=ended)
         monitor = self._monitor()
         if monitor is None and self._directory.started():
-            return AdoptedTask(TaskHandle(), running=False, exit=await self._lost())
+            return AdoptedTask(TaskHandle(), running=False, exit=await self._record_lost())
         if monitor is None or self._directory.record() is None:
             await self.remove()  # the task was never fully prepared
             return None
-        state, pid = await self._look(monitor)
+        state, pid = await self._query_status(monitor)
         if state == "gone":
             return await self.adopt()
         return AdoptedTask(TaskHandle(pid=pid), running=state == "running")
@@ -95,23 +95,23 @@ class ProcessController:
             return TaskHandle()
         node = self._host.describe()
         check_executor(self._context, "process")
-        told = 0 if self._host.isolated or not uses_task_port(self._context.spec) else self._host.free_port()
-        context = expand_templates(self._context, node, port=told)
+        assigned_port = 0 if self._host.isolated or not uses_task_port(self._context.spec) else self._host.free_port()
+        context = expand_templates(self._context, node, port=assigned_port)
         await check_host_access(context, self._host.hidden)
         rootless = runs_image(context.spec) and not self._host.isolated
         if rootless:
-            context = on_hosts_network(context, trouble_with_images(self._host.place))
-        check_supported(context, node, isolated=self._host.isolated or rootless, is_told=bool(told))
+            context = with_host_network(context, image_support_error(self._host.state_dir))
+        check_supported(context, node, isolated=self._host.isolated or rootless, has_assigned_port=bool(assigned_port))
         image = await self._host.images.get(context.spec.container) if runs_image(context.spec) else None
         if image is not None:
-            context = with_container(context, dressed(context.spec.container, image.settings))
-            self._take_up(context.spec.container)
+            context = with_container(context, with_image_defaults(context.spec.container, image.settings))
+            self._set_container_spec(context.spec.container)
         check_command(context.spec)
         if rootless:
             check_rootless(context.spec)
         await self.remove()
         try:
-            self._known = await lay_out(self._host, context, node, image, told)
+            self._cached_monitor = await prepare_task(self._host, context, node, image, assigned_port)
         except OSError as error:
             await self.remove()
             text = f"cannot prepare the task: {error.strerror or error}"
@@ -131,9 +131,9 @@ class ProcessController:
             if ended is not None:
                 raise TaskExitedError(ended)
             raise TaskFault("agent.process.missing", "cannot start the task: its monitor process is no longer running")
-        state, pid = await self._look(monitor)
+        state, pid = await self._query_status(monitor)
         if state != "running":
-            pid = await self._open_gate(monitor)
+            pid = await self._start_process(monitor)
         if self._check is not None:
             await self._until_healthy(monitor, self._check)
         if self._check is None:
@@ -157,10 +157,10 @@ class ProcessController:
         if monitor is not None:
             if self._is_paused:
                 await self.resume()  # a paused task cannot handle the stop signal
-            await in_thread(lambda: self._host.neighbours.hide(self._context.id))
-            await self._see_clients_off(monitor)
+            await in_thread(lambda: self._host.resolver.hide(self._context.id))
+            await self._drain_connections(monitor)
             grace = self._container.stop_grace_ns / SECOND
-            await self._end(monitor, f"stop {stop_signal(self._container.stop_signal)} {grace}", grace + KILL_SECONDS)
+            await self._terminate(monitor, f"stop {stop_signal(self._container.stop_signal)} {grace}", grace + KILL_SECONDS)
         if self._directory.started():
             return await self._exit()
         await self._withdraw_ports()
@@ -169,10 +169,10 @@ class ProcessController:
     async def remove(self) -> None:
         monitor = self._monitor()
         if monitor is not None:
-            await self._end(monitor, "kill", KILL_SECONDS)
+            await self._terminate(monitor, "kill", KILL_SECONDS)
         await in_thread(lambda: self._host.release_endpoint(self._context.id))
-        deadline = time.monotonic() + _GROUP_PATIENCE_SECONDS
-        while not self._host.remove_group(self._context.id):
+        deadline = time.monotonic() + _CGROUP_REMOVE_TIMEOUT_SECONDS
+        while not self._host.remove_cgroup(self._context.id):
             if time.monotonic() > deadline:
                 raise TaskFault(
                     "agent.process.remove",
@@ -182,7 +182,7 @@ class ProcessController:
             await asyncio.sleep(0.01)
         if self._directory.exists():
             await in_thread(self._directory.remove)
-        self._known = None
+        self._cached_monitor = None
 
     async def logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
         monitor = self._monitor() if follow else None
@@ -199,19 +199,19 @@ class ProcessController:
         own = [
             entry for entry in environment_of(pid) if not (command.user and entry.startswith("HOME="))
         ]  # a different user gets its own HOME
-        plan = Plan(
+        plan = MonitorPlan(
             argv=command.argv,
             env=(*own, *(("TERM=xterm",) if command.terminal else ()), *command.env),
             working_dir=command.working_dir or container.working_dir or home,
             isolated=isolated,
             user=command.user or container.user,
-            limit_groups=groups_of(pid) if self._host.isolated else (),
-            rights=rights_in(container, isolated=isolated, has_image=image is not None),
+            limit_groups=cgroup_procs_files(pid) if self._host.isolated else (),
+            rights=resolve_privileges(container, isolated=isolated, has_image=image is not None),
             terminal=command.terminal,
             rootless=not self._host.isolated,
             detached=command.detached,
         )
-        return await Visit.begin(pid, plan, command.rows, command.columns)
+        return await ProcessExecSession.begin(pid, plan, command.rows, command.columns)
 
     async def pause(self) -> None:
         pid = await self.pid()
@@ -227,17 +227,17 @@ class ProcessController:
 
     async def handle_request(self, request: TaskRequest) -> ExecSession:
         monitor, image = self._monitor(), self._host.images.claimed(self._directory.path)
-        pid = (await self._look(monitor))[1] if monitor is not None else 0
+        pid = (await self._query_status(monitor))[1] if monitor is not None else 0
         if monitor is None or not pid:
             raise TaskFault("agent.command.not_running", "the task is not running")
 
         async def ended() -> int:
             await monitor.ended()
-            return (self._directory.exit() or await self._lost()).code
+            return (self._directory.exit() or await self._record_lost()).code
 
-        return answer_of(
+        return handle_request(
             request,
-            Subject(
+            TargetTask(
                 pid=pid,
                 id=self._context.id,
                 name=self._context.assignment.name,
@@ -252,26 +252,26 @@ class ProcessController:
 
     async def pid(self) -> int:
         monitor = self._monitor()
-        return (await self._look(monitor))[1] if monitor is not None else 0
+        return (await self._query_status(monitor))[1] if monitor is not None else 0
 
     # Starting
 
-    async def _open_gate(self, monitor: Monitor) -> int:
+    async def _start_process(self, monitor: MonitorClient) -> int:
         """Reserve the task's ports, start the task and return its PID. A port conflict must be detected before the task
         runs.
         """
         try:
-            await self._take_ports(monitor)
-            said, _, rest = (await monitor.ask("start")).partition(" ")
+            await self._acquire_ports(monitor)
+            reply, _, rest = (await monitor.request("start")).partition(" ")
         except MonitorGone:
-            await self._end_of_start(monitor)
-        if said == "running":
+            await self._raise_task_ended(monitor)
+        if reply == "running":
             return int(rest)
-        if said == "failed":
+        if reply == "failed":
             await monitor.ended()
             await self._withdraw_ports()
             raise TaskFault("agent.process.exec", rest)
-        return (await self._look(monitor))[1]  # a concurrent call already started the task
+        return (await self._query_status(monitor))[1]  # a concurrent call already started the task
 
     @property
     def _has_own_network(self) -> bool:
@@ -290,20 +290,20 @@ class ProcessController:
         ports = (*record.ports, *(record.relayed or ())) if record is not None else ()
         return {port.target for port in ports if port.protocol == "tcp"}
 
-    async def _take_ports(self, monitor: Monitor) -> None:
+    async def _acquire_ports(self, monitor: MonitorClient) -> None:
         if not self._is_published:
             for port in () if self._has_own_network else self._context.spec.ports:
                 check_port_free(port)
             return
-        async with self._host.port_turn:
+        async with self._host.port_lock:
             await self._reserve_ports(monitor)
         await in_thread(lambda: self._host.close_ports(self._context.id))
 
-    async def _reserve_ports(self, monitor: Monitor) -> None:
+    async def _reserve_ports(self, monitor: MonitorClient) -> None:
         """Reserve the task's published ports. Raises TaskFault if a port is unavailable."""
         shared = await in_thread(lambda: self._host.reserve_ports(self._context.id))
-        said, *rest = (await monitor.ask("reserve")).split(" ")
-        if said != "unusable":
+        reply, *rest = (await monitor.request("reserve")).split(" ")
+        if reply != "unusable":
             return
         name, number = rest
         if name in shared and int(number) == errno.EADDRINUSE:
@@ -313,7 +313,7 @@ class ProcessController:
             next(port for port in self._context.spec.ports if f"{port.published}/{port.protocol}" == name), int(number)
         )
 
-    async def _end_of_start(self, monitor: Monitor) -> NoReturn:
+    async def _raise_task_ended(self, monitor: MonitorClient) -> NoReturn:
         """Raise TaskEnded with the task's exit status, after the monitor disconnected during the start."""
         await monitor.ended()
         raise TaskExitedError(await self._exit())
@@ -322,10 +322,10 @@ class ProcessController:
         """Wait until a task without a health check listens on its ports, if other replicas can serve clients in the
         meantime.
         """
-        has_company = await in_thread(lambda: self._host.has_company(self._context.id))
+        has_company = await in_thread(lambda: self._host.shares_ports(self._context.id))
         others, before = [], frozenset[int]()
         if self._has_own_network:
-            others = await in_thread(lambda: [open_ports(other) for other in self._host.stand_ins(self._context.id)])
+            others = await in_thread(lambda: [open_ports(other) for other in self._host.replica_pids(self._context.id)])
             before = self._host.networks.previous_ports(self._context.assignment.service)
         wanted = awaited_ports(self._targets(), others, before, has_replicas=has_company)
         if wanted:
@@ -333,72 +333,72 @@ class ProcessController:
 
     # Health
 
-    async def _until_healthy(self, monitor: Monitor, check: Check) -> None:
+    async def _until_healthy(self, monitor: MonitorClient, check: ResolvedHealthCheck) -> None:
         """Wait for the first successful health check. Raises TaskEnded if the task exits or becomes unhealthy first."""
-        tally = Tally(check, time.monotonic())
+        tracker = HealthTracker(check, time.monotonic())
         while monitor.running:
-            state = await self._probe(monitor, check, tally)
-            if state is Health.HEALTHY:
+            state = await self._probe(monitor, check, tracker)
+            if state is HealthStatus.HEALTHY:
                 return
-            if state is Health.UNHEALTHY:
+            if state is HealthStatus.UNHEALTHY:
                 break
-            await _ended_within(monitor, tally.pause)
+            await _ended_within(monitor, tracker.next_delay_seconds)
         if monitor.running:
             await self.stop()
         raise TaskExitedError(await self._exit())
 
-    async def _watch_health(self, monitor: Monitor) -> None:
+    async def _watch_health(self, monitor: MonitorClient) -> None:
         """Run periodic health checks, and stop the task if it becomes unhealthy."""
         if self._check is None:
             return
-        tally = Tally(self._check, time.monotonic(), healthy=True)
-        while not await _ended_within(monitor, tally.pause):
-            if await self._probe(monitor, self._check, tally) is Health.UNHEALTHY:
+        tracker = HealthTracker(self._check, time.monotonic(), healthy=True)
+        while not await _ended_within(monitor, tracker.next_delay_seconds):
+            if await self._probe(monitor, self._check, tracker) is HealthStatus.UNHEALTHY:
                 await self.stop()
 
-    async def _probe(self, monitor: Monitor, check: Check, tally: Tally) -> Health:
+    async def _probe(self, monitor: MonitorClient, check: ResolvedHealthCheck, tracker: HealthTracker) -> HealthStatus:
         try:
-            answer = await monitor.ask(f"probe {int(check.timeout * 1000)}")
+            response = await monitor.request(f"probe {int(check.timeout * 1000)}")
         except MonitorGone:
-            return tally.state
-        _, code, *text = answer.split(" ", 2)
-        state = tally.add(code == "0" or self._is_paused, time.monotonic())
-        if state is Health.UNHEALTHY:
-            said = f"no answer within {check.timeout:g} s" if code == "-1" else "".join(text)
-            self._cause = f"unhealthy container: {said}" if said else "unhealthy container"
+            return tracker.state
+        _, code, *text = response.split(" ", 2)
+        state = tracker.record(code == "0" or self._is_paused, time.monotonic())
+        if state is HealthStatus.UNHEALTHY:
+            reply = f"no answer within {check.timeout:g} s" if code == "-1" else "".join(text)
+            self._cause = f"unhealthy container: {reply}" if reply else "unhealthy container"
         return state
 
     # Stopping
 
-    async def _see_clients_off(self, monitor: Monitor) -> None:
+    async def _drain_connections(self, monitor: MonitorClient) -> None:
         """Stop routing new connections to the task, and give open connections the drain time to finish."""
         if not (self._is_published or (self._has_own_network and self._context.assignment.attachments)):
             return
         await in_thread(lambda: self._host.close_ports(self._context.id))
-        _, pid = await self._look(monitor)
+        _, pid = await self._query_status(monitor)
         listening = open_ports(pid) if self._has_own_network and pid else set()
         self._host.networks.record_ports(self._context.assignment.service, listening)
         targets = self._targets() | listening
-        patience = self._context.spec.drain_time_ns / SECOND
-        deadline = time.monotonic() + patience
-        if targets and await _ended_within(monitor, min(patience, IN_FLIGHT_SECONDS)):
+        timeout_seconds = self._context.spec.drain_time_ns / SECOND
+        deadline = time.monotonic() + timeout_seconds
+        if targets and await _ended_within(monitor, min(timeout_seconds, IN_FLIGHT_SECONDS)):
             return
         while pid and has_clients(pid, targets) and time.monotonic() < deadline:
-            if await _ended_within(monitor, FAREWELL_PAUSE_SECONDS):
+            if await _ended_within(monitor, DRAIN_POLL_SECONDS):
                 return
 
-    async def _end(self, monitor: Monitor, request: str, patience: float) -> None:
+    async def _terminate(self, monitor: MonitorClient, request: str, timeout_seconds: float) -> None:
         """Send a stop or kill request to the monitor, and kill the monitor if it doesn't exit in time."""
         try:
-            async with asyncio.timeout(patience):
-                await monitor.ask(request)
+            async with asyncio.timeout(timeout_seconds):
+                await monitor.request(request)
                 await monitor.ended()
         except MonitorGone:
-            await self._end_stubborn(monitor)
+            await self._kill_monitor(monitor)
         except TimeoutError:
-            await self._end_stubborn(monitor)
+            await self._kill_monitor(monitor)
 
-    async def _end_stubborn(self, monitor: Monitor) -> None:
+    async def _kill_monitor(self, monitor: MonitorClient) -> None:
         monitor.kill()
         if not await _ended_within(monitor, KILL_SECONDS):
             raise TaskFault(
@@ -407,13 +407,13 @@ class ProcessController:
 
     async def _exit(self) -> ExitStatus:
         """Release the ports of an exited task and return its exit status."""
-        ended = self._directory.exit() or await self._lost()
+        ended = self._directory.exit() or await self._record_lost()
         await self._withdraw_ports()
         if self._cause:
             return exit_of(ended.code, at=ended.at, cause=self._cause)
         return ended
 
-    async def _lost(self) -> ExitStatus:
+    async def _record_lost(self) -> ExitStatus:
         """Return the exit status after the monitor has died, recording the task as lost if there is no exit record."""
         ended = self._directory.exit() or self._directory.write_lost(Instant(time.time_ns()))
         await self._withdraw_ports()
@@ -425,23 +425,23 @@ class ProcessController:
 
     # Status
 
-    def _monitor(self) -> Monitor | None:
+    def _monitor(self) -> MonitorClient | None:
         """Return the task's monitor, or None if it is not running."""
-        if self._known is None or not self._known.running:
-            self._known = Monitor.find(self._directory)
-        return self._known
+        if self._cached_monitor is None or not self._cached_monitor.running:
+            self._cached_monitor = MonitorClient.find(self._directory)
+        return self._cached_monitor
 
-    async def _look(self, monitor: Monitor) -> tuple[str, int]:
+    async def _query_status(self, monitor: MonitorClient) -> tuple[str, int]:
         """Return the monitor's state ("gone" if it has just exited) and the task's PID (0 if the task is not running)."""
         try:
-            state, _, pid = (await monitor.ask("status")).split(" ")
+            state, _, pid = (await monitor.request("status")).split(" ")
         except MonitorGone:
             await monitor.ended()
             return "gone", 0
         return state, int(pid) if state == "running" else 0
 
 
-async def _ended_within(monitor: Monitor, seconds: float) -> bool:
+async def _ended_within(monitor: MonitorClient, seconds: float) -> bool:
     try:
         async with asyncio.timeout(seconds):
             await monitor.ended()

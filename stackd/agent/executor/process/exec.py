@@ -17,16 +17,16 @@ from pathlib import Path
 
 from stackd.agent.executor import monitor
 from stackd.agent.executor.exec import STDERR, STDOUT, CommandFailed
-from stackd.agent.executor.monitor.plan import Plan
+from stackd.agent.executor.monitor.plan import MonitorPlan
 
 _SCRIPT = str(Path(monitor.__file__).with_name("exec.py"))
 _GROUPS = Path("/sys/fs/cgroup")
-_WORD_BYTES = 4096
+_MESSAGE_BYTES = 4096
 _CHUNK = 64 * 1024
 _END_SECONDS = 5.0
 
 
-class Visit:
+class ProcessExecSession:
     """A command running inside a process task. Implements `Running`."""
 
     def __init__(self, process: asyncio.subprocess.Process, control: socket.socket) -> None:
@@ -37,7 +37,7 @@ class Visit:
         self._terminal = -1
 
     @classmethod
-    async def begin(cls, pid: int, plan: Plan, rows: int, columns: int) -> Visit:
+    async def begin(cls, pid: int, plan: MonitorPlan, rows: int, columns: int) -> ProcessExecSession:
         """Start the plan's command in the namespaces of process `pid`. Raises CommandFailed."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setblocking(False)
@@ -46,29 +46,29 @@ class Visit:
         if plan.detached and not plan.terminal:
             ends = [os.open(os.devnull, os.O_RDWR) for _ in range(3)]
         mine = [pipes[1][0], pipes[2][0], pipes[0][1]] if pipes else []
-        visit: Visit | None = None
+        session: ProcessExecSession | None = None
         try:  # the caller may be cancelled at any point, and no descriptor or process may leak
-            visit = cls(await _program(pid, (theirs.fileno(), *ends)), ours)
+            session = cls(await _spawn_helper(pid, (theirs.fileno(), *ends)), ours)
             for end in (theirs.detach(), *ends):
                 os.close(end)
             ends = []
             if mine:
-                visit._outputs.append((STDOUT, *await _reader(mine.pop(0))))
-                visit._outputs.append((STDERR, *await _reader(mine.pop(0))))
-                visit._input = await _writer(mine.pop(0))
-            await visit._tell(marshal.dumps(asdict(plan)))
-            await visit._start(rows, columns)
+                session._outputs.append((STDOUT, *await _reader(mine.pop(0))))
+                session._outputs.append((STDERR, *await _reader(mine.pop(0))))
+                session._input = await _writer(mine.pop(0))
+            await session._send_plan(marshal.dumps(asdict(plan)))
+            await session._start(rows, columns)
         except BaseException:
             for end in (*ends, *mine):
                 os.close(end)
             theirs.close()
             ours.close()
-            if visit is not None:
-                await visit.close()
+            if session is not None:
+                await session.close()
             raise
-        return visit
+        return session
 
-    async def _tell(self, plan: bytes) -> None:
+    async def _send_plan(self, plan: bytes) -> None:
         assert self._process.stdin is not None
         self._process.stdin.write(plan)
         with contextlib.suppress(ConnectionError):  # the helper reports the reason on the control socket
@@ -76,9 +76,9 @@ class Visit:
         self._process.stdin.close()
 
     async def _start(self, rows: int, columns: int) -> None:
-        said, descriptors = await self._word()
-        word, _, rest = said.partition(" ")
-        if word != "running":
+        message, descriptors = await self._receive_message()
+        keyword, _, rest = message.partition(" ")
+        if keyword != "running":
             code, _, text = rest.partition(" ")
             raise CommandFailed(text or "the command could not be started", int(code or 126))
         if descriptors:
@@ -88,7 +88,7 @@ class Visit:
             self._outputs = [(STDOUT, *await _reader(os.dup(self._terminal)))]
             self._input = await _writer(os.dup(self._terminal))
 
-    async def _word(self) -> tuple[str, list[int]]:
+    async def _receive_message(self) -> tuple[str, list[int]]:
         """Return the helper's next control message and any passed file descriptors. The message is "" at EOF."""
         loop, arrived = asyncio.get_running_loop(), asyncio.Event()
         loop.add_reader(self._control, arrived.set)
@@ -96,7 +96,7 @@ class Visit:
             await arrived.wait()
         finally:
             loop.remove_reader(self._control)
-        data, descriptors, _, _ = socket.recv_fds(self._control, _WORD_BYTES, 1, socket.MSG_CMSG_CLOEXEC)
+        data, descriptors, _, _ = socket.recv_fds(self._control, _MESSAGE_BYTES, 1, socket.MSG_CMSG_CLOEXEC)
         return data.decode(errors="replace"), list(descriptors)
 
     async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
@@ -138,8 +138,8 @@ class Visit:
             fcntl.ioctl(self._terminal, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
     async def ended(self) -> int:
-        word, _, code = (await self._word())[0].partition(" ")
-        return int(code) if word == "exited" else 137
+        keyword, _, code = (await self._receive_message())[0].partition(" ")
+        return int(code) if keyword == "exited" else 137
 
     async def close(self) -> None:
         """Close the session. Closing the control socket terminates the command; closing stdin ends a helper that has no plan
@@ -162,7 +162,7 @@ class Visit:
             self._process.kill()
 
 
-async def _program(pid: int, given: tuple[int, ...]) -> asyncio.subprocess.Process:
+async def _spawn_helper(pid: int, given: tuple[int, ...]) -> asyncio.subprocess.Process:
     return await asyncio.create_subprocess_exec(
         *(sys.executable, "-I", "-S", "-X", "utf8", _SCRIPT, str(pid), *map(str, given)),
         stdin=asyncio.subprocess.PIPE,
@@ -172,7 +172,7 @@ async def _program(pid: int, given: tuple[int, ...]) -> asyncio.subprocess.Proce
     )
 
 
-class _ToTheEnd(asyncio.StreamReaderProtocol):
+class _EofOnErrorProtocol(asyncio.StreamReaderProtocol):
     """Stream protocol that treats a read error as EOF. A closed pty fails with EIO, which would discard buffered output."""
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -182,7 +182,7 @@ class _ToTheEnd(asyncio.StreamReaderProtocol):
 async def _reader(descriptor: int) -> tuple[asyncio.StreamReader, asyncio.BaseTransport]:
     reader = asyncio.StreamReader(limit=_CHUNK)
     loop = asyncio.get_running_loop()
-    transport, _ = await loop.connect_read_pipe(lambda: _ToTheEnd(reader), os.fdopen(descriptor, "rb", buffering=0))
+    transport, _ = await loop.connect_read_pipe(lambda: _EofOnErrorProtocol(reader), os.fdopen(descriptor, "rb", buffering=0))
     return reader, transport
 
 
@@ -200,7 +200,7 @@ def environment_of(pid: int) -> tuple[str, ...]:
     return tuple(os.fsdecode(entry) for entry in entries if entry)
 
 
-def groups_of(pid: int) -> tuple[str, ...]:
+def cgroup_procs_files(pid: int) -> tuple[str, ...]:
     """Return the writable `cgroup.procs` files of the cgroups that a process is in. Raises OSError if the process has
     exited.
     """

@@ -14,11 +14,11 @@ from pathlib import Path
 
 from stackd.agent.executor.base import Controller, TaskContext
 from stackd.agent.executor.pid_limit import check_process_limit
-from stackd.agent.executor.process.cgroups import CGROUP_ROOT, Groups, detect
+from stackd.agent.executor.process.cgroups import CGROUP_ROOT, CgroupDriver, detect
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.agent.executor.process.host import ProcessHost
-from stackd.agent.executor.process.orphans import end_ghosts
-from stackd.agent.executor.process.plan.rootless import may_isolate, trouble_with_images
+from stackd.agent.executor.process.orphans import stop_orphans
+from stackd.agent.executor.process.plan.rootless import image_support_error, may_isolate
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import NodeCondition, NodeDescription
 from stackd.net.ports.backend import detect_port_backend
@@ -44,7 +44,7 @@ class ProcessExecutor:
         self.images = self._host.images
         self.migration = None
 
-    def _detect_groups(self, state_dir: Path, cgroup_root: Path) -> Groups | None:
+    def _detect_groups(self, state_dir: Path, cgroup_root: Path) -> CgroupDriver | None:
         if not self._isolated:
             return None
         data_id = hashlib.sha256(os.fsencode(state_dir)).hexdigest()[:12]
@@ -59,15 +59,15 @@ class ProcessExecutor:
             log.info(
                 "cannot create namespaces: tasks run as plain processes, without limits, volumes, configs or port mappings"
             )
-            problem = await asyncio.to_thread(trouble_with_images, self._host.place)
+            problem = await asyncio.to_thread(image_support_error, self._host.state_dir)
             log.info("rootless images: %s", problem or "supported through user namespaces")
         elif self._groups is None:
             log.info("no writable cgroups: tasks with resource limits will be rejected")
-        if ended := await asyncio.to_thread(end_ghosts, self._host.tasks):
+        if ended := await asyncio.to_thread(stop_orphans, self._host.tasks):
             log.warning("killed orphaned tasks whose directory had been removed: number=%s", ended)
         await asyncio.to_thread(self._host.images.store.sweep)
         await asyncio.to_thread(self._host.reopen)
-        await self._host.resume_names()
+        await self._host.resume_dns()
 
     async def describe(self) -> NodeDescription:
         return self._host.describe()

@@ -16,7 +16,7 @@ _PROC = Path("/proc")
 _STOPPED = "TtZX"
 """State codes in /proc/PID/stat for stopped, traced, zombie and dead processes."""
 
-_PATIENCE_SECONDS = 5.0
+_FREEZE_TIMEOUT_SECONDS = 5.0
 """Time to wait for all processes to stop. A process in uninterruptible disk I/O stops only when the I/O completes."""
 
 
@@ -25,8 +25,8 @@ def freeze(pid: int) -> None:
 
     On timeout, resumes the processes and raises TaskFault.
     """
-    deadline = time.monotonic() + _PATIENCE_SECONDS
-    while running := [one for one in _company(pid) if _state(one) not in _STOPPED]:
+    deadline = time.monotonic() + _FREEZE_TIMEOUT_SECONDS
+    while running := [one for one in _task_pids(pid) if _state(one) not in _STOPPED]:
         if time.monotonic() > deadline:
             thaw(pid)
             raise TaskFault("agent.process.pause", f"cannot pause the task: {len(running)} of its processes did not stop")
@@ -36,7 +36,7 @@ def freeze(pid: int) -> None:
 
 def thaw(pid: int) -> None:
     """Resume all processes of the task that contains `pid`."""
-    _signal(_company(pid), signal.SIGCONT)
+    _signal(_task_pids(pid), signal.SIGCONT)
 
 
 def _signal(pids: list[int], number: signal.Signals) -> None:
@@ -47,18 +47,18 @@ def _signal(pids: list[int], number: signal.Signals) -> None:
             pass  # already exited
 
 
-def _company(pid: int) -> list[int]:
+def _task_pids(pid: int) -> list[int]:
     """Return the processes in the PID namespace of `pid`, except its init. In the daemon's namespace, return `pid` and its
     descendants.
     """
-    own, world = _world(os.getpid()), _world(pid)
-    if world in ("", own):
-        return list(_family(pid)) if world else []
+    own, namespace = _pid_namespace(os.getpid()), _pid_namespace(pid)
+    if namespace in ("", own):
+        return list(_process_tree(pid)) if namespace else []
     found = (int(entry) for entry in os.listdir(_PROC) if entry.isdigit())
-    return [one for one in found if _world(one) == world and not _is_first(one)]
+    return [one for one in found if _pid_namespace(one) == namespace and not _is_namespace_init(one)]
 
 
-def _world(pid: int) -> str:
+def _pid_namespace(pid: int) -> str:
     """Return the PID namespace of a process, or "" if it has exited."""
     try:
         return os.readlink(_PROC / str(pid) / "ns/pid")
@@ -66,16 +66,16 @@ def _world(pid: int) -> str:
         return ""
 
 
-def _is_first(pid: int) -> bool:
+def _is_namespace_init(pid: int) -> bool:
     """Return True if the process is PID 1 in its namespace."""
     numbers = next((line.split() for line in _read(pid, "status").splitlines() if line.startswith("NSpid:")), [""])
     return numbers[-1] == "1"
 
 
-def _family(pid: int) -> Iterator[int]:
+def _process_tree(pid: int) -> Iterator[int]:
     yield pid
     for child in _read(pid, f"task/{pid}/children").split():
-        yield from _family(int(child))
+        yield from _process_tree(int(child))
 
 
 def _state(pid: int) -> str:

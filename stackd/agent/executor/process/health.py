@@ -13,12 +13,12 @@ from dataclasses import dataclass
 from stackd.base.time import SECOND
 from stackd.spec.stack import Healthcheck
 
-EAGER_SECONDS = 1.0
+STARTUP_INTERVAL_SECONDS = 1.0
 """The pause between checks until the first success, unless the interval is shorter or `start_interval` is given."""
 
 
 @dataclass(frozen=True, slots=True)
-class Check:
+class ResolvedHealthCheck:
     """A health check with Docker's defaults applied. A `start_interval` of 0 selects stackd's default."""
 
     argv: tuple[str, ...]
@@ -29,19 +29,19 @@ class Check:
     start_interval: float = 0.0
 
 
-class Health(enum.Enum):
+class HealthStatus(enum.Enum):
     STARTING = "starting"
     HEALTHY = "healthy"
     UNHEALTHY = "unhealthy"
 
 
-def check_of(spec: Healthcheck | None) -> Check | None:
+def resolve_health_check(spec: Healthcheck | None) -> ResolvedHealthCheck | None:
     """Return the health check for a spec, or None if the spec has no test or disables it with NONE."""
     if spec is None or not spec.test or spec.test[0] == "NONE":
         return None
-    kind, *words = spec.test
-    return Check(
-        argv=("/bin/sh", "-c", *words) if kind == "CMD-SHELL" else tuple(words),
+    kind, *args = spec.test
+    return ResolvedHealthCheck(
+        argv=("/bin/sh", "-c", *args) if kind == "CMD-SHELL" else tuple(args),
         interval=(spec.interval_ns or 30 * SECOND) / SECOND,
         timeout=(spec.timeout_ns or 30 * SECOND) / SECOND,
         retries=spec.retries or 3,
@@ -50,36 +50,36 @@ def check_of(spec: Healthcheck | None) -> Check | None:
     )
 
 
-class Tally:
+class HealthTracker:
     """Derives a task's health status from consecutive health check results."""
 
-    def __init__(self, check: Check, started: float, *, healthy: bool = False) -> None:
+    def __init__(self, check: ResolvedHealthCheck, started: float, *, healthy: bool = False) -> None:
         """Create a tracker. Pass `healthy` for a task that has already passed a check, such as an adopted task."""
         self._check = check
         self._counted_at = started
-        self._forgiven_until = started + check.start_period
+        self._start_period_end = started + check.start_period
         self._failures = 0
-        self.state = Health.HEALTHY if healthy else Health.STARTING
+        self.state = HealthStatus.HEALTHY if healthy else HealthStatus.STARTING
 
     @property
-    def pause(self) -> float:
+    def next_delay_seconds(self) -> float:
         """Return the number of seconds until the next health check."""
-        if self.state is not Health.STARTING:
+        if self.state is not HealthStatus.STARTING:
             return self._check.interval
-        return self._check.start_interval or min(EAGER_SECONDS, self._check.interval)
+        return self._check.start_interval or min(STARTUP_INTERVAL_SECONDS, self._check.interval)
 
-    def add(self, succeeded: bool, now: float) -> Health:
+    def record(self, succeeded: bool, now: float) -> HealthStatus:
         """Record the result of a health check and return the new status."""
         if succeeded:
             self._failures = 0
-            self.state = Health.HEALTHY
-        elif self.state is Health.HEALTHY or self._counts(now):
+            self.state = HealthStatus.HEALTHY
+        elif self.state is HealthStatus.HEALTHY or self._counts(now):
             self._failures += 1
             self._counted_at = now
             if self._failures >= self._check.retries:
-                self.state = Health.UNHEALTHY
+                self.state = HealthStatus.UNHEALTHY
         return self.state
 
     def _counts(self, now: float) -> bool:
         """Return True if a failure before the first success counts: only after the start period, and once per interval."""
-        return now >= self._forgiven_until and now - self._counted_at >= self._check.interval
+        return now >= self._start_period_end and now - self._counted_at >= self._check.interval

@@ -22,10 +22,10 @@ from stackd.agent.executor.network.dns import TaskResolver
 from stackd.agent.executor.network.dynamic_ports import is_port_free
 from stackd.agent.executor.network.listeners import port_in_use_message
 from stackd.agent.executor.network.overlay import OverlayNetworks, endpoint_name
-from stackd.agent.executor.process.cgroups import Group, Groups
-from stackd.agent.executor.process.images import Images
-from stackd.agent.executor.process.plan.build import HOST, volume_data
-from stackd.agent.executor.process.plan.rootless import trouble_with_images
+from stackd.agent.executor.process.cgroups import CgroupDriver, TaskCgroup
+from stackd.agent.executor.process.images import ProcessImages
+from stackd.agent.executor.process.plan.build import HOST_ROOT, volume_data
+from stackd.agent.executor.process.plan.rootless import image_support_error
 from stackd.agent.executor.process.zygote import Zygote
 from stackd.agent.executor.task_dir import PortRecord, TaskDirectory, TaskRecord
 from stackd.api.agent.messages import REMOVES_VOLUMES
@@ -46,7 +46,7 @@ _DRIVERS = ("log:json-file", "log:local", "network:bridge", "network:overlay", "
 """Log, network and volume drivers that this executor supports, as node features for the scheduler."""
 
 
-TOLD_PORTS = range(20_000, 30_000)
+ASSIGNABLE_PORTS = range(20_000, 30_000)
 """Host ports assigned to tasks that use `{{.Task.Port}}`. The range is below Linux's ephemeral port range."""
 
 RELAY_FEATURE = "ports-relay"
@@ -56,7 +56,7 @@ RELAY_FEATURE = "ports-relay"
 class ProcessHost:
     """Host resources of one executor state directory. If `isolated` is true, tasks get namespaces, which requires root."""
 
-    def __init__(self, state_dir: Path, hidden: Path, *, isolated: bool, groups: Groups | None) -> None:
+    def __init__(self, state_dir: Path, hidden: Path, *, isolated: bool, groups: CgroupDriver | None) -> None:
         self.tasks = state_dir / "tasks"
         self.volumes = state_dir / "volumes"
         self.roots = state_dir / "roots"
@@ -64,18 +64,18 @@ class ProcessHost:
         self.isolated = isolated
         self._groups = groups
         self._network: BridgeNetwork | None = None
-        self.neighbours = TaskResolver(state_dir / "names")
+        self.resolver = TaskResolver(state_dir / "names")
         self._relays = RelayManager(state_dir / "relays")
-        self.port_turn = asyncio.Lock()
+        self.port_lock = asyncio.Lock()
         """Lock that makes checking and then binding a task's ports atomic."""
-        self.networks = OverlayNetworks(state_dir, self.neighbours.apply, self._mend_network)
+        self.networks = OverlayNetworks(state_dir, self.resolver.apply, self._repair_network)
         for path in (state_dir, self.tasks, self.volumes, self.roots):
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
         if isolated:
             self.roots.chmod(0o755)  # the task's user must be able to traverse its root directory
-        self.images = Images(state_dir)
+        self.images = ProcessImages(state_dir)
         self.zygote = Zygote(self.tasks)
-        self._owner = self.place = state_dir
+        self._owner = self.state_dir = state_dir
 
     def describe(self) -> NodeDescription:
         """Return the node's platform, resources and supported features."""
@@ -86,18 +86,18 @@ class ProcessHost:
             os=system.sysname.lower(),
             arch=system.machine,
             resources=Resources(nano_cpus=(os.cpu_count() or 1) * SECOND, memory_bytes=memory),
-            executors=("process",) if trouble_with_images(self.place) else ("process", CONTAINER),
+            executors=("process",) if image_support_error(self.state_dir) else ("process", CONTAINER),
             features=(
                 *(["ports-map", "namespaces"] if self.isolated else []),
                 *(["limits"] if self._groups else []),
-                *self._words_for_ports(),
+                *self._port_features(),
                 *self.networks.features,
                 *_DRIVERS,
                 REMOVES_VOLUMES,
             ),
         )
 
-    def _words_for_ports(self) -> tuple[str, ...]:
+    def _port_features(self) -> tuple[str, ...]:
         if not self.isolated:
             return (SHARES_ASSIGNED_PORTS,)
         if self._network is None:
@@ -105,7 +105,7 @@ class ProcessHost:
         if self._network.publishing.nft is not None:
             return (SHARES_PORTS,)
         # A monitor from an older release binds its task's ports exclusively.
-        shares = all(record.relayed is not None for _, record in self._living())
+        shares = all(record.relayed is not None for _, record in self._live_tasks())
         return (RELAY_FEATURE, SHARES_PORTS) if shares else (RELAY_FEATURE,)
 
     def directory(self, task_id: TaskId) -> TaskDirectory:
@@ -125,15 +125,15 @@ class ProcessHost:
         if not self.isolated:
             self._reopen_relays()
             return
-        living = {endpoint_name(id): record for id, record in self._living()}
+        living = {endpoint_name(id): record for id, record in self._live_tasks()}
         addresses = {name: IPv4Address(record.address) for name, record in living.items()}
-        started = {endpoint_name(id) for id, _ in self._living() if self.directory(id).started()}
+        started = {endpoint_name(id) for id, _ in self._live_tasks() if self.directory(id).started()}
         published = {name: _published(record, record.ports) for name, record in living.items() if name in started}
-        closed = {endpoint_name(id) for id, _ in self._living() if self.directory(id).is_closed()}
-        for id, record in self._living():
-            self.enter(id, record)
+        closed = {endpoint_name(id) for id, _ in self._live_tasks() if self.directory(id).is_closed()}
+        for id, record in self._live_tasks():
+            self.register_names(id, record)
             if self.directory(id).started():
-                self.neighbours.announce(id)
+                self.resolver.announce(id)
         self._reopen_relays()
         try:
             self._network = BridgeNetwork(self._owner)
@@ -147,10 +147,10 @@ class ProcessHost:
             found = self._network.publishing
             log.info("published ports use a userspace relay: %s: reason=%s", found.limitations, found.reason)
             return
-        self.networks.open((id, record, self.directory(id).started()) for id, record in self._living())
+        self.networks.open((id, record, self.directory(id).started()) for id, record in self._live_tasks())
 
     def _reopen_relays(self) -> None:
-        for id, record in self._living():
+        for id, record in self._live_tasks():
             if self.directory(id).started():
                 relayed = _published(record, record.relayed or ())
                 self._relays.restore(endpoint_name(id), record.address, relayed, is_open=not self.directory(id).is_closed())
@@ -159,14 +159,14 @@ class ProcessHost:
     def close(self) -> None:
         """Close the daemon's sockets and helpers. Monitors keep running and the network stays configured."""
         self.networks.close()
-        self.neighbours.close()
+        self.resolver.close()
         self._relays.close()
         self.zygote.close()
         if self._network is not None:
             self._network.close()
             self._network = None
 
-    def _mend_network(self) -> list[str]:
+    def _repair_network(self) -> list[str]:
         """Repair the node's bridge network and return the problems found."""
         try:
             return self._network.repair() if self._network is not None else []
@@ -174,22 +174,22 @@ class ProcessHost:
             log.warning("failed to repair the node's bridge network: error=%s", error)
             return []
 
-    def _living(self) -> Iterator[tuple[TaskId, TaskRecord]]:
+    def _live_tasks(self) -> Iterator[tuple[TaskId, TaskRecord]]:
         for id in self.task_ids():
             directory = self.directory(id)
             record = directory.record()
             if record is not None and record.address and directory.monitor_pid():
                 yield id, record
 
-    def enter(self, task_id: TaskId, record: TaskRecord) -> None:
+    def register_names(self, task_id: TaskId, record: TaskRecord) -> None:
         """Register a task for name resolution, so that it can resolve other tasks."""
-        self.neighbours.register(task_id, record, self.directory(task_id).path)
+        self.resolver.register(task_id, record, self.directory(task_id).path)
 
-    async def resume_names(self) -> None:
+    async def resume_dns(self) -> None:
         """Resume serving DNS for the tasks started by a previous daemon."""
-        for id, record in self._living():
+        for id, record in self._live_tasks():
             if record.resolver is not None:
-                await self.neighbours.resume(id, record, self.directory(id))
+                await self.resolver.resume(id, record, self.directory(id))
 
     def lower_of(self, image: str) -> str:
         """Return the overlay lower directory for an image name: its registered root directory, or else the host's root.
@@ -198,7 +198,7 @@ class ProcessHost:
         """
         registered = self.roots / image
         is_registered = is_within(str(registered), str(self.roots)) and registered.is_dir()
-        return str(registered) if self.isolated and is_registered else HOST
+        return str(registered) if self.isolated and is_registered else HOST_ROOT
 
     def make_sources(self, directory: TaskDirectory, mounts: tuple[Mount, ...]) -> None:
         """Create the directories of a task's volumes, and missing bind sources that have `create_host_path`.
@@ -229,12 +229,12 @@ class ProcessHost:
         volume.
         """
         place = volume_data(self.volumes, name).parent
-        doomed = place.with_name(f".removed-{name}")
+        trash = place.with_name(f".removed-{name}")
         if place.exists():
-            shutil.rmtree(doomed, ignore_errors=True)
-            place.rename(doomed)
-        if doomed.exists():
-            shutil.rmtree(doomed)
+            shutil.rmtree(trash, ignore_errors=True)
+            place.rename(trash)
+        if trash.exists():
+            shutil.rmtree(trash)
 
     def network(self) -> BridgeNetwork:
         """Return the node's bridge network, creating it on first use. Raises TaskFault if the host doesn't support it."""
@@ -262,23 +262,23 @@ class ProcessHost:
             taken = next(port for port in _published(record, record.relayed or ()) if str(port.host_port) == unusable.host_port)
             raise port_fault(_port(taken), unusable.number) from unusable
         except TaskFault:
-            self._vacate(name)
+            self._release_ports(name)
             raise
         return frozenset(str(port.host_port) for port in published if port not in alone)
 
     def free_port(self) -> int:
         """Return a free host port for a task without a network namespace. Raises TaskFault if there is none."""
-        taken = {port.target for _, record in self._living() for port in record.relayed or ()}
-        free = [number for number in TOLD_PORTS if number not in taken]
+        taken = {port.target for _, record in self._live_tasks() for port in record.relayed or ()}
+        free = [number for number in ASSIGNABLE_PORTS if number not in taken]
         for number in random.sample(free, len(free)):
             if is_port_free(("tcp", number)) and is_port_free(("udp", number)):
                 return number
-        text = f"all ports from {TOLD_PORTS.start} to {TOLD_PORTS.stop - 1} are in use"
+        text = f"all ports from {ASSIGNABLE_PORTS.start} to {ASSIGNABLE_PORTS.stop - 1} are in use"
         raise TaskFault("agent.process.port_in_use", text, retry=Retry.LATER)
 
     def announce(self, task_id: TaskId) -> None:
         """Add a running, healthy task to DNS and load balancing."""
-        self.neighbours.announce(task_id)
+        self.resolver.announce(task_id)
         self.networks.serve(task_id, serves=True)
 
     def open_ports(self, task_id: TaskId) -> None:
@@ -288,13 +288,13 @@ class ProcessHost:
         if self._network is not None:
             self._network.publish(endpoint_name(task_id))
 
-    def has_company(self, task_id: TaskId) -> bool:
+    def shares_ports(self, task_id: TaskId) -> bool:
         """Return True if another task, on any node, shares one of this task's published ports."""
         name = endpoint_name(task_id)
         here = self._relays.shares_port(name) or (self._network is not None and self._network.shares_port(name))
         return here or self.networks.has_replicas(task_id)
 
-    def stand_ins(self, task_id: TaskId) -> list[int]:
+    def replica_pids(self, task_id: TaskId) -> list[int]:
         """Return the init PID of each other local task that receives new connections for the same service."""
         records = (self.directory(other).record() for other in self.networks.local_replicas(task_id))
         return [int(record.init.split()[0]) for record in records if record is not None and record.init]
@@ -309,34 +309,34 @@ class ProcessHost:
 
     def withdraw_ports(self, task_id: TaskId) -> None:
         """Release the published ports and DNS names of a task that has exited."""
-        self.neighbours.withdraw(task_id)
+        self.resolver.withdraw(task_id)
         self.networks.serve(task_id, serves=False)
-        self._vacate(endpoint_name(task_id))
+        self._release_ports(endpoint_name(task_id))
 
-    def _vacate(self, name: str) -> None:
+    def _release_ports(self, name: str) -> None:
         self._relays.release_ports(name)
         if self._network is not None:
             self._network.release_ports(name)
 
     def release_endpoint(self, task_id: TaskId) -> None:
         """Release a task's network interface, address, DNS names and published ports."""
-        self.neighbours.unregister(task_id)
+        self.resolver.unregister(task_id)
         self.networks.leave(task_id)
         self._relays.release_ports(endpoint_name(task_id))
         if self._network is not None:
             self._network.release(endpoint_name(task_id))
 
-    def limit(self, task_id: TaskId, limits: Resources) -> Group:
+    def create_cgroup(self, task_id: TaskId, limits: Resources) -> TaskCgroup:
         """Create the cgroup that enforces `limits`, or return an empty one if there are no limits. Raises TaskFault on
         failure.
         """
         if limits == Resources():
-            return Group(())
-        lacking = "cpus, memory and pids" if self._groups is None else self._groups.lacking(limits)
-        if self._groups is None or lacking:
+            return TaskCgroup(())
+        unsupported = "cpus, memory and pids" if self._groups is None else self._groups.unsupported_limits(limits)
+        if self._groups is None or unsupported:
             raise TaskFault(
                 "agent.process.limits",
-                f"cannot enforce resource limits on this host: no control groups for {lacking}",
+                f"cannot enforce resource limits on this host: no control groups for {unsupported}",
                 hint="run stackd as root on a host with cgroups, or remove deploy.resources.limits",
             )
         try:
@@ -346,7 +346,7 @@ class ProcessHost:
                 "agent.process.limits", f"cannot set resource limits: {error.strerror} ({error.filename})"
             ) from error
 
-    def remove_group(self, task_id: TaskId) -> bool:
+    def remove_cgroup(self, task_id: TaskId) -> bool:
         """Kill any processes in a task's cgroup and remove it. Return False while processes are still exiting."""
         if self._groups is None or self._groups.remove(task_id):
             return True

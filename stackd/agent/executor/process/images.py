@@ -8,7 +8,7 @@ import os
 from concurrent.futures import Future
 from pathlib import Path
 
-from stackd.agent.executor.process.plan.rootless import may_isolate, trouble_with_images
+from stackd.agent.executor.process.plan.rootless import image_support_error, may_isolate
 from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import Retry, StackdError, TaskFault
@@ -25,20 +25,20 @@ UNUSED_SECONDS = 7 * 86_400.0
 """Retention time for an unused image that can be pulled again. A rollback within a week needs no pull."""
 
 
-def store_in(state_dir: Path) -> ImageStore:
+def open_image_store(state_dir: Path) -> ImageStore:
     """Return the image store in an executor's state directory."""
     return ImageStore(state_dir / "images", state_dir / "tasks", has_users=may_isolate())
 
 
-class Images:
+class ProcessImages:
     """Pulls, loads and tracks the images of the process executor."""
 
     def __init__(self, state_dir: Path) -> None:
-        self._place = state_dir
-        self.store = store_in(state_dir)
+        self._state_dir = state_dir
+        self.store = open_image_store(state_dir)
         self.logins = RegistryLogins()
         self.pushed = PushedImages()
-        self._pulls = ImagePulls(self._start)
+        self._pulls = ImagePulls(self._start_pull)
 
     async def get(self, container: ContainerSpec) -> Image:
         """Return a task's image, pulling it if it is missing or the pull policy requires it. Raises TaskFault."""
@@ -48,7 +48,7 @@ class Images:
             if (pushed := self.pushed.find(container.image)) is not None:
                 image = await self._load(pushed)
             elif is_due or (image is None and _may_be_pulled(container)):
-                image = await self._pulled(container)
+                image = await self._pull(container)
         except ValueError as error:
             raise TaskFault("agent.process.unsupported", str(error)) from error
         except StackdError as error:
@@ -58,7 +58,7 @@ class Images:
             raise TaskFault("agent.process.image", text, hint="run `stackd image load` on the node to import the image")
         return image
 
-    async def _pulled(self, container: ContainerSpec) -> Image | None:
+    async def _pull(self, container: ContainerSpec) -> Image | None:
         """Pull an image and return it. If the pull fails, fall back to the local image with the spec's tag. Raises
         StackdError.
         """
@@ -75,7 +75,7 @@ class Images:
 
     async def load_pushed(self, pushed: PushedImage) -> None:
         """Preload a pushed image, if this node can run images. Raises StackdError."""
-        if not await asyncio.to_thread(trouble_with_images, self._place):
+        if not await asyncio.to_thread(image_support_error, self._state_dir):
             await self._load(pushed)
 
     async def _load(self, pushed: PushedImage) -> Image | None:
@@ -107,7 +107,7 @@ class Images:
         """Return the image used by the task in `directory`, or None."""
         return self.store.claimed_image(directory)
 
-    def _start(self, name: str, platform: str) -> Future[None]:
+    def _start_pull(self, name: str, platform: str) -> Future[None]:
         """Start an image pull in a daemon thread, which doesn't delay shutdown."""
 
         def run_pull() -> None:

@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
 
-from stackd.agent.executor.process.monitor_client import Monitor
+from stackd.agent.executor.process.monitor_client import MonitorClient
 from stackd.api.agent.messages import LogLine
 from stackd.base.time import Instant
 
@@ -29,12 +29,14 @@ _IN_MODIFY, _IN_CREATE = 0x2, 0x100
 _STREAMS = {b"o": "stdout", b"e": "stderr"}
 
 
-async def read_log(directory: Path, monitor: Monitor | None, *, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
+async def read_log(
+    directory: Path, monitor: MonitorClient | None, *, tail: int, since: Instant
+) -> AsyncIterator[Sequence[LogLine]]:
     """Yield the last `tail` log lines (all if negative) that are not older than `since`.
 
     If `monitor` is given, follow the log until the monitor exits.
     """
-    reader = _Reader(directory)
+    reader = _RotatingLogReader(directory)
     try:
         if tail >= 0:
             # Finding the tail requires reading the whole log, but only the last lines are kept.
@@ -43,7 +45,7 @@ async def read_log(directory: Path, monitor: Monitor | None, *, tail: int, since
                 yield found[start : start + _BLOCK_LINES]
             if monitor is None:
                 return
-        with _Wakeups(directory) as wakeups:
+        with _InotifyWatcher(directory) as wakeups:
             while True:
                 last = monitor is None or not monitor.running  # a read after the monitor's exit is complete
                 for block in reader.blocks(since):
@@ -55,7 +57,7 @@ async def read_log(directory: Path, monitor: Monitor | None, *, tail: int, since
         reader.close()
 
 
-class _Reader:
+class _RotatingLogReader:
     """Incremental reader of the rotated log files, from `log.N` down to `log`."""
 
     def __init__(self, directory: Path) -> None:
@@ -66,7 +68,7 @@ class _Reader:
     def blocks(self, since: Instant) -> Iterator[list[LogLine]]:
         """Yield blocks of the complete lines written since the previous call."""
         while True:
-            following = self._following()  # check first: a file with a successor is complete
+            following = self._next_file()  # check first: a file with a successor is complete
             if self._file >= 0:
                 yield from self._read(since)
             if following is None:
@@ -82,15 +84,15 @@ class _Reader:
             *whole, self._rest = (self._rest + data).split(b"\n")
             yield [line for text in whole if (line := _parse(text)) is not None and line.at >= since]
 
-    def _following(self) -> Path | None:
+    def _next_file(self) -> Path | None:
         """Return the log file after the open file, or None if the open file is the newest.
 
         Rotation renames files, so the open file is identified by inode. If it has been deleted, return the oldest file.
         """
         files = self._files()
         here = os.fstat(self._file).st_ino if self._file >= 0 else -1
-        places = [number for number, path in enumerate(files) if _inode(path) == here]
-        remaining = files[places[0] + 1 :] if places else files
+        positions = [number for number, path in enumerate(files) if _inode(path) == here]
+        remaining = files[positions[0] + 1 :] if positions else files
         return remaining[0] if remaining else None
 
     def _open(self, path: Path) -> None:
@@ -123,7 +125,7 @@ def _parse(text: bytes) -> LogLine | None:
     return LogLine(at=Instant(int(at)), stream=stream, line=rest[2:])
 
 
-class _Wakeups:
+class _InotifyWatcher:
     """inotify(7) watcher for writes in a directory."""
 
     def __init__(self, directory: Path) -> None:
@@ -134,7 +136,7 @@ class _Wakeups:
         libc.inotify_add_watch(self._descriptor, os.fsencode(directory), _IN_MODIFY | _IN_CREATE)
         self._written = asyncio.Event()
 
-    def __enter__(self) -> _Wakeups:
+    def __enter__(self) -> _InotifyWatcher:
         asyncio.get_running_loop().add_reader(self._descriptor, self._drain)
         return self
 
@@ -142,7 +144,7 @@ class _Wakeups:
         asyncio.get_running_loop().remove_reader(self._descriptor)
         os.close(self._descriptor)
 
-    async def next(self, monitor: Monitor) -> None:
+    async def next(self, monitor: MonitorClient) -> None:
         """Wait until a file in the directory is written or the monitor exits."""
         waits = [asyncio.ensure_future(self._written.wait()), asyncio.ensure_future(monitor.ended())]
         try:

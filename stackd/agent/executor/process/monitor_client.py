@@ -12,19 +12,19 @@ import os
 import signal
 import socket
 
-from stackd.agent.executor.monitor.plan import Plan, encode_plan
+from stackd.agent.executor.monitor.plan import MonitorPlan, encode_plan
 from stackd.agent.executor.process.zygote import Zygote
 from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.net.control_socket import control_address
 
-_ANSWER_BYTES = 4096
+_RESPONSE_BYTES = 4096
 
 
 class MonitorGone(Exception):
     """The monitor has exited. The task's exit status is in the task directory."""
 
 
-class Monitor:
+class MonitorClient:
     """Handle for a running monitor process, either newly started or adopted."""
 
     def __init__(self, directory: TaskDirectory, pidfd: int) -> None:
@@ -34,7 +34,7 @@ class Monitor:
         asyncio.get_running_loop().add_reader(self._pidfd, self._on_end)
 
     @classmethod
-    async def spawn(cls, zygote: Zygote, directory: TaskDirectory, plan: Plan) -> tuple[Monitor, str]:
+    async def spawn(cls, zygote: Zygote, directory: TaskDirectory, plan: MonitorPlan) -> tuple[MonitorClient, str]:
         """Start a monitor, send it the plan, and return the monitor with its response.
 
         The response is `ready PID`, `refused TEXT`, `no-room TEXT` (disk full, retry later), or "" if the monitor died. Raises
@@ -53,7 +53,7 @@ class Monitor:
                 raise
 
     @classmethod
-    def find(cls, directory: TaskDirectory) -> Monitor | None:
+    def find(cls, directory: TaskDirectory) -> MonitorClient | None:
         """Return the running monitor of a task directory, or None if it has exited."""
         pid = directory.monitor_pid()
         if not pid:
@@ -71,18 +71,18 @@ class Monitor:
     def running(self) -> bool:
         return not self._ended.is_set()
 
-    async def ask(self, request: str) -> str:
+    async def request(self, request: str) -> str:
         """Send a request to the monitor and return the response. Raises MonitorGone."""
         try:
             with control_address(self._directory.path) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
                 client.setblocking(False)
                 await asyncio.get_running_loop().sock_connect(client, address)
-                answer = await _exchange(client, request.encode() + b"\n")
+                response = await _exchange(client, request.encode() + b"\n")
         except OSError as error:
             raise MonitorGone from error
-        if not answer:
+        if not response:
             raise MonitorGone
-        return answer
+        return response
 
     async def ended(self) -> None:
         """Wait until the monitor exits."""
@@ -115,7 +115,7 @@ async def _pidfd_from(client: socket.socket) -> int:
         await arrived.wait()
     finally:
         loop.remove_reader(client)
-    _, descriptors, _, _ = socket.recv_fds(client, _ANSWER_BYTES, 1, socket.MSG_CMSG_CLOEXEC)
+    _, descriptors, _, _ = socket.recv_fds(client, _RESPONSE_BYTES, 1, socket.MSG_CMSG_CLOEXEC)
     if not descriptors:
         raise ConnectionError("failed to start a monitor process")
     return descriptors[0]
@@ -128,7 +128,7 @@ async def _exchange(client: socket.socket, data: bytes) -> str:
     try:
         await loop.sock_sendall(client, data)
         while not received.endswith(b"\n"):
-            chunk = await loop.sock_recv(client, _ANSWER_BYTES)
+            chunk = await loop.sock_recv(client, _RESPONSE_BYTES)
             if not chunk:
                 return ""
             received += chunk

@@ -11,10 +11,10 @@ import os
 import signal
 from pathlib import Path
 
-_GONE = " (deleted)"
+_DELETED_SUFFIX = " (deleted)"
 
 
-def end_ghosts(tasks: Path) -> int:
+def stop_orphans(tasks: Path) -> int:
     """Send SIGTERM to each monitor whose directory under `tasks` was deleted, so that it stops its task. Return their
     number.
     """
@@ -23,7 +23,7 @@ def end_ghosts(tasks: Path) -> int:
         with contextlib.suppress(OSError):  # the process exited or belongs to another user
             process = os.pidfd_open(int(entry.name))
             try:
-                if _is_ghost(entry, tasks):
+                if _is_orphaned_monitor(entry, tasks):
                     signal.pidfd_send_signal(process, signal.SIGTERM)
                     found += 1
             finally:
@@ -31,10 +31,10 @@ def end_ghosts(tasks: Path) -> int:
     return found
 
 
-def _is_ghost(process: Path, tasks: Path) -> bool:
+def _is_orphaned_monitor(process: Path, tasks: Path) -> bool:
     """Return True if the process is a monitor whose task directory was deleted. Processes in other containers don't count."""
-    place = os.readlink(process / "cwd")
-    if not (place.startswith(f"{tasks}/") and place.endswith(_GONE)):
+    cwd = os.readlink(process / "cwd")
+    if not (cwd.startswith(f"{tasks}/") and cwd.endswith(_DELETED_SUFFIX)):
         return False
-    words = (process / "cmdline").read_bytes().split(b"\0")
-    return os.fsencode(place.removesuffix(_GONE)) in words and os.path.samefile(process / "root", "/")
+    argv = (process / "cmdline").read_bytes().split(b"\0")
+    return os.fsencode(cwd.removesuffix(_DELETED_SUFFIX)) in argv and os.path.samefile(process / "root", "/")

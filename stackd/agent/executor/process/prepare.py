@@ -12,12 +12,12 @@ from typing import TypeVar
 import msgspec
 
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.monitor.identity import identity
+from stackd.agent.executor.monitor.identity import process_identity
 from stackd.agent.executor.network.aliases import service_names
 from stackd.agent.executor.network.overlay import endpoint_name, overlay_addresses
 from stackd.agent.executor.process.host import ProcessHost
-from stackd.agent.executor.process.monitor_client import Monitor
-from stackd.agent.executor.process.plan.build import Place, hosts_of, make_plan
+from stackd.agent.executor.process.monitor_client import MonitorClient
+from stackd.agent.executor.process.plan.build import TaskAllocation, hosts_of, make_plan
 from stackd.agent.executor.process.plan.unsupported import host_network
 from stackd.agent.executor.task_dir import HOSTS_FILE, NetworkRecord, PortRecord, ResolverRecord, TaskDirectory, TaskRecord
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
@@ -37,9 +37,9 @@ _LOOPBACK = "127.0.0.1"
 """Address at which relays reach tasks that have no network namespace."""
 
 
-async def lay_out(
-    host: ProcessHost, context: TaskContext, node: NodeDescription, image: Image | None, told: int = 0
-) -> Monitor:
+async def prepare_task(
+    host: ProcessHost, context: TaskContext, node: NodeDescription, image: Image | None, assigned_port: int = 0
+) -> MonitorClient:
     """Create a task's directory, address, cgroup, monitor, network, DNS and record, and return the monitor.
 
     The task's templates must be expanded. Without an image, the task uses its registered root directory or the host's root.
@@ -55,8 +55,8 @@ async def lay_out(
     host.make_sources(directory, spec.container.mounts)
     endpoint = await _address(host, context)
     resolver = _resolver(host, context) if endpoint else None
-    group = host.limit(context.id, spec.limits)
-    place = Place(
+    group = host.create_cgroup(context.id, spec.limits)
+    allocation = TaskAllocation(
         directory=directory.path,
         lower="" if image else host.lower_of(spec.container.image),
         layers=host.images.store.layer_dirs(image) if image else (),
@@ -69,23 +69,25 @@ async def lay_out(
         publishing=host.network().publishing if endpoint else PortBackend(None),
         limit_groups=group.join_files,
         oom_counter=group.oom_counter,
-        asks_us=resolver is not None,
+        uses_embedded_dns=resolver is not None,
     )
-    record = _record(context, node, place, resolver)
-    if place.isolated and not host.isolated:
+    record = _record(context, node, allocation, resolver)
+    if allocation.isolated and not host.isolated:
         (directory.path / HOSTS_FILE).write_text(record.hosts)
-    if told:
-        relayed = tuple(msgspec.structs.replace(port, target=told) for port in _ports(spec, PortBackend(None), relayed=True))
+    if assigned_port:
+        relayed = tuple(
+            msgspec.structs.replace(port, target=assigned_port) for port in _ports(spec, PortBackend(None), relayed=True)
+        )
         record = msgspec.structs.replace(record, address=_LOOPBACK, relayed=relayed)
     if host.isolated:
-        host.enter(context.id, record)
-    monitor, pid = await _spawn(host, directory, context, node, place)
+        host.register_names(context.id, record)
+    monitor, pid = await _spawn(host, directory, context, node, allocation)
     if host.isolated:
-        await in_thread(lambda: _join(host, context, endpoint, f"/proc/{pid}/ns/net"))
-        record = msgspec.structs.replace(record, init=identity(int(pid)))
+        await in_thread(lambda: _attach_network(host, context, endpoint, f"/proc/{pid}/ns/net"))
+        record = msgspec.structs.replace(record, init=process_identity(int(pid)))
         await in_thread(lambda: host.networks.join(context.id, record))
     if resolver is not None:
-        await _answer(host, context, record, f"/proc/{pid}/ns/net")
+        await _serve_dns(host, context, record, f"/proc/{pid}/ns/net")
     directory.write_record(record)
     return monitor
 
@@ -99,27 +101,27 @@ async def _address(host: ProcessHost, context: TaskContext) -> BridgeEndpoint | 
 
 
 async def _spawn(
-    host: ProcessHost, directory: TaskDirectory, context: TaskContext, node: NodeDescription, place: Place
-) -> tuple[Monitor, str]:
+    host: ProcessHost, directory: TaskDirectory, context: TaskContext, node: NodeDescription, allocation: TaskAllocation
+) -> tuple[MonitorClient, str]:
     """Start the task's monitor and return it with the PID of the task's init."""
-    plan = await in_thread(lambda: make_plan(context, node, place))
-    monitor, word = await Monitor.spawn(host.zygote, directory, plan)
-    said, _, rest = word.partition(" ")
-    if said == "refused":
+    plan = await in_thread(lambda: make_plan(context, node, allocation))
+    monitor, response = await MonitorClient.spawn(host.zygote, directory, plan)
+    status, _, rest = response.partition(" ")
+    if status == "refused":
         raise TaskFault("agent.process.prepare", rest)
-    if said == "no-room":
+    if status == "no-room":
         raise TaskFault("agent.process.prepare", rest, retry=Retry.LATER)
-    if said != "ready":
+    if status != "ready":
         await monitor.ended()  # the monitor may write its error log after closing the socket
-        complaint = directory.monitor_error() or "no reason given"
-        raise TaskFault("agent.process.monitor", f"the task's monitor exited during setup: {complaint}")
+        error_output = directory.monitor_error() or "no reason given"
+        raise TaskFault("agent.process.monitor", f"the task's monitor exited during setup: {error_output}")
     return monitor, rest
 
 
-def _join(host: ProcessHost, context: TaskContext, endpoint: BridgeEndpoint | None, namespace: str) -> None:
+def _attach_network(host: ProcessHost, context: TaskContext, endpoint: BridgeEndpoint | None, namespace: str) -> None:
     """Attach the task's network namespace to the bridge, or bring up only loopback. Do nothing for host networking."""
     if endpoint is not None:
-        host.network().attach(endpoint, namespace, routed=_reaches_out(context))
+        host.network().attach(endpoint, namespace, routed=_has_egress(context))
     elif not host_network(context.spec):
         open_loopback(namespace)
 
@@ -129,25 +131,25 @@ def _resolver(host: ProcessHost, context: TaskContext) -> ResolverRecord | None:
 
     Return None if the task uses only /etc/hosts, because nftables is unavailable or the task is on no user-defined network.
     """
-    if host.network().publishing.nft is None or not _named(context):
+    if host.network().publishing.nft is None or not _user_defined_networks(context):
         return None
-    return ResolverRecord(reaches_out=_reaches_out(context), servers=context.spec.container.dns_servers)
+    return ResolverRecord(reaches_out=_has_egress(context), servers=context.spec.container.dns_servers)
 
 
-async def _answer(host: ProcessHost, context: TaskContext, record: TaskRecord, namespace: str) -> None:
+async def _serve_dns(host: ProcessHost, context: TaskContext, record: TaskRecord, namespace: str) -> None:
     """Start serving the task's DNS queries."""
     try:
-        await host.neighbours.serve(context.id, record, host.directory(context.id), namespace)
+        await host.resolver.serve(context.id, record, host.directory(context.id), namespace)
     except NftFailed as error:
         raise TaskFault("agent.process.names", f"cannot set up DNS for the task: {error.message}") from error
 
 
-def _named(context: TaskContext) -> list[NetworkAttachment]:
+def _user_defined_networks(context: TaskContext) -> list[NetworkAttachment]:
     """Return the task's attachments to user-defined networks, which are the networks with service discovery."""
     return [attachment for attachment in context.spec.networks if attachment.network not in PREDEFINED]
 
 
-def _reaches_out(context: TaskContext) -> bool:
+def _has_egress(context: TaskContext) -> bool:
     """Return True if the task has external connectivity.
 
     A task on only internal networks has none, unless it publishes ports (as in Swarm).
@@ -156,7 +158,9 @@ def _reaches_out(context: TaskContext) -> bool:
     return bool(context.spec.ports) or not networks or any(network is None or not network.internal for network in networks)
 
 
-def _record(context: TaskContext, node: NodeDescription, place: Place, resolver: ResolverRecord | None) -> TaskRecord:
+def _record(
+    context: TaskContext, node: NodeDescription, allocation: TaskAllocation, resolver: ResolverRecord | None
+) -> TaskRecord:
     task, spec = context.assignment, context.spec
     addresses = overlay_addresses(context) if CLUSTER_NETWORKS_FEATURE in node.features else {}
     return TaskRecord(
@@ -165,20 +169,20 @@ def _record(context: TaskContext, node: NodeDescription, place: Place, resolver:
         service=task.service,
         revision=task.revision,
         labels=spec.container.labels,
-        address=place.address,
-        ports=_ports(spec, place.publishing, relayed=False) if place.address else (),
-        relayed=_ports(spec, place.publishing, relayed=True) if place.address else (),
+        address=allocation.address,
+        ports=_ports(spec, allocation.publishing, relayed=False) if allocation.address else (),
+        relayed=_ports(spec, allocation.publishing, relayed=True) if allocation.address else (),
         networks=tuple(
             NetworkRecord(
                 network=attachment.network,
                 names=service_names(task, attachment),
                 address=addresses.get(attachment.network, ""),
             )
-            for attachment in _named(context)
-            if place.address
+            for attachment in _user_defined_networks(context)
+            if allocation.address
         ),
-        hosts=hosts_of(context, node, place),
-        attachments=task.attachments if place.address and CLUSTER_NETWORKS_FEATURE in node.features else (),
+        hosts=hosts_of(context, node, allocation),
+        attachments=task.attachments if allocation.address and CLUSTER_NETWORKS_FEATURE in node.features else (),
         hostname=spec.container.hostname,
         resolver=resolver,
     )

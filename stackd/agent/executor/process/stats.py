@@ -28,7 +28,7 @@ _COLUMNS = (
 
 
 @dataclass(frozen=True, slots=True)
-class Usage:
+class ResourceUsage:
     """Resource usage of a task. CPU times are cumulative nanoseconds; `host_ns` is the total of all CPUs, including idle
     time.
     """
@@ -63,20 +63,20 @@ def processes_of(pid: int, proc: Path = PROC) -> tuple[int, ...]:
     return tuple(sorted(found))
 
 
-def usage_of(pid: int, proc: Path = PROC) -> Usage:
+def usage_of(pid: int, proc: Path = PROC) -> ResourceUsage:
     """Return the current resource usage of a task. Processes that exit while being read are ignored."""
     processes = [proc / str(one) for one in processes_of(pid, proc)]
     rows = [fields for process in processes if (fields := _fields(process))]
-    told = [_io(process) for process in processes]
+    io_counters = [_io(process) for process in processes]
     has_own_network = _namespace(proc / str(pid), "net") != _namespace(proc / "self", "net")
-    return Usage(
+    return ResourceUsage(
         user_ns=sum(int(row[11]) + int(row[13]) for row in rows) * _TICK_NS,
         system_ns=sum(int(row[12]) + int(row[14]) for row in rows) * _TICK_NS,
         host_ns=sum(map(int, (proc / "stat").read_text().partition("\n")[0].split()[1:9])) * _TICK_NS,
         memory_bytes=sum(map(_memory, processes)),
         threads=sum(int(row[17]) for row in rows),
-        read_bytes=sum(one.get("read_bytes", 0) for one in told),
-        written_bytes=sum(one.get("write_bytes", 0) for one in told),
+        read_bytes=sum(one.get("read_bytes", 0) for one in io_counters),
+        written_bytes=sum(one.get("write_bytes", 0) for one in io_counters),
         networks=dict(_networks(proc / str(pid))) if has_own_network else {},
     )
 

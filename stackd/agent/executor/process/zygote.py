@@ -12,10 +12,10 @@ from stackd.agent.executor import monitor
 
 _SCRIPT = str(Path(monitor.__file__).with_name("__main__.py"))
 
-_NAME_ROOM = "-" * 64
+_NAME_PLACEHOLDER = "-" * 64
 """Placeholder argument that reserves space for the task directory's name in a monitor's command line."""
 
-_SECONDS = 10.0
+_TIMEOUT_SECONDS = 10.0
 """Timeout for sending a request to the zygote, and for waiting for it to exit."""
 
 
@@ -44,15 +44,15 @@ class Zygote:
         if self._requests is not None:
             self._requests.close()
         if self._process is not None:
-            self._process.wait(_SECONDS)
+            self._process.wait(_TIMEOUT_SECONDS)
         self._requests = self._process = None
 
     def _start(self) -> socket.socket:
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        ours.settimeout(_SECONDS)
+        ours.settimeout(_TIMEOUT_SECONDS)
         with theirs:
             self._process = subprocess.Popen(
-                [sys.executable, "-I", "-S", "-X", "utf8", _SCRIPT, f"{self._tasks}/{_NAME_ROOM}"],
+                [sys.executable, "-I", "-S", "-X", "utf8", _SCRIPT, f"{self._tasks}/{_NAME_PLACEHOLDER}"],
                 stdin=theirs.fileno(),
                 stdout=subprocess.DEVNULL,
                 env={name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ},

@@ -9,7 +9,7 @@ import pytest
 
 from stackd.base.records import Record
 from stackd.spec import stack
-from tests.support.contracts.key_table import Inspect, Limit, Network, Planned, Probe, keys, page
+from tests.support.contracts.key_table import Inspect, Limit, Network, Planned, Probe, keys, render_table
 
 TABLE = keys(Path("/host"))
 DOCUMENT = Path(stack.__file__).parents[2] / "docs" / "executors.md"
@@ -64,4 +64,4 @@ def test_every_probed_group_of_the_key_table_deploys_a_setting() -> None:
 
 def test_executor_documentation_contains_the_current_key_table() -> None:
     """To update the documentation, print `page(keys(Path("/host")))` from `tests.support.contracts.key_table`."""
-    assert page(TABLE) in DOCUMENT.read_text()
+    assert render_table(TABLE) in DOCUMENT.read_text()

@@ -13,7 +13,7 @@ import msgspec
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.engine.records import ContainerInfo
 from stackd.agent.executor.docker.network.bridges import bridge_options
-from stackd.agent.executor.monitor.identity import identity
+from stackd.agent.executor.monitor.identity import process_identity
 from stackd.agent.executor.network.aliases import service_names
 from stackd.agent.executor.network.overlay import overlay_addresses
 from stackd.agent.executor.task_dir import EngineRecord, NetworkRecord, ResolverRecord, TaskRecord
@@ -85,7 +85,7 @@ def attached_container_record(attached: AttachedContainer, container: ContainerI
         stack="",
         service=attached.name,
         attachments=attached.attachments,
-        init=identity(container.pid),
+        init=process_identity(container.pid),
         hostname=container.hostname,
         resolver=ResolverRecord(servers=servers),
         engine=EngineRecord(interfaces=0),
@@ -111,7 +111,7 @@ def task_record(context: TaskContext, container: ContainerInfo, servers: tuple[s
             for one in overlay_attachments(context)
         ),
         attachments=task.attachments,
-        init=identity(container.pid),
+        init=process_identity(container.pid),
         hostname=container.hostname,
         resolver=ResolverRecord(reaches_out=has_egress(context), servers=servers),
         engine=EngineRecord(

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from stackd.agent.executor import keeper
-from stackd.agent.executor.monitor.dns_sockets import send_with
+from stackd.agent.executor.monitor.dns_sockets import send_with_sockets
 from stackd.net.control_socket import CONTROL, control_address
 
 _SCRIPT = str(Path(keeper.__file__).with_name("__main__.py"))
@@ -53,7 +53,7 @@ class DnsKeeperClient:
         with control_address(self._directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
             client.settimeout(_TIMEOUT_SECONDS)
             client.connect(address)
-            send_with(client, request, sockets)
+            send_with_sockets(client, request, sockets)
             if client.recv(len(_RESPONSE)) != _RESPONSE:
                 raise ConnectionError("the DNS keeper has exited")
 

@@ -29,7 +29,7 @@ from stackd.agent.executor.docker.network.attachments import (
 from stackd.agent.executor.docker.network.dns_keeper import DnsKeeperClient
 from stackd.agent.executor.docker.network.etc_files import override_resolv_conf, restore_resolv_conf, rewrite_etc_files
 from stackd.agent.executor.docker.network.shared_ports import wait_drained
-from stackd.agent.executor.monitor.identity import identity
+from stackd.agent.executor.monitor.identity import process_identity
 from stackd.agent.executor.network.dns import TaskResolver
 from stackd.agent.executor.network.listeners import awaited_ports, open_ports, wait_listening
 from stackd.agent.executor.network.overlay import OverlayNetworks, overlay_addresses
@@ -184,7 +184,7 @@ class ContainerNetworks:
             return
         known = self._directory(context.id).record()
         try:
-            if known is None or known.init != identity(container.pid):
+            if known is None or known.init != process_identity(container.pid):
                 servers = await asyncio.to_thread(rewrite_etc_files, context, container)
                 await self._connect(context.id, task_record(context, container, servers))
         except ProcessLookupError:
@@ -209,7 +209,7 @@ class ContainerNetworks:
     async def _connect_and_release(self, context: TaskContext, container: ContainerInfo) -> None:
         directory = self._directory(context.id).path
         try:
-            init = identity(container.pid)
+            init = process_identity(container.pid)
             if _read(directory / _GATE_PASSED) == init:
                 return
             await self.connect(context, container)
@@ -364,7 +364,7 @@ def _write(path: Path, text: str) -> None:
 def _is_same_process(pid: int, known: str) -> bool:
     """Return True if `pid` still belongs to the process with the identity `known`."""
     try:
-        return identity(pid) == known
+        return process_identity(pid) == known
     except OSError:
         return False
 

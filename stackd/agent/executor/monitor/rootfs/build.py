@@ -16,21 +16,19 @@ import os
 import stat
 
 from stackd.agent.executor.monitor import kernel
-from stackd.agent.executor.monitor.disk import is_full
-from stackd.agent.executor.monitor.rootfs import cgroups as groups
-from stackd.agent.executor.monitor.rootfs import devices
-from stackd.agent.executor.monitor.rootfs import kernel_files as system
+from stackd.agent.executor.monitor.disk import is_disk_full
+from stackd.agent.executor.monitor.rootfs import cgroups, devices, kernel_files
 from stackd.agent.executor.monitor.rootfs.mountinfo import mounts
 from stackd.agent.executor.monitor.rootfs.users import group_id, user_id
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from stackd.agent.executor.monitor.plan import FilePlan, MountPlan, Plan
+    from stackd.agent.executor.monitor.plan import FilePlan, MonitorPlan, MountPlan
 
-_PRIVATE_PLACES = ("/proc", "/sys", "/dev", "/run", "/tmp")
+_PRIVATE_DIRECTORIES = ("/proc", "/sys", "/dev", "/run", "/tmp")
 """Top-level host directories that are replaced with new, empty ones in a task."""
 
-_NOT_FILES = """
+_SKIPPED_FILESYSTEMS = """
 autofs bpf binfmt_misc cgroup cgroup2 configfs debugfs devpts devtmpfs efivarfs fuse.lxcfs fusectl hugetlbfs mqueue nsfs
 overlay proc pstore rpc_pipefs securityfs sysfs tracefs
 """
@@ -39,60 +37,60 @@ overlay proc pstore rpc_pipefs securityfs sysfs tracefs
 _COPY_BYTES = 1 << 20
 
 
-def build(plan: Plan) -> None:
+def build(plan: MonitorPlan) -> None:
     """Build the root filesystem and pivot into it. Must be called in the task directory. Raises OSError."""
     trees = [kernel.open_tree(mount.source) if mount.propagation else -1 for mount in plan.mounts]
-    nodes = devices.find(plan)
-    limits = groups.find(plan)
+    nodes = devices.find_devices(plan)
+    limits = cgroups.open_cgroups(plan)
     kernel.mount(None, "/", None, kernel.MS_REC | kernel.MS_PRIVATE)
     for name in ("root", "stage", "upper", "work", "tmp"):
         os.mkdir(name)
     os.chmod("tmp", 0o1777)  # noqa: S103 - it becomes the task's /tmp
     kernel.mount("tmpfs", "stage", "tmpfs", kernel.MS_NODEV, "mode=755")
-    lent = {name: os.open(name, os.O_PATH) for name in ("/sys", "/dev")} if plan.rootless else {}
+    host_fds = {name: os.open(name, os.O_PATH) for name in ("/sys", "/dev")} if plan.rootless else {}
     if plan.layers:
-        _lay_image(plan.layers, ",userxattr" if plan.rootless else "")
+        _mount_image_layers(plan.layers, ",userxattr" if plan.rootless else "")
     else:
         _overlay(plan.lower, "root", 0)
     if plan.lower == "/":
-        _empty(plan.emptied)
-        _lay_host_mounts(plan)
+        _mask_directories(plan.emptied)
+        _mount_host_filesystems(plan)
     os.mkdir("stage/empty")
     temporary = [os.open("tmp", os.O_PATH)] if plan.lower == "/" else []
-    sources = [_source(mount, tree) for mount, tree in zip(plan.mounts, trees, strict=True)]
+    sources = [_open_source(mount, tree) for mount, tree in zip(plan.mounts, trees, strict=True)]
     host = os.open("/", os.O_PATH)
     os.chdir("root")
     kernel.pivot_root(".", ".")
     # The old root is now stacked on top of the new one. It is unmounted after all bind mounts from it have been made.
     os.chdir("/")
-    system.make_directories(plan, lent)
-    groups.show(limits, writable=plan.rights.privileged)
-    devices.make(nodes)
+    kernel_files.mount_pseudo_filesystems(plan, host_fds)
+    cgroups.mount_cgroups(limits, writable=plan.rights.privileged)
+    devices.create_devices(nodes)
     for descriptor in temporary:
         os.makedirs("/tmp", exist_ok=True)
         kernel.bind(f"/proc/self/fd/{descriptor}", "/tmp")
     for file in plan.etc:
         _write_new(file)
-    _lay_volumes(plan.mounts, sources)
-    _lay_files(plan.files)
+    _mount_volumes(plan.mounts, sources)
+    _mount_configs_and_secrets(plan.files)
     if not plan.host_network:
-        system.open_network()
+        kernel_files.set_default_network_sysctls()
     for path, value in plan.sysctls:
-        system.set_value(path, value)
+        kernel_files.write_sysctl(path, value)
     if not plan.rights.privileged:
-        system.protect_kernel_files()
+        kernel_files.protect_kernel_files()
     os.chdir(host)
     kernel.unmount(".")
     os.chdir("/")
-    for descriptor in (host, *lent.values(), *temporary, *(source for source in sources if source >= 0)):
+    for descriptor in (host, *host_fds.values(), *temporary, *(source for source in sources if source >= 0)):
         os.close(descriptor)
 
 
-def make_read_only(plan: Plan) -> None:
+def make_read_only(plan: MonitorPlan) -> None:
     """Remount everything read-only except /proc, /sys, /dev and the task's volumes. Call this after all other setup."""
-    places = ("/proc", "/sys", "/dev", *(os.path.realpath(mount.target) for mount in plan.mounts))
+    directories = ("/proc", "/sys", "/dev", *(os.path.realpath(mount.target) for mount in plan.mounts))
     for point in sorted({mount.path for mount in mounts()}):
-        if _inside(point, places):
+        if _is_under(point, directories):
             continue
         try:
             kernel.make_read_only(point)
@@ -102,7 +100,7 @@ def make_read_only(plan: Plan) -> None:
             # The mount is hidden by another mount, so the task cannot reach it.
 
 
-def _source(mount: MountPlan, tree: int) -> int:
+def _open_source(mount: MountPlan, tree: int) -> int:
     """Return a file descriptor for the source of a mount, or -1 for a tmpfs."""
     if tree >= 0 or not mount.source:
         return tree
@@ -114,24 +112,24 @@ def _source(mount: MountPlan, tree: int) -> int:
     return source
 
 
-def _lay_image(layers: tuple[str, ...], further: str) -> None:
+def _mount_image_layers(layers: tuple[str, ...], extra_options: str) -> None:
     """Mount the image layers as the task's root filesystem, with extra mount options appended.
 
     The layers are passed as /proc/self/fd paths, because mount options are limited to one page.
     """
     opened = [os.open(layer, os.O_PATH) for layer in layers]
     lower = ":".join(f"/proc/self/fd/{descriptor}" for descriptor in opened)
-    _mount_writable(lower + further, None, "root", 0, apart=False)
+    _mount_writable(lower + extra_options, None, "root", 0, separate_lower=False)
     for descriptor in opened:
         os.close(descriptor)
 
 
 def _overlay(lower: str, target: str, number: int) -> None:
     """Mount a writable overlay on a host directory, which may contain the upper directory."""
-    _mount_writable(_escaped(lower), os.stat(lower), target, number, apart=True)
+    _mount_writable(_escaped(lower), os.stat(lower), target, number, separate_lower=True)
 
 
-def _mount_writable(lower: str, below: os.stat_result | None, target: str, number: int, *, apart: bool) -> None:
+def _mount_writable(lower: str, below: os.stat_result | None, target: str, number: int, *, separate_lower: bool) -> None:
     """Mount a writable overlay at `target`, with `lower` as the lowerdir option.
 
     The upper directory is on disk if possible, otherwise on a tmpfs. It takes its owner and mode from `below`, and defaults to
@@ -140,16 +138,16 @@ def _mount_writable(lower: str, below: os.stat_result | None, target: str, numbe
     upper, work = f"upper/{number}", f"work/{number}"
     os.mkdir(upper)
     os.mkdir(work)
-    _like(upper, below)
+    _copy_owner_and_mode(upper, below)
     try:
-        _mount_on_disk(_lower_apart(lower, number) if apart else lower, upper, work, target)
+        _mount_on_disk(_mount_read_only_lower(lower, number) if separate_lower else lower, upper, work, target)
     except OSError as error:
-        if is_full(error):
+        if is_disk_full(error):
             raise
         upper, work = f"stage/upper{number}", f"stage/work{number}"
         os.mkdir(upper)
         os.mkdir(work)
-        _like(upper, below)
+        _copy_owner_and_mode(upper, below)
         _mount_overlay(lower, upper, work, target, "")
 
 
@@ -163,13 +161,13 @@ def _mount_on_disk(lower: str, upper: str, work: str, target: str) -> None:
         _mount_overlay(lower, upper, work, target, "")
 
 
-def _lower_apart(lower: str, number: int) -> str:
+def _mount_read_only_lower(lower: str, number: int) -> str:
     """Mount `lower` as a read-only overlay and return its path. The kernel requires a second layer, which is left empty."""
-    empty, apart = f"stage/empty{number}", f"stage/lower{number}"
+    empty, separate_lower = f"stage/empty{number}", f"stage/lower{number}"
     os.mkdir(empty)
-    os.mkdir(apart)
-    kernel.mount("overlay", apart, "overlay", kernel.MS_RDONLY, f"lowerdir={lower}:{empty}")
-    return apart
+    os.mkdir(separate_lower)
+    kernel.mount("overlay", separate_lower, "overlay", kernel.MS_RDONLY, f"lowerdir={lower}:{empty}")
+    return separate_lower
 
 
 def _mount_overlay(lower: str, upper: str, work: str, target: str, more: str) -> None:
@@ -186,22 +184,22 @@ def _escaped(path: str) -> str:
     return path
 
 
-def _like(path: str, model: os.stat_result | None) -> None:
+def _copy_owner_and_mode(path: str, model: os.stat_result | None) -> None:
     if model is None:
         return
     os.chown(path, model.st_uid, model.st_gid)
     os.chmod(path, stat.S_IMODE(model.st_mode))
 
 
-def _empty(places: tuple[str, ...]) -> None:
+def _mask_directories(directories: tuple[str, ...]) -> None:
     """Mask the given host directories with empty directories."""
-    for number, place in enumerate(places):
+    for number, directory in enumerate(directories):
         os.mkdir(f"empty{number}")
-        _like(f"empty{number}", os.stat(place))
-        kernel.bind(f"empty{number}", f"root{place}")
+        _copy_owner_and_mode(f"empty{number}", os.stat(directory))
+        kernel.bind(f"empty{number}", f"root{directory}")
 
 
-def _lay_host_mounts(plan: Plan) -> None:
+def _mount_host_filesystems(plan: MonitorPlan) -> None:
     """Add the host's other filesystems to the task's root as overlays, and mask the daemon's data directory."""
     for number, (path, read_only) in enumerate(_host_mounts(plan), start=1):
         target = f"root{path}"
@@ -215,7 +213,7 @@ def _lay_host_mounts(plan: Plan) -> None:
         try:
             _overlay(path, target, number)
         except OSError as error:
-            if is_full(error):
+            if is_disk_full(error):
                 raise
             # Some network filesystems cannot be an overlay layer, so bind-mount them read-only.
             kernel.bind(path, target, read_only=True)
@@ -223,22 +221,22 @@ def _lay_host_mounts(plan: Plan) -> None:
         kernel.mount("tmpfs", f"root{plan.hidden}", "tmpfs", kernel.MS_RDONLY, "mode=000,size=4k")
 
 
-def _host_mounts(plan: Plan) -> list[tuple[str, bool]]:
+def _host_mounts(plan: MonitorPlan) -> list[tuple[str, bool]]:
     """Return (path, read-only) for the host's mounts below / and for the `shown` paths in masked directories.
 
     Parents come before their children. Of several mounts on one path, the last is used.
     """
-    found = {path: False for path in plan.shown if _inside(path, plan.emptied)}
-    no_files = _NOT_FILES.split()
+    found = {path: False for path in plan.shown if _is_under(path, plan.emptied)}
+    no_files = _SKIPPED_FILESYSTEMS.split()
     for mount in mounts():
-        left_out = (*_PRIVATE_PLACES, plan.hidden, *(() if _inside(mount.path, plan.shown) else plan.emptied))
-        if mount.path != "/" and mount.kind not in no_files and not _inside(mount.path, left_out):
+        left_out = (*_PRIVATE_DIRECTORIES, plan.hidden, *(() if _is_under(mount.path, plan.shown) else plan.emptied))
+        if mount.path != "/" and mount.kind not in no_files and not _is_under(mount.path, left_out):
             found[mount.path] = mount.read_only
     return sorted(found.items())
 
 
-def _inside(path: str, places: tuple[str, ...]) -> bool:
-    return any(path == place or path.startswith(place + "/") for place in places if place)
+def _is_under(path: str, directories: tuple[str, ...]) -> bool:
+    return any(path == directory or path.startswith(directory + "/") for directory in directories if directory)
 
 
 def _write_new(file: FilePlan) -> None:
@@ -261,7 +259,7 @@ def _write(path: str, file: FilePlan) -> None:
     os.close(descriptor)
 
 
-def _lay_volumes(mounts: tuple[MountPlan, ...], sources: list[int]) -> None:
+def _mount_volumes(mounts: tuple[MountPlan, ...], sources: list[int]) -> None:
     """Mount the task's volumes, sorted by target so that nested mounts work."""
     for mount, source in sorted(zip(mounts, sources, strict=True), key=lambda pair: pair[0].target):
         if not mount.source:
@@ -284,7 +282,7 @@ def _lay_volumes(mounts: tuple[MountPlan, ...], sources: list[int]) -> None:
         kernel.bind(path, mount.target, read_only=mount.read_only)
 
 
-def _lay_files(files: tuple[FilePlan, ...]) -> None:
+def _mount_configs_and_secrets(files: tuple[FilePlan, ...]) -> None:
     """Write configs and secrets to a tmpfs and bind-mount each read-only at its target, so that they never reach a disk."""
     if not files:
         return
@@ -310,7 +308,7 @@ def _make_target(path: str, *, directory: bool) -> None:
 
 def _copy_tree(source: str, target: str) -> None:
     """Copy a directory recursively, preserving owners, modes and symlinks. Devices and sockets are skipped."""
-    _like(target, os.stat(source))
+    _copy_owner_and_mode(target, os.stat(source))
     for entry in os.scandir(source):
         path = f"{target}/{entry.name}"
         if entry.is_symlink():
@@ -322,4 +320,4 @@ def _copy_tree(source: str, target: str) -> None:
             with open(entry.path, "rb") as reader, open(path, "wb") as writer:
                 while chunk := reader.read(_COPY_BYTES):
                     writer.write(chunk)
-            _like(path, entry.stat())
+            _copy_owner_and_mode(path, entry.stat())

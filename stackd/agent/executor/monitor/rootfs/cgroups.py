@@ -12,43 +12,47 @@ from stackd.agent.executor.monitor import kernel
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from stackd.agent.executor.monitor.plan import Plan
+    from stackd.agent.executor.monitor.plan import MonitorPlan
 
-_PLACE = "/sys/fs/cgroup"
-_TELLING = {"cpu", "cpuacct", "cpuset", "memory", "pids"}
+_CGROUP_ROOT = "/sys/fs/cgroup"
+_LIMIT_CONTROLLERS = {"cpu", "cpuacct", "cpuset", "memory", "pids"}
 """cgroup v1 controllers from which programs read their resource limits."""
 
 
-def find(plan: Plan) -> list[tuple[str, int]]:
+def open_cgroups(plan: MonitorPlan) -> list[tuple[str, int]]:
     """Open the cgroups to mount in the task. Return (hierarchy name, directory descriptor) pairs; the name is "" for v2."""
     own = [os.path.dirname(path) for path in plan.limit_groups]
     if not own:
         return []
-    if os.path.exists(f"{_PLACE}/cgroup.controllers"):
+    if os.path.exists(f"{_CGROUP_ROOT}/cgroup.controllers"):
         return [("", os.open(own[0], os.O_PATH))]
     with open("/proc/self/cgroup") as lines:  # NUMBER:CONTROLLERS:PATH (cgroups(7))
         trees = [line.rstrip("\n").split(":", 2)[1:] for line in lines]
-    return [(name, os.open(_group(name, path, own), os.O_PATH)) for name, path in trees if _TELLING & set(name.split(","))]
+    return [
+        (name, os.open(_cgroup_path(name, path, own), os.O_PATH))
+        for name, path in trees
+        if _LIMIT_CONTROLLERS & set(name.split(","))
+    ]
 
 
-def _group(tree: str, shared: str, own: list[str]) -> str:
+def _cgroup_path(tree: str, shared: str, own: list[str]) -> str:
     """Return the path of the task's cgroup in a v1 hierarchy, falling back to the monitor's cgroup."""
-    places = [f"{_PLACE}/{controller}/" for controller in tree.split(",")]
-    mine = next((group for group in own if group.startswith(tuple(places))), "")
+    roots = [f"{_CGROUP_ROOT}/{controller}/" for controller in tree.split(",")]
+    mine = next((group for group in own if group.startswith(tuple(roots))), "")
     # In a container without a cgroup namespace, the path is relative to the host's hierarchy and doesn't exist here.
-    return mine or next(filter(os.path.isdir, (places[0] + shared.strip("/"), places[0])))
+    return mine or next(filter(os.path.isdir, (roots[0] + shared.strip("/"), roots[0])))
 
 
-def show(groups: list[tuple[str, int]], *, writable: bool) -> None:
+def mount_cgroups(groups: list[tuple[str, int]], *, writable: bool) -> None:
     """Bind-mount the opened cgroup directories under the task's /sys/fs/cgroup."""
     if groups and groups[0][0]:
-        kernel.mount("tmpfs", _PLACE, "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV | kernel.MS_NOEXEC, "mode=755,size=4k")
+        kernel.mount("tmpfs", _CGROUP_ROOT, "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV | kernel.MS_NOEXEC, "mode=755,size=4k")
     for tree, group in groups:
-        target = f"{_PLACE}/{tree}".rstrip("/")
+        target = f"{_CGROUP_ROOT}/{tree}".rstrip("/")
         os.makedirs(target, exist_ok=True)
         kernel.bind(f"/proc/self/fd/{group}", target, read_only=not writable)
         os.close(group)
         for controller in tree.split(",") if "," in tree else ():
-            os.symlink(tree, f"{_PLACE}/{controller}")
+            os.symlink(tree, f"{_CGROUP_ROOT}/{controller}")
     if groups and not writable:
-        kernel.make_read_only(_PLACE)
+        kernel.make_read_only(_CGROUP_ROOT)

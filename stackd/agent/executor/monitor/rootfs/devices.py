@@ -13,70 +13,70 @@ from stackd.agent.executor.monitor import kernel
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from stackd.agent.executor.monitor.plan import Plan
+    from stackd.agent.executor.monitor.plan import MonitorPlan
 
     Node = tuple[str, os.stat_result]
 
-_EVERYBODYS = {"null": (1, 3), "zero": (1, 5), "full": (1, 7), "random": (1, 8), "urandom": (1, 9), "tty": (5, 0)}
-_OWN = ("/dev/pts", "/dev/shm", "/dev/mqueue", "/dev/fd", "/dev/ptmx", "/dev/console")
+_DEFAULT_DEVICES = {"null": (1, 3), "zero": (1, 5), "full": (1, 7), "random": (1, 8), "urandom": (1, 9), "tty": (5, 0)}
+_PRIVATE_PATHS = ("/dev/pts", "/dev/shm", "/dev/mqueue", "/dev/fd", "/dev/ptmx", "/dev/console")
 """Paths under /dev that are private to each task and never copied from the host."""
 
 
-def make_everybodys(lent: int | None) -> None:
+def create_default_devices(host_dev_fd: int | None) -> None:
     """Create the default devices in the task's /dev. Only root can call mknod, so a rootless task bind-mounts the host's
     nodes.
     """
-    for name, (major, minor) in _EVERYBODYS.items():
-        if lent is not None:
+    for name, (major, minor) in _DEFAULT_DEVICES.items():
+        if host_dev_fd is not None:
             os.close(os.open(f"/dev/{name}", os.O_WRONLY | os.O_CREAT, 0o600))
-            kernel.bind(f"/proc/self/fd/{lent}/{name}", f"/dev/{name}")
+            kernel.bind(f"/proc/self/fd/{host_dev_fd}/{name}", f"/dev/{name}")
             continue
         os.mknod(f"/dev/{name}", 0o666 | stat.S_IFCHR, os.makedev(major, minor))
         os.chmod(f"/dev/{name}", 0o666)  # noqa: S103 - as on every host
 
 
-def find(plan: Plan) -> list[Node]:
+def find_devices(plan: MonitorPlan) -> list[Node]:
     """Return the target path and host stat result of each additional device. Directories are expanded recursively."""
     wanted = [(device.source, device.target) for device in plan.devices]
     if plan.rights.privileged:
         wanted.append(("/dev", "/dev"))
-    return [node for source, target in wanted for node in _below(source, target)]
+    return [node for source, target in wanted for node in _devices_under(source, target)]
 
 
-def _below(source: str, target: str) -> list[Node]:
-    known = os.stat(source)
-    if _is_device(known):
-        return [(target, known)]
-    if not stat.S_ISDIR(known.st_mode):
+def _devices_under(source: str, target: str) -> list[Node]:
+    host_stat = os.stat(source)
+    if _is_device(host_stat):
+        return [(target, host_stat)]
+    if not stat.S_ISDIR(host_stat.st_mode):
         raise ValueError(f"{source} is not a device")
     found: list[Node] = []
     for entry in os.scandir(source):
-        if entry.path in _OWN or entry.is_symlink():
+        if entry.path in _PRIVATE_PATHS or entry.is_symlink():
             continue
         if entry.is_dir():
-            found += _below(entry.path, f"{target}/{entry.name}")
+            found += _devices_under(entry.path, f"{target}/{entry.name}")
         elif _is_device(status := entry.stat()):
             found.append((f"{target}/{entry.name}", status))
     return found
 
 
-def _is_device(known: os.stat_result) -> bool:
-    return stat.S_ISCHR(known.st_mode) or stat.S_ISBLK(known.st_mode)
+def _is_device(host_stat: os.stat_result) -> bool:
+    return stat.S_ISCHR(host_stat.st_mode) or stat.S_ISBLK(host_stat.st_mode)
 
 
-def make(nodes: list[Node]) -> None:
+def create_devices(nodes: list[Node]) -> None:
     """Create device nodes. Only /dev is mounted without nodev, so a node for any other path is created there and
     bind-mounted.
     """
-    for number, (target, known) in enumerate(nodes):
+    for number, (target, host_stat) in enumerate(nodes):
         if os.path.exists(target):
             continue
         os.makedirs(os.path.dirname(target), exist_ok=True)
         inside = target.startswith("/dev/")
         path = target if inside else f"/dev/.{number}"
-        os.mknod(path, known.st_mode, known.st_rdev)
-        os.chown(path, known.st_uid, known.st_gid)
-        os.chmod(path, stat.S_IMODE(known.st_mode))
+        os.mknod(path, host_stat.st_mode, host_stat.st_rdev)
+        os.chown(path, host_stat.st_uid, host_stat.st_gid)
+        os.chmod(path, stat.S_IMODE(host_stat.st_mode))
         if not inside:
             os.close(os.open(target, os.O_WRONLY | os.O_CREAT, 0o600))
             kernel.bind(path, target)

@@ -9,7 +9,7 @@ from stackd.agent.executor.monitor.rootfs import devices
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from stackd.agent.executor.monitor.plan import Plan
+    from stackd.agent.executor.monitor.plan import MonitorPlan
 
 _MASKED_FILES = [f"/proc/{name}" for name in ("kcore", "keys", "latency_stats", "sched_debug", "timer_list", "timer_stats")]
 _MASKED_DIRECTORIES = ("/proc/acpi", "/proc/asound", "/proc/scsi", "/sys/firmware", "/sys/devices/virtual/powercap")
@@ -19,11 +19,11 @@ _READ_ONLY = ("/proc/sys", "/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/pr
 _SHM_BYTES = 64 << 20
 """Default size of /dev/shm, as in Docker."""
 
-_OWN_NETWORK = {"ip_unprivileged_port_start": "0", "ping_group_range": "0 2147483647"}
+_DEFAULT_NETWORK_SYSCTLS = {"ip_unprivileged_port_start": "0", "ping_group_range": "0 2147483647"}
 """Sysctls that let any user in the task's network namespace bind low ports and use ping, as in Docker."""
 
 
-def make_directories(plan: Plan, lent: dict[str, int]) -> None:
+def mount_pseudo_filesystems(plan: MonitorPlan, host_fds: dict[str, int]) -> None:
     """Mount new /proc, /dev and /sys filesystems, and /run unless the task has an image, which may have files there.
 
     A rootless task cannot mount sysfs or create devices, so it gets the host's /sys and /dev as directory descriptors.
@@ -32,14 +32,14 @@ def make_directories(plan: Plan, lent: dict[str, int]) -> None:
     for path in ("/proc", "/dev", "/sys", "/run"):
         os.makedirs(path, exist_ok=True)
     kernel.mount("proc", "/proc", "proc", locked)
-    if lent:
-        kernel.bind(f"/proc/self/fd/{lent['/sys']}", "/sys", read_only=True)
+    if host_fds:
+        kernel.bind(f"/proc/self/fd/{host_fds['/sys']}", "/sys", read_only=True)
     else:
         kernel.mount("sysfs", "/sys", "sysfs", locked | (0 if plan.rights.privileged else kernel.MS_RDONLY))
     if not plan.layers:
         kernel.mount("tmpfs", "/run", "tmpfs", kernel.MS_NOSUID | kernel.MS_NODEV, "mode=755")
     kernel.mount("tmpfs", "/dev", "tmpfs", kernel.MS_NOSUID | kernel.MS_NOEXEC, "mode=755,size=64k")
-    devices.make_everybodys(lent.get("/dev"))
+    devices.create_default_devices(host_fds.get("/dev"))
     for name in ("pts", "shm"):
         os.mkdir(f"/dev/{name}")
     kernel.mount("devpts", "/dev/pts", "devpts", kernel.MS_NOSUID | kernel.MS_NOEXEC, "newinstance,ptmxmode=0666,mode=0620")
@@ -61,15 +61,15 @@ def protect_kernel_files() -> None:
             kernel.bind(path, path, read_only=True)
 
 
-def open_network() -> None:
+def set_default_network_sysctls() -> None:
     """Apply the default network sysctls, skipping any that the kernel lacks or that a container may not set."""
-    for name, value in _OWN_NETWORK.items():
+    for name, value in _DEFAULT_NETWORK_SYSCTLS.items():
         try:
-            set_value(f"/proc/sys/net/ipv4/{name}", value)
+            write_sysctl(f"/proc/sys/net/ipv4/{name}", value)
         except OSError:
             pass
 
 
-def set_value(path: str, value: str) -> None:
+def write_sysctl(path: str, value: str) -> None:
     with open(path, "w") as setting:
         setting.write(value)

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 
-class Mounted:
+class MountInfo:
     """A line of mountinfo. `root` is the mounted directory within its filesystem; `peers` holds tags such as `shared:12` and
     `master:3`.
     """
@@ -19,20 +19,20 @@ class Mounted:
     def __init__(self, line: bytes) -> None:
         before, _, after = line.partition(b" - ")
         _, _, _, root, path, options, *peers = before.split(b" ")
-        self.root = _plain(root)
-        self.path = _plain(path)
+        self.root = _unescape(root)
+        self.path = _unescape(path)
         self.read_only = b"ro" in options.split(b",")
         self.peers = b" ".join(peers).decode()
         self.kind = after.split(b" ", 1)[0].decode()
 
 
-def mounts() -> Iterator[Mounted]:
+def mounts() -> Iterator[MountInfo]:
     """Yield the mounts of the current mount namespace in the order of their creation."""
     with open("/proc/self/mountinfo", "rb") as lines:
-        yield from map(Mounted, lines)
+        yield from map(MountInfo, lines)
 
 
-def _plain(path: bytes) -> str:
+def _unescape(path: bytes) -> str:
     """Decode the octal escapes that mountinfo uses for spaces, newlines and backslashes in a path."""
     first, *others = path.split(b"\\")  # no codec: Python cannot import codecs after pivot_root
     return os.fsdecode(first + b"".join(bytes((int(part[:3], 8),)) + part[3:] for part in others))

@@ -12,12 +12,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.monitor.plan import DevicePlan, FilePlan, MountPlan, Plan, PortPlan, RightsPlan
+from stackd.agent.executor.monitor.plan import DevicePlan, FilePlan, MonitorPlan, MountPlan, PortPlan, PrivilegesPlan
 from stackd.agent.executor.network.hosts_files import build_resolv_conf, host_resolv_conf, stackd_resolv_conf, static_hosts
-from stackd.agent.executor.process.health import check_of
-from stackd.agent.executor.process.plan.masked_paths import Homes, without_keys
-from stackd.agent.executor.process.plan.privileges import capabilities_of, is_confined, rights_of, sysctls_of
-from stackd.agent.executor.process.plan.seccomp import program_for
+from stackd.agent.executor.process.health import resolve_health_check
+from stackd.agent.executor.process.plan.masked_paths import HomeMask, masked_credential_files
+from stackd.agent.executor.process.plan.privileges import capabilities_of, privileges_of, sysctls_of, uses_seccomp
+from stackd.agent.executor.process.plan.seccomp import compile_seccomp_filter
 from stackd.agent.executor.process.plan.unsupported import host_network
 from stackd.agent.executor.task_dir import HOSTS_FILE
 from stackd.agent.executor.templates import render_file
@@ -31,7 +31,7 @@ from stackd.spec.stack import ContainerSpec, FileRef, LogDriver, Mount, MountTyp
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Docker's default PATH, for images that don't set one."""
 
-HOST = "/"
+HOST_ROOT = "/"
 """The host's root directory, which is the lower directory for tasks whose image is not registered."""
 
 
@@ -40,7 +40,7 @@ LOG_BYTES, LOG_FILES = 10_000_000, 3
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class TaskAllocation:
     """Host resources allocated to a task.
 
     - `lower`: overlay lower directory of the root filesystem.
@@ -49,7 +49,7 @@ class Place:
     - `address`: the task's IP address; "" with the `host` or `none` network.
     - `gateway`: the host's address as seen from the task.
     - `publishing`: the backend for published ports.
-    - `asks_us`: the task uses stackd's embedded DNS server.
+    - `uses_embedded_dns`: the task uses stackd's embedded DNS server.
     - `rootless`: the daemon is not root, so the task runs in a user namespace.
     """
 
@@ -64,11 +64,11 @@ class Place:
     limit_groups: tuple[str, ...] = ()
     oom_counter: str = ""
     layers: tuple[str, ...] = ()
-    asks_us: bool = False
+    uses_embedded_dns: bool = False
     rootless: bool = False
 
 
-def make_plan(context: TaskContext, node: NodeDescription, place: Place) -> Plan:
+def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAllocation) -> MonitorPlan:
     """Build the plan for a task whose templates are expanded and that has passed `check_supported`.
 
     Raises TaskFault, with Retry.LATER if a config or secret has not arrived yet.
@@ -76,39 +76,41 @@ def make_plan(context: TaskContext, node: NodeDescription, place: Place) -> Plan
     spec = context.spec
     container = spec.container
     hostname = hostname_of(context, node)
-    check = check_of(container.healthcheck)
+    check = resolve_health_check(container.healthcheck)
     log_bytes, log_files = _log_size(spec.log)
     configs = [_file(context, node, ref, "/") for ref in container.configs]
     secrets = [_file(context, node, ref, "/run/secrets/") for ref in container.secrets]
-    mounts = [_mount(mount, number, place) for number, mount in enumerate(container.mounts)]
-    env = _environment(spec, place, hostname)
-    on_host = place.isolated and place.lower == HOST
-    emptied, shown = Homes().seen_by(container, _search_path(env)) if on_host else ((), ())
-    return Plan(
+    mounts = [_mount(mount, number, allocation) for number, mount in enumerate(container.mounts)]
+    env = _environment(spec, allocation, hostname)
+    on_host = allocation.isolated and allocation.lower == HOST_ROOT
+    emptied, shown = HomeMask().masked_and_visible(container, _search_path(env)) if on_host else ((), ())
+    return MonitorPlan(
         argv=(*(container.entrypoint or ()), *(container.command or ())),
         env=env,
-        working_dir=container.working_dir or _default_directory(place),
-        isolated=place.isolated,
-        rootless=place.rootless,
+        working_dir=container.working_dir or _default_directory(allocation),
+        isolated=allocation.isolated,
+        rootless=allocation.rootless,
         user=container.user,
         hostname=hostname,
-        lower=place.lower,
-        layers=place.layers,
-        hidden=str(place.hidden),
+        lower=allocation.lower,
+        layers=allocation.layers,
+        hidden=str(allocation.hidden),
         emptied=emptied,
         shown=shown,
-        etc=(*_network_files(container, place, hostname), *(without_keys() if on_host else ())) if place.isolated else (),
+        etc=(*_network_files(container, allocation, hostname), *(masked_credential_files() if on_host else ()))
+        if allocation.isolated
+        else (),
         files=(*configs, *secrets),
-        mounts=(*_hosts_mount(container, place), *mounts),
-        ports=_ports(spec, place),
+        mounts=(*_hosts_mount(container, allocation), *mounts),
+        ports=_ports(spec, allocation),
         probe=check.argv if check else (),
-        limit_groups=place.limit_groups,
-        oom_counter=place.oom_counter,
+        limit_groups=allocation.limit_groups,
+        oom_counter=allocation.oom_counter,
         stop_signal=stop_signal(container.stop_signal),
         stop_grace_seconds=container.stop_grace_ns / SECOND,
         log_bytes=log_bytes,
         log_files=log_files,
-        rights=rights_in(container, isolated=place.isolated, has_image=bool(place.layers)),
+        rights=resolve_privileges(container, isolated=allocation.isolated, has_image=bool(allocation.layers)),
         devices=tuple(DevicePlan(device.source, device.target) for device in container.devices),
         sysctls=sysctls_of(container.sysctls, host_network=host_network(spec)),
         shm_bytes=container.shm_size_bytes,
@@ -119,10 +121,10 @@ def make_plan(context: TaskContext, node: NodeDescription, place: Place) -> Plan
     )
 
 
-def rights_in(container: ContainerSpec, *, isolated: bool, has_image: bool) -> RightsPlan:
+def resolve_privileges(container: ContainerSpec, *, isolated: bool, has_image: bool) -> PrivilegesPlan:
     """Return the privileges of a task's processes, including the seccomp filter."""
-    confined = isolated and is_confined(container, has_image=has_image)
-    return replace(rights_of(container), seccomp=program_for(capabilities_of(container)) if confined else b"")
+    confined = isolated and uses_seccomp(container, has_image=has_image)
+    return replace(privileges_of(container), seccomp=compile_seccomp_filter(capabilities_of(container)) if confined else b"")
 
 
 def hostname_of(context: TaskContext, node: NodeDescription) -> str:
@@ -130,12 +132,12 @@ def hostname_of(context: TaskContext, node: NodeDescription) -> str:
     return context.spec.container.hostname or (node.hostname if host_network(context.spec) else context.id[:12])
 
 
-def hosts_of(context: TaskContext, node: NodeDescription, place: Place) -> str:
+def hosts_of(context: TaskContext, node: NodeDescription, allocation: TaskAllocation) -> str:
     """Return the static part of the task's /etc/hosts, without entries for other tasks."""
-    further = [line.replace("host-gateway ", f"{place.gateway} ", 1) for line in context.spec.container.hosts]
+    further = [line.replace("host-gateway ", f"{allocation.gateway} ", 1) for line in context.spec.container.hosts]
     if host_network(context.spec):
         return Path("/etc/hosts").read_text() + static_hosts("", "", further)
-    return static_hosts(hostname_of(context, node), place.address, further)
+    return static_hosts(hostname_of(context, node), allocation.address, further)
 
 
 def stop_signal(name: str) -> int:
@@ -150,17 +152,17 @@ def stop_signal(name: str) -> int:
         raise TaskFault("agent.process.signal", f"invalid signal: {name}") from error
 
 
-def _environment(spec: TaskSpec, place: Place, hostname: str) -> tuple[str, ...]:
+def _environment(spec: TaskSpec, allocation: TaskAllocation, hostname: str) -> tuple[str, ...]:
     """Return the task's environment: defaults such as PATH, overridden by the spec's variables.
 
     HOME is set here only if it doesn't come from the task's passwd file. A variable without a value is unset, as in Docker.
     """
     path = DEFAULT_PATH
-    if place.lower == HOST:
+    if allocation.lower == HOST_ROOT:
         # The task runs on the host's files, so add the daemon's PATH (for example, for a Python in a home directory).
         path = ":".join(dict.fromkeys([*path.split(":"), *os.environ.get("PATH", "").split(":")])).strip(":")
     env = {"PATH": path}
-    if place.isolated:
+    if allocation.isolated:
         env["HOSTNAME"] = hostname
     else:
         env["HOME"] = str(Path.home())
@@ -179,21 +181,21 @@ def _search_path(env: tuple[str, ...]) -> str:
     return next((item.removeprefix("PATH=") for item in env if item.startswith("PATH=")), "")
 
 
-def _default_directory(place: Place) -> str:
+def _default_directory(allocation: TaskAllocation) -> str:
     """Return the default working directory. On the host's root it is an empty directory, or a file server would expose the
     host.
     """
-    if not place.isolated:
-        return str(place.directory / "home")
-    return "/tmp" if place.lower == HOST else "/"
+    if not allocation.isolated:
+        return str(allocation.directory / "home")
+    return "/tmp" if allocation.lower == HOST_ROOT else "/"
 
 
-def _network_files(container: ContainerSpec, place: Place, hostname: str) -> tuple[FilePlan, ...]:
+def _network_files(container: ContainerSpec, allocation: TaskAllocation, hostname: str) -> tuple[FilePlan, ...]:
     """Return the task's /etc/hostname and /etc/resolv.conf. /etc/hosts is bind-mounted instead, because it changes at run
     time.
     """
-    host = host_resolv_conf(reachable=not place.address)
-    if place.asks_us:
+    host = host_resolv_conf(reachable=not allocation.address)
+    if allocation.uses_embedded_dns:
         text = stackd_resolv_conf(ADDRESS, container.dns_search, container.dns_options, host)
     else:
         text = build_resolv_conf(container.dns_servers, container.dns_search, container.dns_options, host)
@@ -203,19 +205,19 @@ def _network_files(container: ContainerSpec, place: Place, hostname: str) -> tup
     )
 
 
-def _hosts_mount(container: ContainerSpec, place: Place) -> tuple[MountPlan, ...]:
-    source = place.directory / HOSTS_FILE
-    return (MountPlan("/etc/hosts", str(source), read_only=container.read_only),) if place.isolated else ()
+def _hosts_mount(container: ContainerSpec, allocation: TaskAllocation) -> tuple[MountPlan, ...]:
+    source = allocation.directory / HOSTS_FILE
+    return (MountPlan("/etc/hosts", str(source), read_only=container.read_only),) if allocation.isolated else ()
 
 
-def _ports(spec: TaskSpec, place: Place) -> tuple[PortPlan, ...]:
+def _ports(spec: TaskSpec, allocation: TaskAllocation) -> tuple[PortPlan, ...]:
     """Return the ports that the monitor reserves: those that nftables forwards into the task's network. Relays bind the
     others.
     """
     return tuple(
         PortPlan(port.published, port.protocol, port.host_ip, shared=port.mode is PublishMode.INGRESS)
         for port in spec.ports
-        if place.address and not place.publishing.needs_relay(port.host_ip)
+        if allocation.address and not allocation.publishing.needs_relay(port.host_ip)
     )
 
 
@@ -248,13 +250,15 @@ def _file(context: TaskContext, node: NodeDescription, ref: FileRef, base: str) 
     return FilePlan(os.path.join(base, ref.target), content.data, ref.uid, ref.gid, ref.mode)
 
 
-def _mount(mount: Mount, number: int, place: Place) -> MountPlan:
+def _mount(mount: Mount, number: int, allocation: TaskAllocation) -> MountPlan:
     plan = MountPlan(mount.target, read_only=mount.read_only, size_bytes=mount.size_bytes, tmpfs_mode=mount.tmpfs_mode)
     if mount.type is MountType.TMPFS:
         return plan
     if mount.type is MountType.VOLUME:
-        source = volume_data(place.volumes, mount.source) if mount.source else place.directory / "volumes" / str(number)
-        fill = not mount.no_copy and not mount.subpath and place.lower != HOST
+        source = (
+            volume_data(allocation.volumes, mount.source) if mount.source else allocation.directory / "volumes" / str(number)
+        )
+        fill = not mount.no_copy and not mount.subpath and allocation.lower != HOST_ROOT
         return replace(plan, source=str(source), fill=fill, subpath=_inner_path(mount.subpath))
     propagation = "" if mount.propagation == "rprivate" else mount.propagation
     return replace(plan, source=os.path.realpath(mount.source), propagation=propagation)

@@ -10,7 +10,7 @@ from stackd.images.model import ImageSettings
 from stackd.spec.stack import ContainerSpec, Healthcheck, Mount, MountType
 
 
-def dressed(container: ContainerSpec, image: ImageSettings) -> ContainerSpec:
+def with_image_defaults(container: ContainerSpec, image: ImageSettings) -> ContainerSpec:
     """Return the container spec with unset fields filled in from the image."""
     entrypoint, command = container.entrypoint, container.command
     if entrypoint is None:

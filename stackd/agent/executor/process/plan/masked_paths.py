@@ -25,37 +25,39 @@ _SYSTEM_PATH = frozenset({"/usr/sbin", "/usr/bin", "/sbin", "/bin"})
 
 _PATH_IN_TEXT = re.compile(r"""(?<![\w.~}/-])/[^\s"'`;:,()|&<>]*""")
 _OWN_HOME = re.compile(r"(?<![\w./-])~(?![\w.-])|\$\{?HOME\b")
-_OPEN = re.compile(r"[$*?{\[]")
+_UNEXPANDED = re.compile(r"[$*?{\[]")
 """Pattern for shell variables and glob characters that have not been expanded yet."""
 
-_MOST_LINKS = 40
+_MAX_SYMLINKS = 40
 """Maximum number of symlinks to follow, the same as the kernel's limit."""
 
 
-class Homes:
+class HomeMask:
     """Decides which home directories a task may see. `root` is root's home, and `others` is the parent of all other homes."""
 
     def __init__(self, root: str = "/root", others: str = "/home") -> None:
         self._root = os.path.realpath(root)
         self._others = os.path.realpath(others)
 
-    def seen_by(self, container: ContainerSpec, search_path: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    def masked_and_visible(self, container: ContainerSpec, search_path: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the directories to mask for a service's tasks, and the paths inside them that stay visible."""
-        shown = _outermost({*self._named(container), *self._needed_by_programs(search_path)})
-        return tuple(place for place in (self._root, self._others) if os.path.isdir(place) and place not in shown), shown
+        shown = _outermost({*self._referenced_homes(container), *self._needed_by_programs(search_path)})
+        return tuple(
+            directory for directory in (self._root, self._others) if os.path.isdir(directory) and directory not in shown
+        ), shown
 
-    def _named(self, container: ContainerSpec) -> Iterator[str]:
+    def _referenced_homes(self, container: ContainerSpec) -> Iterator[str]:
         """Yield the home directories that the container spec refers to."""
         argv = (*(container.entrypoint or ()), *(container.command or ()))
         test = container.healthcheck.test if container.healthcheck else ()
         text = "\n".join((*argv, *(test or ()), container.working_dir, *container.env))
         relative = (os.path.join(container.working_dir, word) for word in argv if "/" in word.strip("/") and len(word) < 4096)
         for path in dict.fromkeys((*_PATH_IN_TEXT.findall(text), *relative)):
-            look = self._home
-            for step in _steps(path):
-                for found in look(step):
+            expose = self._home
+            for step in _symlink_chain(path):
+                for found in expose(step):
                     yield found
-                    look = self._folder  # for further symlink targets, expose only the subdirectory
+                    expose = self._folder  # for further symlink targets, expose only the subdirectory
         home = _home_of_user(container.user)
         if home != self._root or _OWN_HOME.search(text):
             yield from self._home(home)
@@ -67,7 +69,7 @@ class Homes:
                 continue
             yield from self._folder(os.path.realpath(folder))
             for entry in os.scandir(folder):
-                for step in _steps(entry.path) if entry.is_symlink() else ():
+                for step in _symlink_chain(entry.path) if entry.is_symlink() else ():
                     yield from self._folder(step)
 
     def _home(self, path: str) -> Iterator[str]:
@@ -78,7 +80,7 @@ class Homes:
             yield self._root
         elif _inside(path, self._others):
             name = path.removeprefix(self._others).strip("/").partition("/")[0]
-            yield self._others if not name or _OPEN.search(name) else f"{self._others}/{name}"
+            yield self._others if not name or _UNEXPANDED.search(name) else f"{self._others}/{name}"
 
     def _folder(self, path: str) -> Iterator[str]:
         """Yield the top-level entry of a home directory that contains `path`, such as `HOME/.pyenv` for `HOME/.pyenv/shims`."""
@@ -86,9 +88,9 @@ class Homes:
             yield f"{home}/{path.removeprefix(home).strip('/').partition('/')[0]}".rstrip("/")
 
 
-def _steps(path: str) -> Iterator[str]:
+def _symlink_chain(path: str) -> Iterator[str]:
     """Yield `path` and each target in its symlink chain, with parent directories resolved."""
-    for _ in range(_MOST_LINKS):
+    for _ in range(_MAX_SYMLINKS):
         above, name = os.path.split(path)
         path = os.path.join(os.path.realpath(above), name)
         yield path
@@ -113,14 +115,14 @@ def _outermost(paths: Iterable[str]) -> tuple[str, ...]:
     return tuple(kept)
 
 
-def _inside(path: str, place: str) -> bool:
-    return path == place or path.startswith(f"{place}/")
+def _inside(path: str, directory: str) -> bool:
+    return path == directory or path.startswith(f"{directory}/")
 
 
-def without_keys() -> tuple[FilePlan, ...]:
+def masked_credential_files() -> tuple[FilePlan, ...]:
     """Return replacements for the host's credential files: shadow files without password hashes, and empty key files."""
-    passwords = [_in_place_of(path, _without_hashes(path)) for path in _PASSWORDS if os.path.exists(path)]
-    keys = [_in_place_of(path, b"") for pattern in _KEYS for path in glob.glob(pattern) if os.path.isfile(path)]
+    passwords = [_replacement_file(path, _without_hashes(path)) for path in _PASSWORDS if os.path.exists(path)]
+    keys = [_replacement_file(path, b"") for pattern in _KEYS for path in glob.glob(pattern) if os.path.isfile(path)]
     return (*passwords, *keys)
 
 
@@ -130,6 +132,6 @@ def _without_hashes(path: str) -> bytes:
         return re.sub(rb"(?m)^([^:\n]*):[^:\n]*[^:\n!*][^:\n]*:", rb"\1:*:", file.read())
 
 
-def _in_place_of(path: str, data: bytes) -> FilePlan:
+def _replacement_file(path: str, data: bytes) -> FilePlan:
     known = os.stat(path)
     return FilePlan(path, data, str(known.st_uid), str(known.st_gid), stat.S_IMODE(known.st_mode))

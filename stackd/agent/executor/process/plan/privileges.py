@@ -8,7 +8,7 @@ from __future__ import annotations
 import resource
 from collections.abc import Set as AbstractSet
 
-from stackd.agent.executor.monitor.plan import RightsPlan
+from stackd.agent.executor.monitor.plan import PrivilegesPlan
 from stackd.base.errors import TaskFault
 from stackd.base.records import Pairs
 from stackd.spec.stack import ContainerSpec, Ulimit
@@ -32,24 +32,24 @@ _LIMITS = {
 _LIMITS |= {"locks": 10}
 """setrlimit(2) resource numbers by Docker's ulimit name. Python's resource module lacks `locks`."""
 
-_OWN_SYSCTLS = frozenset(
+_NAMESPACED_SYSCTLS = frozenset(
     {
         *(f"kernel.{name}" for name in ("msgmax", "msgmnb", "msgmni", "sem", "shmall", "shmmax", "shmmni", "shm_rmid_forced")),
         "kernel.domainname",
     }
 )
-_OWN_SYSCTL_TREES = ("fs.mqueue.", "net.")
+_NAMESPACED_SYSCTL_PREFIXES = ("fs.mqueue.", "net.")
 """Namespaced sysctls, which a task may set. Docker allows the same ones."""
 
-_TRUE_ALREADY = ("apparmor=unconfined", "label=disable", "label:disable", "systempaths=confined")
+_NO_OP_SECURITY_OPTIONS = ("apparmor=unconfined", "label=disable", "label:disable", "systempaths=confined")
 """Security options that are accepted and have no effect, because they already hold for every process task."""
 
 _CONFINED, _UNCONFINED = "seccomp=builtin", "seccomp=unconfined"
 
 
-def rights_of(container: ContainerSpec) -> RightsPlan:
+def privileges_of(container: ContainerSpec) -> PrivilegesPlan:
     """Return a task's privileges and rlimits, without the seccomp filter."""
-    return RightsPlan(
+    return PrivilegesPlan(
         capabilities=_bits(capabilities_of(container)),
         no_new_privileges=_no_new_privileges(container),
         privileged=container.privileged,
@@ -59,7 +59,7 @@ def rights_of(container: ContainerSpec) -> RightsPlan:
     )
 
 
-def is_confined(container: ContainerSpec, *, has_image: bool) -> bool:
+def uses_seccomp(container: ContainerSpec, *, has_image: bool) -> bool:
     """Return True if Docker's seccomp profile applies. It is the default for tasks with an image, and opt-in for other
     tasks.
     """
@@ -73,7 +73,7 @@ def capabilities_of(container: ContainerSpec) -> frozenset[str]:
     """
     if container.privileged:
         return frozenset(CAPABILITIES)
-    added, dropped = _named(container.cap_add), _named(container.cap_drop)
+    added, dropped = _parse_capabilities(container.cap_add), _parse_capabilities(container.cap_drop)
     if "ALL" in added:
         return frozenset(CAPABILITIES) - dropped
     if "ALL" in dropped:
@@ -81,8 +81,8 @@ def capabilities_of(container: ContainerSpec) -> frozenset[str]:
     return DEFAULT_CAPABILITIES - dropped | added
 
 
-def _named(words: tuple[str, ...]) -> set[str]:
-    names = {word.upper().removeprefix("CAP_") for word in words}
+def _parse_capabilities(values: tuple[str, ...]) -> set[str]:
+    names = {word.upper().removeprefix("CAP_") for word in values}
     unknown = sorted(names - {"ALL", *CAPABILITIES})
     if unknown:
         raise TaskFault("agent.process.capability", f"unknown capability: {unknown[0]}")
@@ -103,7 +103,7 @@ def _no_new_privileges(container: ContainerSpec) -> bool:
         name, _, value = option.replace(":", "=", 1).partition("=")
         if name == "no-new-privileges" and value in ("", "true", "false"):
             wanted = value != "false"
-        elif option not in _TRUE_ALREADY and option.replace(":", "=", 1) not in (_CONFINED, _UNCONFINED):
+        elif option not in _NO_OP_SECURITY_OPTIONS and option.replace(":", "=", 1) not in (_CONFINED, _UNCONFINED):
             text = f"the process executor does not support the security option {option}"
             raise TaskFault("agent.process.unsupported", text)
     return wanted
@@ -121,7 +121,7 @@ def sysctls_of(settings: Pairs, *, host_network: bool) -> Pairs:
 
 
 def _sysctl_file(name: str, *, host_network: bool) -> str:
-    trees = ("fs.mqueue.",) if host_network else _OWN_SYSCTL_TREES
-    if (name not in _OWN_SYSCTLS and not name.startswith(trees)) or "/" in name or ".." in name:
+    trees = ("fs.mqueue.",) if host_network else _NAMESPACED_SYSCTL_PREFIXES
+    if (name not in _NAMESPACED_SYSCTLS and not name.startswith(trees)) or "/" in name or ".." in name:
         raise TaskFault("agent.process.sysctl", f"cannot set sysctl {name}: it is not namespaced and would affect the host")
     return "/proc/sys/" + name.replace(".", "/")

@@ -16,8 +16,8 @@ from stackd.base.errors import TaskFault
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, TaskSpec
 
 _CAP_NET_ADMIN, _CAP_SYS_ADMIN = 12, 21
-_TRIAL = "import sys; sys.path.insert(0, sys.argv[1]); from stackd.images.userns import trial; print(trial(sys.argv[2]))"
-_TRIAL_SECONDS = 10.0
+_USERNS_PROBE = "import sys; sys.path.insert(0, sys.argv[1]); from stackd.images.userns import trial; print(trial(sys.argv[2]))"
+_USERNS_PROBE_SECONDS = 10.0
 _ROOT = ("", "0", "root")
 
 
@@ -30,27 +30,27 @@ def may_isolate() -> bool:
 
 
 @cache
-def trouble_with_images(folder: Path) -> str:
+def image_support_error(folder: Path) -> str:
     """Return the reason why images stored in `folder` cannot be run, or "" if they can. Without root, this tests user
     namespaces.
     """
     if may_isolate():
         return ""
     library = str(Path(images.__file__).parents[2])
-    command = [sys.executable, "-I", "-S", "-c", _TRIAL, library, str(folder)]
+    command = [sys.executable, "-I", "-S", "-c", _USERNS_PROBE, library, str(folder)]
     try:
-        tried = subprocess.run(command, capture_output=True, text=True, timeout=_TRIAL_SECONDS, check=True)
+        tried = subprocess.run(command, capture_output=True, text=True, timeout=_USERNS_PROBE_SECONDS, check=True)
     except (OSError, subprocess.SubprocessError) as error:
         return f"cannot test for user namespace support: {error}"
     return tried.stdout.strip()
 
 
-def on_hosts_network(context: TaskContext, trouble: str) -> TaskContext:
+def with_host_network(context: TaskContext, support_error: str) -> TaskContext:
     """Return the task context switched to host networking, as rootless mode requires. Raises TaskFault if the task needs
     root.
     """
-    if trouble:
-        text = f"cannot run {context.spec.container.image} without root on this node: {trouble}"
+    if support_error:
+        text = f"cannot run {context.spec.container.image} without root on this node: {support_error}"
         raise TaskFault("agent.process.needs_root", text, hint="run stackd as root, or use the Docker executor")
     networks = [attachment.network for attachment in context.spec.networks]
     if "none" in networks:
@@ -65,8 +65,8 @@ def check_rootless(spec: TaskSpec) -> None:
     user, _, group = container.user.partition(":")
     if user not in _ROOT or group not in _ROOT:
         raise _needs_root(f"user {container.user}")
-    for name, is_asked in _only_with_root(container).items():
-        if is_asked:
+    for name, is_set in _only_with_root(container).items():
+        if is_set:
             raise _needs_root(name)
 
 

@@ -20,14 +20,14 @@ from stackd.base.errors import TaskFault
 
 _PROFILE = Path(__file__).with_name("docker-seccomp.json")
 
-_WITHHELD = frozenset({"io_uring_enter", "io_uring_register", "io_uring_setup"})
+_BLOCKED_SYSCALLS = frozenset({"io_uring_enter", "io_uring_register", "io_uring_setup"})
 """System calls that Docker has blocked since version 25, because io_uring enabled many container escapes."""
 
 _ALLOW, _ERRNO = 0x7FFF0000, 0x00050000
 _EPERM, _ENOSYS = 1, 38
 
 _OPERATIONS = ("", "NE", "LT", "LE", "EQ", "GE", "GT", "MASKED_EQ")
-_ALSO_RUNS = {"x86_64": (b"x86", b"x32"), "aarch64": (b"arm",)}
+_COMPAT_ARCHITECTURES = {"x86_64": (b"x86", b"x32"), "aarch64": (b"arm",)}
 """Additional architectures whose binaries each machine type can run, by libseccomp name."""
 
 _GO_NAMES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
@@ -54,7 +54,7 @@ class _Rule(msgspec.Struct, frozen=True, rename="camel"):
     includes: _Condition = _Condition()
     excludes: _Condition = _Condition()
 
-    def holds(self, capabilities: frozenset[str], architecture: str, kernel: tuple[int, ...]) -> bool:
+    def applies(self, capabilities: frozenset[str], architecture: str, kernel: tuple[int, ...]) -> bool:
         return (
             self.includes.caps <= capabilities
             and not self.excludes.caps & capabilities
@@ -64,7 +64,7 @@ class _Rule(msgspec.Struct, frozen=True, rename="camel"):
         )
 
     @property
-    def answer(self) -> int:
+    def return_value(self) -> int:
         """Return the rule's action as a seccomp return value."""
         return _ALLOW if self.action == "SCMP_ACT_ALLOW" else _ERRNO | (self.errno_ret or _EPERM)
 
@@ -80,7 +80,7 @@ class _Comparison(ctypes.Structure):
 
 
 @cache
-def program_for(capabilities: frozenset[str]) -> bytes:
+def compile_seccomp_filter(capabilities: frozenset[str]) -> bytes:
     """Return the seccomp BPF filter for tasks with the given capabilities, such as `NET_RAW`.
 
     Raises TaskFault("agent.process.seccomp") if the host cannot compile it.
@@ -93,16 +93,16 @@ def program_for(capabilities: frozenset[str]) -> bytes:
     library = _library()
     context = library.seccomp_init(_ERRNO | _EPERM)
     try:
-        for other in _ALSO_RUNS.get(machine.machine, ()):
+        for other in _COMPAT_ARCHITECTURES.get(machine.machine, ()):
             _check(library.seccomp_arch_add(context, library.seccomp_arch_resolve_name(other)))
         newest = 0
         for rule in rules:
             for name in rule.names:
                 number = library.seccomp_syscall_resolve_name(name.encode())
                 newest = max(newest, number)
-                if rule.holds(names, architecture, kernel) and name not in _WITHHELD and number != -1:
+                if rule.applies(names, architecture, kernel) and name not in _BLOCKED_SYSCALLS and number != -1:
                     _add(library, context, rule, number)
-        return b"".join(_unknown_is_said(library.seccomp_arch_native(), newest)) + _exported(library, context)
+        return b"".join(_enosys_stub(library.seccomp_arch_native(), newest)) + _exported(library, context)
     finally:
         library.seccomp_release(context)
 
@@ -125,14 +125,14 @@ def _library() -> Any:
 
 
 def _add(library: Any, context: int, rule: _Rule, number: int) -> None:
-    if rule.answer == _ERRNO | _EPERM:
+    if rule.return_value == _ERRNO | _EPERM:
         return  # this is already the default action
     compared = [
         _Comparison(one.index, _OPERATIONS.index(one.op.removeprefix("SCMP_CMP_")), one.value, one.value_two)
         for one in rule.args or ()
     ]
     table = (_Comparison * len(compared))(*compared)
-    _check(library.seccomp_rule_add_array(context, rule.answer, number, len(table), table))
+    _check(library.seccomp_rule_add_array(context, rule.return_value, number, len(table), table))
 
 
 def _exported(library: Any, context: int) -> bytes:
@@ -144,7 +144,7 @@ def _exported(library: Any, context: int) -> bytes:
         os.close(descriptor)
 
 
-def _unknown_is_said(native: int, newest: int) -> Iterator[bytes]:
+def _enosys_stub(native: int, newest: int) -> Iterator[bytes]:
     """Yield BPF instructions that return ENOSYS for system calls newer than the profile, as runc does.
 
     Programs fall back to an older system call on ENOSYS, but fail on EPERM.

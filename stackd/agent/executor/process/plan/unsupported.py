@@ -20,7 +20,7 @@ from stackd.spec.stack import CONTAINER, ContainerSpec, LogDriver, Mount, MountT
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
 """Image platform architecture for each `uname -m` value."""
 
-_PULLED_NOWHERE = ("", "missing", "if_not_present", "never")
+_NO_PULL_POLICIES = ("", "missing", "if_not_present", "never")
 """Pull policies that are accepted for a task without an image."""
 
 _LOG_DRIVERS = ("", "json-file", "local", "none")
@@ -29,15 +29,15 @@ _LOG_OPTIONS = ("max-size", "max-file")
 _BRIDGE_DRIVERS = ("", "overlay", "bridge")
 
 
-def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bool, is_told: bool = False) -> None:
+def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bool, has_assigned_port: bool = False) -> None:
     """Raise TaskFault if the task uses a setting that this executor cannot provide on this host.
 
     `has_assigned_port` means that the task has no network namespace and listens on a host port assigned to it.
     """
     spec = context.spec
     container = spec.container
-    for sentence in _unsupported(container, node, runs_image(spec)):
-        raise TaskFault("agent.process.unsupported", sentence)
+    for message in _unsupported(container, node, runs_image(spec)):
+        raise TaskFault("agent.process.unsupported", message)
     for mount in container.mounts:
         _check_mount(mount)
     _check_log(spec.log)
@@ -47,7 +47,7 @@ def check_supported(context: TaskContext, node: NodeDescription, *, isolated: bo
         raise TaskFault("agent.process.port_unset", text, hint="write PUBLISHED:TARGET, such as 8080:80")
     if not isolated:
         _check_unprivileged(spec)
-    if not is_told and (host_network(spec) or not isolated):
+    if not has_assigned_port and (host_network(spec) or not isolated):
         _check_ports(spec)
 
 
@@ -86,7 +86,7 @@ def _unsupported(container: ContainerSpec, node: NodeDescription, has_image: boo
         yield "credential specs are only supported on Windows"
     if container.init is False:
         yield "`init: false` is not supported: process tasks always run under an init process"
-    if container.pull_policy not in _PULLED_NOWHERE and not has_image:
+    if container.pull_policy not in _NO_PULL_POLICIES and not has_image:
         yield f"pull_policy {container.pull_policy} does not apply: the service runs on the node's filesystem without an image"
     if container.platform and not _runs_on(container.platform, node):
         yield (
@@ -120,14 +120,14 @@ def _check_mount(mount: Mount) -> None:
     if not mount.create_host_path and not os.path.exists(mount.source):
         raise TaskFault("agent.process.bind_source", f"bind source path does not exist: {mount.source}")
     kind = mount.propagation.removeprefix("r")
-    if kind in ("shared", "slave") and not _is_passed_on(mount.source, kind):
+    if kind in ("shared", "slave") and not _supports_propagation(mount.source, kind):
         text = f"bind source {mount.source} is not on a {kind} mount of the host, so nothing would be propagated"
         raise TaskFault(
             "agent.process.propagation", text, hint="run `mount --make-rshared` on the host, or remove the propagation option"
         )
 
 
-def _is_passed_on(source: str, kind: str) -> bool:
+def _supports_propagation(source: str, kind: str) -> bool:
     """Return True if the host mount that contains `source` supports the propagation: shared needs shared, slave needs shared or
     slave.
     """
@@ -154,17 +154,17 @@ def _check_networks(context: TaskContext, *, is_connected: bool) -> None:
     for attachment in context.spec.networks:
         spec = context.networks.get(attachment.network)
         is_real = is_connected and spec is not None and spec.driver == OVERLAY
-        sentences = [
+        settings = [
             *(["a fixed address"] if attachment.addresses and not is_real else []),
             *(["driver_opts"] if attachment.driver_options else []),
-            *(_network_needs(spec) if spec is not None and not is_real else []),
+            *(_unsupported_network_settings(spec) if spec is not None and not is_real else []),
         ]
-        if sentences:
-            text = f"network {attachment.network}: the process executor does not support {sentences[0]}"
+        if settings:
+            text = f"network {attachment.network}: the process executor does not support {settings[0]}"
             raise TaskFault("agent.process.network", text, hint="use the Docker executor, or remove the setting")
 
 
-def _network_needs(spec: NetworkSpec) -> list[str]:
+def _unsupported_network_settings(spec: NetworkSpec) -> list[str]:
     return [
         *([f"driver {spec.driver}"] if spec.driver not in _BRIDGE_DRIVERS else []),
         *(["IPv6"] if spec.ipv6 else []),

@@ -10,7 +10,7 @@ from stackd.api.agent.task_request import TaskResponseHead, read_request
 from stackd.http.messages import Hijack, Request, Response
 from stackd.http.server import serve_unix
 from stackd.http.stream import Stream
-from tests.support.contracts.task_access_contract import said
+from tests.support.contracts.task_access_contract import read_response
 
 STAT = {"X-Docker-Container-Path-Stat": "e30="}
 
@@ -38,7 +38,9 @@ def send_requests(folder: Path, *texts: str, given: bytes = b"") -> list[tuple[T
     async def main() -> list[tuple[TaskResponseHead, bytes]]:
         async with serve_unix(folder / "engine", engine):
             address = f"unix://{folder}/engine"
-            return [await said(await ContainerResponse.begin(address, "c1", read_request(text)), given) for text in texts]
+            return [
+                await read_response(await ContainerResponse.begin(address, "c1", read_request(text)), given) for text in texts
+            ]
 
     return asyncio.run(main())
 

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from stackd.agent.executor import monitor
-from stackd.agent.executor.monitor.dns_sockets import Names, receive_with
+from stackd.agent.executor.monitor.dns_sockets import DnsSocketHolder, receive_with_sockets
 from stackd.agent.executor.monitor.log_file import LogFile
 from stackd.agent.executor.monitor.rootfs import build as root
 from stackd.agent.executor.monitor.rootfs import users
-from stackd.agent.executor.monitor.rootfs.mountinfo import Mounted
+from stackd.agent.executor.monitor.rootfs.mountinfo import MountInfo
 from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.base.time import Instant
 
@@ -194,21 +194,21 @@ def test_overlay_stays_on_disk_if_the_kernel_lacks_the_volatile_option(tmp_path:
 
 def test_mountinfo_parser_decodes_escaped_paths_and_propagation_tags() -> None:
     line = "36 35 98:0 /top /mnt/mes\\040données\\134 ro,noatime shared:1 master:2 - ext4 /dev/root rw\n"
-    mount = Mounted(line.encode())
+    mount = MountInfo(line.encode())
     assert (mount.path, mount.root, mount.kind) == ("/mnt/mes données\\", "/top", "ext4")
     assert (mount.peers, mount.read_only) == ("shared:1 master:2", True)
 
 
-class Watched:
+class FakeEventLoop:
     """Fake monitor event loop that records the registered read handlers."""
 
     def __init__(self) -> None:
         self.handlers: dict[int, Callable[[], None]] = {}
-        self.names = Names(self.handlers.__setitem__, lambda descriptor: self.handlers.pop(descriptor, None))
+        self.names = DnsSocketHolder(self.handlers.__setitem__, lambda descriptor: self.handlers.pop(descriptor, None))
 
 
 def test_monitor_serves_dns_only_while_no_daemon_is_connected() -> None:
-    monitor = Watched()
+    monitor = FakeEventLoop()
     questions, stream = socket.socket(socket.AF_INET, socket.SOCK_DGRAM), socket.socket()
     first, ours = socket.socketpair()
     monitor.names.lend(ours, [questions, stream], ())
@@ -219,7 +219,7 @@ def test_monitor_serves_dns_only_while_no_daemon_is_connected() -> None:
     assert set(monitor.handlers) == {questions.fileno()}
     second, ours = socket.socketpair()
     monitor.names.borrow(ours)
-    said, copies = receive_with(second, 9)
+    said, copies = receive_with_sockets(second, 9)
     assert (said, len(copies)) == (b"held\n", 2)
     assert set(monitor.handlers) == {ours.fileno()}
     for one in (second, ours, questions, stream, *copies):
@@ -227,7 +227,7 @@ def test_monitor_serves_dns_only_while_no_daemon_is_connected() -> None:
 
 
 def test_monitor_tolerates_a_daemon_that_disconnects_while_borrowing_dns_sockets() -> None:
-    monitor = Watched()
+    monitor = FakeEventLoop()
     daemon, ours = socket.socketpair()
     daemon.close()
     monitor.names.borrow(ours)

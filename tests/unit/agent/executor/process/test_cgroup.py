@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from stackd.agent.executor.process import cgroups as cgroup
-from stackd.agent.executor.process.cgroups import Groups, detect
+from stackd.agent.executor.process import cgroups
+from stackd.agent.executor.process.cgroups import CgroupDriver, detect
 from stackd.spec.stack import Resources
 
 ALL = Resources(nano_cpus=1_500_000_000, memory_bytes=64 << 20, pids=40)
@@ -84,13 +84,13 @@ def tree(request: pytest.FixtureRequest, tmp_path: Path) -> Tree:
 
 
 @pytest.fixture
-def groups(tree: Tree) -> Groups:
+def groups(tree: Tree) -> CgroupDriver:
     found = detect(HOME, tree.root)
     assert found is not None
     return found
 
 
-def test_cgroup_create_writes_the_memory_cpu_and_pids_limits(tree: Tree, groups: Groups) -> None:
+def test_cgroup_create_writes_the_memory_cpu_and_pids_limits(tree: Tree, groups: CgroupDriver) -> None:
     group = groups.create(TASK, ALL)
     assert tree.content(tree.memory) == str(64 << 20)
     assert tree.content(tree.cpu).split()[0] == "150000"
@@ -99,7 +99,7 @@ def test_cgroup_create_writes_the_memory_cpu_and_pids_limits(tree: Tree, groups:
     assert group.oom_counter == tree.counter
 
 
-def test_cgroup_create_skips_limits_that_are_not_set(tree: Tree, groups: Groups) -> None:
+def test_cgroup_create_skips_limits_that_are_not_set(tree: Tree, groups: CgroupDriver) -> None:
     group = groups.create(TASK, Resources(pids=7))
     assert tree.content(tree.memory) == ""
     assert tree.content(tree.cpu) == ""
@@ -107,27 +107,27 @@ def test_cgroup_create_skips_limits_that_are_not_set(tree: Tree, groups: Groups)
     assert group.oom_counter == ""
 
 
-def test_tiny_cpu_limit_is_raised_to_the_minimum_cfs_quota(tree: Tree, groups: Groups) -> None:
+def test_tiny_cpu_limit_is_raised_to_the_minimum_cfs_quota(tree: Tree, groups: CgroupDriver) -> None:
     groups.create(TASK, Resources(nano_cpus=1))
     assert tree.content(tree.cpu).split()[0] == "1000"
 
 
-def test_cgroup_driver_lists_task_cgroups_by_name(groups: Groups) -> None:
+def test_cgroup_driver_lists_task_cgroups_by_name(groups: CgroupDriver) -> None:
     assert groups.names() == (TASK,)
 
 
-def test_removing_a_busy_cgroup_returns_false(groups: Groups) -> None:
+def test_removing_a_busy_cgroup_returns_false(groups: CgroupDriver) -> None:
     """A non-empty directory stands in for a cgroup with processes: rmdir fails on both."""
     assert groups.remove(TASK) is False
 
 
-def test_removing_or_killing_a_missing_cgroup_succeeds(groups: Groups) -> None:
+def test_removing_or_killing_a_missing_cgroup_succeeds(groups: CgroupDriver) -> None:
     groups.kill("unknown")
     assert groups.remove("unknown") is True
 
 
-def test_all_limits_are_supported_when_every_cgroup_controller_is_present(groups: Groups) -> None:
-    assert groups.lacking(ALL) == ""
+def test_all_limits_are_supported_when_every_cgroup_controller_is_present(groups: CgroupDriver) -> None:
+    assert groups.unsupported_limits(ALL) == ""
 
 
 def test_cgroup_driver_names_the_limits_whose_controllers_are_missing(tmp_path: Path) -> None:
@@ -135,8 +135,8 @@ def test_cgroup_driver_names_the_limits_whose_controllers_are_missing(tmp_path: 
     (tmp_path / "cgroup.controllers").write_text("cpu\n")
     groups = detect(HOME, tmp_path)
     assert groups is not None
-    assert groups.lacking(ALL) == "memory, pids"
-    assert groups.lacking(Resources(nano_cpus=1)) == ""
+    assert groups.unsupported_limits(ALL) == "memory, pids"
+    assert groups.unsupported_limits(Resources(nano_cpus=1)) == ""
 
 
 def test_cgroup_v2_enables_only_the_required_controllers_in_subtree_control(tmp_path: Path) -> None:
@@ -196,7 +196,7 @@ def test_processes_are_moved_out_of_the_root_cgroup_of_a_container(tmp_path: Pat
     v2(tmp_path)
     procs = tmp_path / "cgroup.procs"
     procs.write_text("1\n22\n")
-    write = cgroup._write
+    write = cgroups._write
 
     def as_the_kernel_does(path: Path, value: object) -> None:
         if path == tmp_path / "cgroup.subtree_control" and procs.read_text():
@@ -206,7 +206,7 @@ def test_processes_are_moved_out_of_the_root_cgroup_of_a_container(tmp_path: Pat
             procs.write_text(procs.read_text().replace(f"{value}\n", ""))
         write(path, value)
 
-    monkeypatch.setattr(cgroup, "_write", as_the_kernel_does)
+    monkeypatch.setattr(cgroups, "_write", as_the_kernel_does)
     groups = detect(HOME, tmp_path)
     assert groups is not None
     groups.create(TASK, Resources(pids=7))

@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from stackd.agent.executor.process.container_api import Subject, answer_of
+from stackd.agent.executor.process.container_api import TargetTask, handle_request
 from stackd.agent.executor.process.stats import processes_of, usage_of
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskResponseHead, read_request
 from stackd.base.time import Instant
-from tests.support.contracts.task_access_contract import said
+from tests.support.contracts.task_access_contract import read_response
 
 
 async def logs(*, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
@@ -30,29 +30,29 @@ async def ended() -> int:
     return 4
 
 
-def a_task(root: Path | str = "", *, terminal: bool = False) -> Subject:
-    return Subject(os.getpid(), "t1", "web.1.t1", str(root), "", terminal, 1 << 30, logs, ended)
+def a_task(root: Path | str = "", *, terminal: bool = False) -> TargetTask:
+    return TargetTask(os.getpid(), "t1", "web.1.t1", str(root), "", terminal, 1 << 30, logs, ended)
 
 
-def answer(text: str, task: Subject, given: bytes = b"") -> tuple[TaskResponseHead, bytes]:
-    return asyncio.run(said(answer_of(read_request(text), task), given))
+def call_api(text: str, task: TargetTask, given: bytes = b"") -> tuple[TaskResponseHead, bytes]:
+    return asyncio.run(read_response(handle_request(read_request(text), task), given))
 
 
 def test_attach_multiplexes_output_unless_the_task_has_a_tty() -> None:
-    assert answer("POST attach?stream=1&stderr=1", a_task())[1] == b"\x02\0\0\0\0\0\0\x03oh\n"
-    assert answer("POST attach?stream=1&stdout=1", a_task())[1] == b""
-    assert answer("POST attach?stream=1&stdout=1", a_task(terminal=True))[1] == b"oh\r\n"
+    assert call_api("POST attach?stream=1&stderr=1", a_task())[1] == b"\x02\0\0\0\0\0\0\x03oh\n"
+    assert call_api("POST attach?stream=1&stdout=1", a_task())[1] == b""
+    assert call_api("POST attach?stream=1&stdout=1", a_task(terminal=True))[1] == b"oh\r\n"
 
 
 def test_top_and_stats_report_the_processes_and_resource_usage_of_a_task() -> None:
     child = subprocess.Popen(["sleep", "60"])
     try:
         assert {os.getpid(), child.pid} <= set(processes_of(os.getpid()))
-        head, body = answer("GET top?ps_args=-o+pid,args+-e", a_task())
+        head, body = call_api("GET top?ps_args=-o+pid,args+-e", a_task())
         told = json.loads(body)
         assert (head.status, told["Titles"]) == (200, ["PID", "COMMAND"])
         assert [str(child.pid), "sleep 60"] in told["Processes"]
-        figures = json.loads(answer("GET stats?stream=0&one-shot=1", a_task())[1])
+        figures = json.loads(call_api("GET stats?stream=0&one-shot=1", a_task())[1])
         assert figures["memory_stats"]["limit"] == 1 << 30
         assert figures["memory_stats"]["usage"] > 1_000_000
         assert 0 < figures["cpu_stats"]["cpu_usage"]["total_usage"] < figures["cpu_stats"]["system_cpu_usage"]
@@ -73,7 +73,7 @@ def test_top_and_stats_report_the_processes_and_resource_usage_of_a_task() -> No
     ],
 )
 def test_container_api_returns_the_expected_status_and_message(text: str, status: int, words: str) -> None:
-    head, body = answer(text, a_task())
+    head, body = call_api(text, a_task())
     assert (head.status, words in body.decode()) == (status, True), body
 
 
@@ -85,18 +85,18 @@ def test_archive_requests_cannot_escape_the_task_root_through_symlinks(tmp_path:
     (root / "up").symlink_to("../../../../../../etc")
     (tmp_path / "secret").write_text("secret")
     task = a_task(root)
-    head, body = answer("GET archive?path=data/page", task)
+    head, body = call_api("GET archive?path=data/page", task)
     assert head.status == 200
     with tarfile.open(fileobj=io.BytesIO(body)) as archive:
         assert [(one.name, archive.extractfile(one).read()) for one in archive] == [("page", b"hello")]  # type: ignore[union-attr]
         sent = body
     for path in ("/../secret", "/up/passwd", str(tmp_path / "secret")):
-        assert answer(f"GET archive?path={path}", task)[0].status == 404, path
-    assert answer("PUT archive?path=/", task, sent)[0].status == 200
+        assert call_api(f"GET archive?path={path}", task)[0].status == 404, path
+    assert call_api("PUT archive?path=/", task, sent)[0].status == 200
     assert (root / "page").read_text() == "hello"
-    assert answer("PUT archive?path=/data/page", task, sent)[0].status == 400
-    assert answer("PUT archive?path=/up", task, sent)[0].status == 404
-    assert answer("PUT archive?path=/", task, b"no archive" * 100)[0].status == 400
+    assert call_api("PUT archive?path=/data/page", task, sent)[0].status == 400
+    assert call_api("PUT archive?path=/up", task, sent)[0].status == 404
+    assert call_api("PUT archive?path=/", task, b"no archive" * 100)[0].status == 400
 
 
 @pytest.mark.needs("root")
@@ -111,5 +111,5 @@ def test_archive_helper_imports_no_modules_from_the_task_filesystem(tmp_path: Pa
             (inside / f"{name}.py").write_text(trap)
     task = a_task(tmp_path)
     for text in ("GET archive?path=/", "GET archive?path=/missing", "PUT archive?path=/missing"):
-        answer(text, task)
+        call_api(text, task)
     assert not (tmp_path / "trapped").exists()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.agent.executor.process.plan.image_defaults import dressed
+from stackd.agent.executor.process.plan.image_defaults import with_image_defaults
 from stackd.base.time import SECOND, Duration
 from stackd.images.model import ImageSettings
 from stackd.spec.stack import ContainerSpec, Healthcheck, Mount, MountType
@@ -20,7 +20,7 @@ IMAGE = ImageSettings(
 
 
 def with_image(**container: object) -> ContainerSpec:
-    return dressed(ContainerSpec(image="app:1", **container), IMAGE)
+    return with_image_defaults(ContainerSpec(image="app:1", **container), IMAGE)
 
 
 def test_image_defaults_apply_when_the_service_sets_nothing() -> None:

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from stackd.agent.executor.process.plan import masked_paths as privacy
-from stackd.agent.executor.process.plan.masked_paths import Homes
+from stackd.agent.executor.process.plan import masked_paths
+from stackd.agent.executor.process.plan.masked_paths import HomeMask
 from stackd.spec.stack import ContainerSpec, Healthcheck
 
 PATH = "/usr/local/bin:/usr/bin:/bin"
@@ -36,8 +36,8 @@ def seen(host: Path, *, path: str = PATH, **container: Any) -> set[str]:
     """Return the visible paths, relative to the fake host root. `@` in an argument is replaced with that root."""
     words = {key: _placed(value, host) for key, value in container.items()}
     words.setdefault("command", ("serve",))
-    homes = Homes(str(host / "root"), str(host / "home"))
-    emptied, shown = homes.seen_by(ContainerSpec(image="x", **words), path.replace("@", str(host)))
+    homes = HomeMask(str(host / "root"), str(host / "home"))
+    emptied, shown = homes.masked_and_visible(ContainerSpec(image="x", **words), path.replace("@", str(host)))
     assert {str(host / "root"), str(host / "home")} - set(shown) == set(emptied)
     return {place.removeprefix(f"{host}/") for place in shown}
 
@@ -68,8 +68,8 @@ def test_home_directory_is_visible_to_a_service_that_refers_to_it(host: Path, wo
 
 def test_home_directory_named_in_the_health_check_is_visible(host: Path) -> None:
     check = Healthcheck(test=("CMD-SHELL", f"test -f {host}/home/ann/up"))
-    homes = Homes(str(host / "root"), str(host / "home"))
-    assert homes.seen_by(ContainerSpec(image="x", healthcheck=check), PATH)[1] == (str(host / "home/ann"),)
+    homes = HomeMask(str(host / "root"), str(host / "home"))
+    assert homes.masked_and_visible(ContainerSpec(image="x", healthcheck=check), PATH)[1] == (str(host / "home/ann"),)
 
 
 @pytest.mark.parametrize("program", ["@/home/ann/app/.venv/bin/python", ".venv/bin/python"])
@@ -90,8 +90,8 @@ def test_path_entry_in_a_home_directory_exposes_only_its_top_level_subdirectory(
 
 def test_home_directory_of_the_task_user_is_visible(host: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (host / "passwd").write_text(f"root:x:0:0::{host}/root:/bin/sh\nann:x:1000:1000::{host}/home/ann:/bin/sh\n")
-    rows = privacy.users._rows
-    monkeypatch.setattr(privacy.users, "_rows", lambda path: rows(str(host / "passwd")))
+    rows = masked_paths.users._rows
+    monkeypatch.setattr(masked_paths.users, "_rows", lambda path: rows(str(host / "passwd")))
     assert seen(host, user="ann") == {"home/ann"}
     assert seen(host, user="1000:50") == {"home/ann"}
     assert seen(host, user="root") == set()
@@ -105,5 +105,5 @@ def test_masked_shadow_file_keeps_accounts_but_drops_password_hashes(tmp_path: P
     shadow.write_text(
         "root:$y$j9T$abc:19000:0:99999:7:::\nann:!$6$x$y:1::::::\ndaemon:*:1::::::\nnew:!:1::::::\nopen::1::::::\n"
     )
-    told = privacy._without_hashes(str(shadow)).decode().splitlines()
+    told = masked_paths._without_hashes(str(shadow)).decode().splitlines()
     assert told == ["root:*:19000:0:99999:7:::", "ann:*:1::::::", "daemon:*:1::::::", "new:!:1::::::", "open::1::::::"]

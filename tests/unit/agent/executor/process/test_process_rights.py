@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from stackd.agent.executor.monitor.plan import RightsPlan
+from stackd.agent.executor.monitor.plan import PrivilegesPlan
 from stackd.agent.executor.network.hosts_files import (
     HostsEntry,
     HostsFiles,
@@ -22,18 +22,18 @@ from stackd.agent.executor.process.plan.privileges import (
     CAPABILITIES,
     DEFAULT_CAPABILITIES,
     capabilities_of,
-    is_confined,
-    rights_of,
+    privileges_of,
     sysctls_of,
+    uses_seccomp,
 )
-from stackd.agent.executor.process.plan.seccomp import program_for
+from stackd.agent.executor.process.plan.seccomp import compile_seccomp_filter
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.spec.stack import ContainerSpec, Ulimit
 
 
-def rights(**container: Any) -> RightsPlan:
-    return rights_of(ContainerSpec(image="x", **container))
+def rights(**container: Any) -> PrivilegesPlan:
+    return privileges_of(ContainerSpec(image="x", **container))
 
 
 def names(**container: Any) -> set[str]:
@@ -200,7 +200,7 @@ def test_hosts_file_update_that_failed_on_a_full_disk_succeeds_when_retried(tmp_
 
 
 def confined(*, has_image: bool = True, **container: Any) -> bool:
-    return is_confined(ContainerSpec(image="x", **container), has_image=has_image)
+    return uses_seccomp(ContainerSpec(image="x", **container), has_image=has_image)
 
 
 def test_seccomp_is_the_default_for_images_and_opt_in_for_other_tasks() -> None:
@@ -214,6 +214,6 @@ def test_seccomp_is_the_default_for_images_and_opt_in_for_other_tasks() -> None:
 def test_seccomp_filter_changes_when_cap_sys_admin_is_added() -> None:
     usual, more = capabilities_of(ContainerSpec(image="x")), capabilities_of(ContainerSpec(image="x", cap_add=("SYS_ADMIN",)))
     assert more - usual == {"SYS_ADMIN"}
-    programs = program_for(usual), program_for(more)
+    programs = compile_seccomp_filter(usual), compile_seccomp_filter(more)
     assert programs[0] != programs[1]
     assert all(len(program) % 8 == 0 and len(program) > 8 * 100 for program in programs)

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from stackd.agent.executor.base import TaskContext
-from stackd.agent.executor.monitor.plan import Plan, encode_plan
+from stackd.agent.executor.monitor.plan import MonitorPlan, encode_plan
 from stackd.agent.executor.process.host import ProcessHost
-from stackd.agent.executor.process.plan.build import DEFAULT_PATH, Place, hosts_of, make_plan, stop_signal
+from stackd.agent.executor.process.plan.build import DEFAULT_PATH, TaskAllocation, hosts_of, make_plan, stop_signal
 from stackd.agent.executor.process.plan.unsupported import check_supported
 from stackd.base.errors import TaskFault
 from stackd.base.ids import BlobDigest
@@ -21,7 +21,7 @@ from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import FileRef, Healthcheck, Mount, MountType, Port
 from tests.support.hosts.process_host import a_task
 
-PLACE = Place(
+PLACE = TaskAllocation(
     directory=Path("/state/tasks/t"),
     lower="/",
     volumes=Path("/state/volumes"),
@@ -33,7 +33,7 @@ NODE = NodeDescription(hostname="host-1", os="linux", arch="x86_64")
 PLAIN = replace(PLACE, isolated=False, address="")
 
 
-def plan(context: TaskContext, place: Place = PLACE) -> Plan:
+def plan(context: TaskContext, place: TaskAllocation = PLACE) -> MonitorPlan:
     check_supported(context, NODE, isolated=place.isolated)
     return make_plan(context, NODE, place)
 

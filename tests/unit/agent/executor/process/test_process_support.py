@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from stackd.agent.executor.base import TaskContext, check_executor
-from stackd.agent.executor.process.plan.build import Place, make_plan
+from stackd.agent.executor.process.plan.build import TaskAllocation, make_plan
 from stackd.agent.executor.process.plan.unsupported import check_supported
 from stackd.base.errors import TaskFault
 from stackd.engine.state.values import NodeDescription
@@ -18,7 +18,7 @@ from stackd.spec.stack import CredentialSpec, Device, LogDriver, Mount, MountTyp
 from tests.support.hosts.process_host import a_task
 
 NODE = NodeDescription(hostname="host-1", os="linux", arch="aarch64")
-PLACE = Place(Path("/t"), "/", Path("/v"), Path("/h"), isolated=True, address="10.213.0.2", gateway="10.213.0.1")
+PLACE = TaskAllocation(Path("/t"), "/", Path("/v"), Path("/h"), isolated=True, address="10.213.0.2", gateway="10.213.0.1")
 
 
 def on(network: NetworkSpec | str, *, ports: tuple[Port, ...] = (), **attachment: Any) -> TaskContext:

@@ -35,7 +35,7 @@ def a_task(place: Path) -> RunningTask:
     return RunningTask(host, context)
 
 
-def said(task: RunningTask, command: ExecCommand) -> tuple[list[tuple[str, bytes]], int]:
+def run_exec(task: RunningTask, command: ExecCommand) -> tuple[list[tuple[str, bytes]], int]:
     async def main() -> tuple[list[tuple[str, bytes]], int]:
         running = await task.run(command)
         try:
@@ -48,12 +48,12 @@ def said(task: RunningTask, command: ExecCommand) -> tuple[list[tuple[str, bytes
 
 def test_exec_command_uses_the_environment_and_working_directory_of_the_task(tmp_path: Path) -> None:
     command = ExecCommand(argv=("/bin/sh", "-c", 'echo "$A $PWD"; exit 3'), env=("A=1", "PATH=/bin:/usr/bin"))
-    assert said(a_task(tmp_path), command) == ([("stdout", f"1 {tmp_path}/home\n".encode())], 3)
+    assert run_exec(a_task(tmp_path), command) == ([("stdout", f"1 {tmp_path}/home\n".encode())], 3)
 
 
 def test_exec_of_a_missing_program_fails_with_exit_code_127(tmp_path: Path) -> None:
     with pytest.raises(CommandFailed) as failed:
-        said(a_task(tmp_path), ExecCommand(argv=("no-such-program",)))
+        run_exec(a_task(tmp_path), ExecCommand(argv=("no-such-program",)))
     assert failed.value.exit_code == 127
 
 
@@ -61,7 +61,7 @@ def test_exec_fails_if_the_task_is_not_running(tmp_path: Path) -> None:
     task = a_task(tmp_path)
     task.number = 0
     with pytest.raises(TaskFault, match="is not running"):
-        said(task, ExecCommand(argv=("ls",)))
+        run_exec(task, ExecCommand(argv=("ls",)))
 
 
 def test_terminal_output_can_still_be_read_after_the_pty_is_closed() -> None:
