@@ -1,5 +1,5 @@
 """Benchmarks: scripts that print one JSON object per figure. They build their clusters with `tests.support`."""
 
-from tests.support.registry_isolation import ask_none_but_own
+from tests.support.registry_isolation import disable_tag_resolution
 
-ask_none_but_own()
+disable_tag_resolution()

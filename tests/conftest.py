@@ -13,7 +13,7 @@ import hypothesis
 import pytest
 
 from tests.support.needs import lack_of
-from tests.support.registry_isolation import ask_none_but_own
+from tests.support.registry_isolation import disable_tag_resolution
 
 # CI uses the same Hypothesis examples every time, so that a failure is caused by the change. Other runs search for new
 # examples.
@@ -25,7 +25,7 @@ hypothesis.settings.register_profile(
 )
 hypothesis.settings.load_profile("ci" if os.environ.get("CI") else "search")
 
-ask_none_but_own()
+disable_tag_resolution()
 
 # Tests fork to run programs as another user. With fork support, gRPC restarts its threads in the child, and they abort it
 # before exec when their file descriptors are closed.

@@ -173,12 +173,12 @@ class Rows:
     def _partition_worker(self) -> None:
         host = self._engines.hosts[WORKER]
         began = time.monotonic()
-        self._engines.network.pull(host)
+        self._engines.network.disconnect(host)
         self._note("cut_down", wait(lambda: self._side.is_down(WORKER), began))
         elsewhere = watch(self._engines, lambda seen: seen.total - seen.by_host[WORKER] == TASKS, began)
         self._note("cut_40_elsewhere", elsewhere.seconds)
         began = time.monotonic()
-        self._engines.network.plug(host)
+        self._engines.network.reconnect(host)
         self._note("healed_ready", wait(lambda: self._side.ready() == HOSTS, began))
         self._note("healed_duplicates_gone", watch(self._engines, self._is_rolled_out, began).seconds)
         self._spread()

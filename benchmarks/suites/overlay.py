@@ -34,7 +34,7 @@ from stackd.net.overlay import reconciler as wiring
 from stackd.net.overlay.plan import veths_of
 from stackd.net.overlay.reconciler import OverlayReconciler
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
-from tests.support.hosts.cross_node_load import Askers, deploy, inside, process_in
+from tests.support.hosts.cross_node_load import LoadClients, deploy, inside, process_in
 from tests.support.hosts.namespaces import Host
 
 REQUESTS = 20_000
@@ -72,7 +72,7 @@ while time.perf_counter() < until:
 def measure_updates(cluster: Cluster) -> None:
     """Count failed requests while the service is updated repeatedly under load."""
     deploy(cluster[0], "0", "stop-first")
-    asked, updates, answered = Askers(cluster, ASKERS), 0, 0
+    asked, updates, answered = LoadClients(cluster, ASKERS), 0, 0
     began = time.monotonic()
     try:
         while time.monotonic() - began < DEADLINE_SECONDS and answered < REQUESTS:

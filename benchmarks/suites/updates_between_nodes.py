@@ -15,7 +15,7 @@ from itertools import count
 from benchmarks.support.figures import figure
 from tests.support.hosts.cluster import Cluster
 from tests.support.hosts.cross_node_load import (
-    Askers,
+    LoadClients,
     deploy,
     drain,
     lose_leader,
@@ -70,7 +70,7 @@ def main(arguments: Sequence[str]) -> int:
     releases = map(str, count(1))
     with mixed_cluster() if wanted.docker else process_cluster() as cluster:
         deploy(cluster[1], next(releases), "stop-first")
-        asked = Askers(cluster, ASKERS)
+        asked = LoadClients(cluster, ASKERS)
         try:
             for change in changes:
                 measure(cluster, asked, change, releases, wanted.requests // len(changes))
@@ -81,7 +81,7 @@ def main(arguments: Sequence[str]) -> int:
     return int(bool(faults))
 
 
-def measure(cluster: Cluster, asked: Askers, change: Change, releases: map[str], requests: int) -> None:
+def measure(cluster: Cluster, asked: LoadClients, change: Change, releases: map[str], requests: int) -> None:
     """Repeat `change` until `requests` requests have succeeded, and print the number that failed."""
     changes, before = 0, asked.counted()
     answered = failed = 0

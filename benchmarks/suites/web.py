@@ -153,7 +153,7 @@ def frames(node: ClusterNode, picture: str) -> None:
             browser.run("location.hash = '#/nodes'")
             browser.wait_for("crowd0-1")
             if picture:
-                browser.picture(Path(picture))
+                browser.screenshot(Path(picture))
             nodes = float(str(browser.run(FRAMES % (1000 * SECONDS))))
         figure("frames_per_s_1000_tasks", min(now, nodes), "1/s", now=now, nodes=nodes)
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from benchmarks.support.figures import figure
 from tests.support.hosts.dockerd import wait_until
 from tests.support.hosts.namespaces import Host
-from tests.support.hosts.swarm_hosts import DB, WEB, SwarmHosts, answers, asking, stack_file, swarm_hosts
+from tests.support.hosts.swarm_hosts import DB, WEB, SwarmHosts, responds, sending_requests, stack_file, swarm_hosts
 
 HOSTS = 3
 STACKS = {"front": "web", "back": "db"}
@@ -29,7 +29,10 @@ def measure_hosts() -> None:
             hosts.deploy(name, file)
         outside = hosts.cluster.network.add_host(HOSTS)
         addresses = [node.host_of.address for node in hosts.cluster.nodes]
-        with asking(outside, WEB, *addresses) as web, asking(hosts.cluster[1].host_of, WEB, "127.0.0.1") as own:
+        with (
+            sending_requests(outside, WEB, *addresses) as web,
+            sending_requests(hosts.cluster[1].host_of, WEB, "127.0.0.1") as own,
+        ):
             _move_all(hosts, outside, Path(place, "stacks"))
         failed = web["failed"] + own["failed"]
         answered = web["answered"] + own["answered"]
@@ -46,10 +49,10 @@ def _move_all(hosts: SwarmHosts, outside: Host, stacks: Path) -> None:
         ("return", [("release", one) for one in STACKS]),
     ):
         began = time.monotonic()
-        with asking(outside, DB, address) as db:
+        with sending_requests(outside, DB, address) as db:
             for command in commands:
                 hosts.do(*command)
-            wait_until(lambda: answers(outside, DB, address), 60, "the database stack did not become reachable again")
+            wait_until(lambda: responds(outside, DB, address), 60, "the database stack did not become reachable again")
             time.sleep(1)
         figure(f"stateful_{name}_gap_s", db["gap_seconds"], "s", answered=db["answered"])
         figure(f"{name}_s", time.monotonic() - began, "s", hosts=HOSTS, stacks=len(STACKS))

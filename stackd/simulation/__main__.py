@@ -11,9 +11,9 @@ import subprocess
 import sys
 import time
 
-from stackd.simulation.coverage import missing, table
-from stackd.simulation.history import Outcome
-from stackd.simulation.soak import everything_wanted, outcomes, summed
+from stackd.simulation.coverage import format_table, missing_events
+from stackd.simulation.history import RunResult
+from stackd.simulation.soak import load_required_coverage, run_all, total_coverage
 
 REPORT_SEEDS = 100
 """Number of seeds between two progress lines."""
@@ -21,29 +21,29 @@ REPORT_SEEDS = 100
 
 def main() -> int:
     """Run the simulation, and return exit status 1 if a seed or scenario failed."""
-    options = _options()
+    options = _parse_options()
     seeds = range(options.seed, options.seed + options.count)
-    began = time.monotonic()
-    played: list[Outcome] = []
-    for outcome in outcomes(seeds, options.processes):
-        played.append(outcome)
+    started_at = time.monotonic()
+    results: list[RunResult] = []
+    for outcome in run_all(seeds, options.processes):
+        results.append(outcome)
         if outcome.error:
             again = "--count 0" if outcome.corner else f"--seed {outcome.seed} --count 1"
             print(
                 f"FAILED {outcome.corner} {outcome.error}\n       to reproduce: python -m stackd.simulation {again}", flush=True
             )
-        if (seen := len(_histories(played))) % REPORT_SEEDS == 0 and seen:
-            print(f"{seen} seeds, {_failed(played)} failed, {time.monotonic() - began:.0f} s", flush=True)
-    counts, wanted = summed(played), everything_wanted()
+        if (seen := len(_random_runs(results))) % REPORT_SEEDS == 0 and seen:
+            print(f"{seen} seeds, {_count_failures(results)} failed, {time.monotonic() - started_at:.0f} s", flush=True)
+    counts, wanted = total_coverage(results), load_required_coverage()
     if options.table:
-        print("\n".join(table(counts, wanted)))
-    absent = missing(counts, wanted)
+        print("\n".join(format_table(counts, wanted)))
+    absent = missing_events(counts, wanted)
     print(f"not covered: {len(absent)} of {len(wanted)}", *absent, sep="\n  ")
-    print(_summary(played, seeds, time.monotonic() - began))
-    return 1 if _failed(played) else 0
+    print(_format_summary(results, seeds, time.monotonic() - started_at))
+    return 1 if _count_failures(results) else 0
 
 
-def _options() -> argparse.Namespace:
+def _parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m stackd.simulation", description=__doc__)
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--count", type=int, default=1000, help="number of seeds to run")
@@ -52,27 +52,27 @@ def _options() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def _histories(played: list[Outcome]) -> list[Outcome]:
-    return [outcome for outcome in played if not outcome.corner]
+def _random_runs(results: list[RunResult]) -> list[RunResult]:
+    return [outcome for outcome in results if not outcome.corner]
 
 
-def _failed(played: list[Outcome]) -> int:
-    return sum(bool(outcome.error) for outcome in played)
+def _count_failures(results: list[RunResult]) -> int:
+    return sum(bool(outcome.error) for outcome in results)
 
 
-def _summary(played: list[Outcome], seeds: range, seconds: float) -> str:
-    costs = sorted(outcome.cpu_seconds for outcome in _histories(played)) or [0.0]
+def _format_summary(results: list[RunResult], seeds: range, seconds: float) -> str:
+    costs = sorted(outcome.cpu_seconds for outcome in _random_runs(results)) or [0.0]
     return (
-        f"commit {_commit()}, seeds {seeds.start} to {seeds.stop - 1}: {_failed(played)} failed; "
-        f"{sum(one.changes for one in played)} changes, {sum(one.faults for one in played)} faults, "
-        f"{sum(one.entries for one in played)} entries in {seconds:.0f} s; CPU seconds per seed: "
+        f"commit {_git_revision()}, seeds {seeds.start} to {seeds.stop - 1}: {_count_failures(results)} failed; "
+        f"{sum(one.changes for one in results)} changes, {sum(one.faults for one in results)} faults, "
+        f"{sum(one.entries for one in results)} entries in {seconds:.0f} s; CPU seconds per seed: "
         f"median {costs[len(costs) // 2]:.2f}, highest {costs[-1]:.2f}"
     )
 
 
-def _commit() -> str:
-    asked = subprocess.run(["git", "describe", "--always", "--dirty"], capture_output=True, text=True, check=False)
-    return asked.stdout.strip() or "unknown"
+def _git_revision() -> str:
+    process = subprocess.run(["git", "describe", "--always", "--dirty"], capture_output=True, text=True, check=False)
+    return process.stdout.strip() or "unknown"
 
 
 if __name__ == "__main__":

@@ -15,17 +15,17 @@ from types import CodeType, FunctionType, ModuleType
 _COUNTS = "_branch_counts"
 
 
-class Branches:
+class BranchCoverage:
     """Branch counters for instrumented modules. `names` lists all branches; `counts` records how often each was taken."""
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
         self.names: list[str] = []
 
-    def follow(self, module: ModuleType) -> None:
+    def instrument(self, module: ModuleType) -> None:
         """Instrument `module` so that its branches are counted from now on."""
         tree = ast.parse(inspect.getsource(module))
-        marker = _Marker(module.__name__.rpartition(".")[2])
+        marker = _BranchInstrumenter(module.__name__.rpartition(".")[2])
         marked = ast.fix_missing_locations(marker.visit(tree))
         self.names += marker.names
         module.__dict__[_COUNTS] = self.counts
@@ -35,7 +35,7 @@ class Branches:
                 function.__code__ = code
 
 
-class _Marker(ast.NodeTransformer):
+class _BranchInstrumenter(ast.NodeTransformer):
     """AST transformer that inserts a counter increment at the start of each branch."""
 
     def __init__(self, module: str) -> None:
@@ -60,7 +60,7 @@ class _Marker(ast.NodeTransformer):
         self.generic_visit(node)
         for case in node.cases:
             guard = f" if {ast.unparse(case.guard)}" if case.guard else ""
-            if not _is_impossible(case):
+            if not _is_unreachable(case):
                 case.body.insert(0, self._count(f"{subject} is {ast.unparse(case.pattern)}{guard}"))
         return node
 
@@ -70,7 +70,7 @@ class _Marker(ast.NodeTransformer):
         return ast.parse(f"{_COUNTS}[{name!r}] += 1").body[0]
 
 
-def _is_impossible(case: ast.match_case) -> bool:
+def _is_unreachable(case: ast.match_case) -> bool:
     """Return True if the `match` case is only an `assert_never` exhaustiveness check."""
     return "assert_never" in ast.unparse(case.body[-1])
 

@@ -22,14 +22,14 @@ from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Tables
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 from stackd.engine.step import step
-from stackd.simulation.promises import Promises
+from stackd.simulation.promises import TemporalInvariants
 
 FULL_CHECK_ENTRIES = 4
 """Number of log entries between two checks of the whole state."""
 
 _COUNTED_AS_A_WHOLE = ("nodes", "networks", "network_statuses", "endpoints", "guests")
 
-FULL_LOOK_ENTRIES = 16
+FULL_RECONCILE_ENTRIES = 16
 """Number of log entries between two checks that a full reconcile pass finds no missed work."""
 
 Observer = Callable[[View, View, Changes], None]
@@ -47,11 +47,11 @@ _UNUSED = Ledger()
 """Placeholder ledger: no check reads the resource usage of the previous state."""
 
 
-class _Past(View):
+class _PreviousView(View):
     """The state before the current log entry. It is updated incrementally, which is cheaper than a fork for each entry."""
 
     def __init__(self, start: View) -> None:
-        self._moved: dict[str, dict[str, None]] = {}
+        self._buckets: dict[str, dict[str, None]] = {}
         self.now, self.index, self.version, self.event_seq = start.now, start.index, start.version, start.event_seq
         for name in TABLE_OF.values():
             setattr(self, name, _Rows())
@@ -63,9 +63,9 @@ class _Past(View):
         return _UNUSED
 
     def keys(self, kind: type[Row], bucket: str) -> Iterable[str]:
-        return tuple(self._moved.get(bucket, ()))
+        return tuple(self._buckets.get(bucket, ()))
 
-    def follow(self, changes: Changes, present: View) -> None:
+    def apply(self, changes: Changes, present: View) -> None:
         """Apply the changes of one log entry to this view."""
         for row in changes.puts:
             self._put(row)
@@ -81,12 +81,12 @@ class _Past(View):
 
     def _reindex(self, key: str, before: Row | None, after: Row | None) -> None:
         for bucket in buckets_of(before) if before is not None else ():
-            self._moved[bucket].pop(key, None)
+            self._buckets[bucket].pop(key, None)
         for bucket in buckets_of(after) if after is not None else ():
-            self._moved.setdefault(bucket, {})[key] = None
+            self._buckets.setdefault(bucket, {})[key] = None
 
 
-class _Touched:
+class _FilteredTable:
     """A table that iterates over selected rows only, but can look up any row."""
 
     def __init__(self, rows: Any, keys: Iterable[str]) -> None:
@@ -106,17 +106,17 @@ class _Touched:
         return key in self._rows
 
 
-class _Narrow(View):
+class _FilteredView(View):
     """A view that iterates only over the given tasks and services, and skips tables that are checked against totals."""
 
     def __init__(self, view: View, tasks: Iterable[str], services: Iterable[str]) -> None:
         self.__dict__.update({name: getattr(view, name) for name in TABLE_OF.values()})
-        self.tasks = _Touched(view.tasks, tasks)
-        self.statuses = _Touched(view.statuses, tasks)
-        self.services = _Touched(view.services, services)
-        self.rollouts = _Touched(view.rollouts, services)
+        self.tasks = _FilteredTable(view.tasks, tasks)
+        self.statuses = _FilteredTable(view.statuses, tasks)
+        self.services = _FilteredTable(view.services, services)
+        self.rollouts = _FilteredTable(view.rollouts, services)
         for name in _COUNTED_AS_A_WHOLE:
-            setattr(self, name, _Touched(getattr(view, name), ()))
+            setattr(self, name, _FilteredTable(getattr(view, name), ()))
         self._view = view
         self.now, self.index, self.version, self.event_seq = view.now, view.index, view.version, view.event_seq
 
@@ -137,12 +137,12 @@ class Checker:
     def __init__(self, start: View) -> None:
         self.findings: list[str] = []
         self.observers: list[Observer] = []
-        self.observers.append(Promises(self._report).observe)
-        self._past = _Past(start)
-        self._is_suspicious = False
+        self.observers.append(TemporalInvariants(self._report).observe)
+        self._past = _PreviousView(start)
+        self._saw_missed_work = False
         self._index = start.index
 
-    def look(self, present: Tables, changes: Changes) -> None:
+    def check_entry(self, present: Tables, changes: Changes) -> None:
         """Check a log entry that was just applied to `present`."""
         if changes.index <= self._index:
             return
@@ -152,31 +152,31 @@ class Checker:
                 self._report(finding)
             for observe in self.observers:
                 observe(self._past, present, changes)
-            self._past.follow(changes, present)
+            self._past.apply(changes, present)
 
     def _report(self, finding: str) -> None:
         self.findings.append(f"entry {self._index}: {finding}")
 
     def _check(self, present: Tables, changes: Changes) -> list[str]:
-        tasks, services = _touched(self._past, present, changes)
-        after = _Narrow(present, tasks, services)
-        found = check_transition(_Narrow(self._past, tasks, services), after)
+        tasks, services = _changed_keys(self._past, present, changes)
+        after = _FilteredView(present, tasks, services)
+        found = check_transition(_FilteredView(self._past, tasks, services), after)
         found += check_state(present if changes.index % FULL_CHECK_ENTRIES == 0 else after)
-        return found + self._look_for_left_undone(present, changes.index)
+        return found + self._check_missed_work(present, changes.index)
 
-    def _look_for_left_undone(self, present: Tables, index: int) -> list[str]:
+    def _check_missed_work(self, present: Tables, index: int) -> list[str]:
         """Return the work that the engine has missed for two log entries in a row.
 
         One entry is not enough, because a decision may defer work to the next decision.
         """
-        if index % FULL_LOOK_ENTRIES and not self._is_suspicious:
+        if index % FULL_RECONCILE_ENTRIES and not self._saw_missed_work:
             return []
-        found = left_undone(present)
-        is_certain, self._is_suspicious = self._is_suspicious, bool(found) and not self._is_suspicious
+        found = find_missed_work(present)
+        is_certain, self._saw_missed_work = self._saw_missed_work, bool(found) and not self._saw_missed_work
         return found if is_certain else []
 
 
-def left_undone(view: Tables) -> list[str]:
+def find_missed_work(view: Tables) -> list[str]:
     """Return the changes that a full reconcile pass would still make now.
 
     Each decision must be complete, so there should be none. Reworded waiting messages and garbage collection of content are
@@ -186,31 +186,33 @@ def left_undone(view: Tables) -> list[str]:
         return []
     everything = Wake(services=tuple(service.id for service in view.services.values()))
     decision = step(view, (everything,), view.now, random.Random(0))
-    rows = [row for row in decision.transaction.puts if _is_more_than_words(view, row)] if decision.transaction else []
+    rows = [row for row in decision.transaction.puts if _is_substantive_change(view, row)] if decision.transaction else []
     why = "; ".join([*decision.reasons.values()][:3])
-    words = [f"{type(row).__name__} {row.subject} {row.message}" if isinstance(row, Event) else repr(row)[:150] for row in rows]
-    return [f"left undone: {', '.join(words[:5])} ({why})"] if rows else []
+    descriptions = [
+        f"{type(row).__name__} {row.subject} {row.message}" if isinstance(row, Event) else repr(row)[:150] for row in rows
+    ]
+    return [f"left undone: {', '.join(descriptions[:5])} ({why})"] if rows else []
 
 
-def _is_more_than_words(view: View, row: Row) -> bool:
+def _is_substantive_change(view: View, row: Row) -> bool:
     before = getattr(view, TABLE_OF[type(row)]).get(row.key)
     match row:
         case TaskStatus() if before is not None:
             return row.state is not before.state
         case Rollout() if before is not None:
-            return _without_words(row) != _without_words(before) or _has_passed_by(before, row)
+            return _without_message(row) != _without_message(before) or _has_skipped_slot(before, row)
         case Event():
             return row.kind != "task.unplaceable"
         case _:
             return True
 
 
-def _without_words(row: Rollout) -> Rollout:
+def _without_message(row: Rollout) -> Rollout:
     """Return the rollout without its message and scan position."""
     return msgspec.structs.replace(row, message="", cursor=END_OF_SLOTS, sweep=False)
 
 
-def _has_passed_by(before: Rollout, row: Rollout) -> bool:
+def _has_skipped_slot(before: Rollout, row: Rollout) -> bool:
     """Return True if the rollout's cursor had skipped a slot that still needs an update.
 
     Scanning more slots than necessary is not an error: a task that is scheduled after the rollout was reconciled may no longer
@@ -219,7 +221,7 @@ def _has_passed_by(before: Rollout, row: Rollout) -> bool:
     return not before.sweep and (row.sweep or row.cursor < before.cursor)
 
 
-def _touched(past: View, present: View, changes: Changes) -> tuple[dict[str, None], dict[str, None]]:
+def _changed_keys(past: View, present: View, changes: Changes) -> tuple[dict[str, None], dict[str, None]]:
     """Return the tasks that a log entry changes, and the services that it changes or that own those tasks."""
     tasks: dict[str, None] = {}
     services: dict[str, None] = {}
@@ -246,7 +248,7 @@ def _services_of(past: View, present: View, tasks: Iterable[str]) -> Iterator[Se
             yield task.service_id
 
 
-def differing(one: View, other: View) -> list[str]:
+def differing_tables(one: View, other: View) -> list[str]:
     """Return the names of the tables that differ between two states."""
     return [name for name in TABLE_OF.values() if _content(one, name) != _content(other, name)]
 

@@ -28,10 +28,10 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.staging import deploy, prepare
 from stackd.raft.ensemble import Ensemble, EnsembleTiming
 from stackd.security.keys import KEY_BYTES, RootKey
-from stackd.simulation.checker import Checker, differing
-from stackd.simulation.data import Data
-from stackd.simulation.engines import Engines
-from stackd.simulation.fences import Fences
+from stackd.simulation.checker import Checker, differing_tables
+from stackd.simulation.data import VolumeDataChecker
+from stackd.simulation.engines import EngineFailureChecker
+from stackd.simulation.fences import FencingChecker
 from stackd.simulation.host import FakeHost
 from stackd.simulation.manager import SimulatedManager
 from stackd.simulation.node import SimulatedNode
@@ -43,13 +43,13 @@ T = TypeVar("T")
 PACE = EnsembleTiming(commit_seconds=0.001, lag_seconds=(0.0, 0.3), snapshot_entries=60)
 """Consensus timing. Snapshots are frequent, so that a restart usually loads a snapshot and then replays a log."""
 
-ANSWER_SECONDS = 30.0
+COMMAND_TIMEOUT_SECONDS = 30.0
 """Timeout after which a command is assumed to have gone to a crashed manager."""
 
-ASK_AGAIN_SECONDS = 0.5
+RETRY_DELAY_SECONDS = 0.5
 """Delay before retrying a command that did not reach the leader."""
 
-ASTRAY = 0.1
+MISDIRECTED_SHARE = 0.1
 """Fraction of commands that are sent to a random manager instead of the leader."""
 
 
@@ -70,28 +70,28 @@ class SimulatedCluster:
         self.key = RootKey(bytes(KEY_BYTES))
         self.checker = Checker(Store().view)
         names = [f"manager-{n}" for n in range(1, managers + 1)]
-        self.log = Ensemble(names, self.chance("consensus"), pace)
-        self.managers = [SimulatedManager(name, self.log, self.chance(name), self.key) for name in names]
-        ids = self.chance("ids")
+        self.log = Ensemble(names, self.make_rng("consensus"), pace)
+        self.managers = [SimulatedManager(name, self.log, self.make_rng(name), self.key) for name in names]
+        ids = self.make_rng("ids")
         self.nodes = [self._make_node(f"host-{n}", NodeId(new_id(ids))) for n in range(1, nodes + 1)]
-        self.fences = Fences([node.host for node in self.nodes])
-        self.data = Data([node.host for node in self.nodes])
-        self.engines = Engines({node.id: node.host for node in self.nodes})
+        self.fences = FencingChecker([node.host for node in self.nodes])
+        self.data = VolumeDataChecker([node.host for node in self.nodes])
+        self.engines = EngineFailureChecker({node.id: node.host for node in self.nodes})
         self.checker.observers += [self.fences.observe, self.data.observe, self.engines.observe]
-        self._clients = self.chance("clients")
+        self._clients = self.make_rng("clients")
         self._group: asyncio.TaskGroup | None = None
 
-    def chance(self, purpose: str) -> random.Random:
+    def make_rng(self, purpose: str) -> random.Random:
         """Return a separate random generator for `purpose`, so that an extra draw doesn't affect other generators."""
         return random.Random(f"{self.seed}/{purpose}")
 
     def _make_node(self, hostname: str, node_id: NodeId) -> SimulatedNode:
-        latency = self.chance(f"{hostname}/latency")
+        latency = self.make_rng(f"{hostname}/latency")
         return SimulatedNode(
             node_id,
-            FakeHost(hostname, self.chance(hostname)),
+            FakeHost(hostname, self.make_rng(hostname)),
             self.managers,
-            self.chance(f"{hostname}/agent"),
+            self.make_rng(f"{hostname}/agent"),
             lambda: latency.uniform(0.0005, 0.02),
         )
 
@@ -112,7 +112,7 @@ class SimulatedCluster:
             try:
                 if not upgraded_within:
                     await upgrade
-                await self.settle()
+                await self.wait_converged()
                 yield self
                 self.require_equal_states()
             finally:
@@ -124,13 +124,13 @@ class SimulatedCluster:
         self.require_no_violations()
 
     async def _finish_upgrade(self, within: float) -> None:
-        await asyncio.sleep(self.chance("upgrade").uniform(0, within))
+        await asyncio.sleep(self.make_rng("upgrade").uniform(0, within))
         while True:
             try:
                 await self.leader.writer.submit(RaiseLevel(level=FEATURE_LEVEL))
                 return
             except StackdError:
-                await asyncio.sleep(ASK_AGAIN_SECONDS)
+                await asyncio.sleep(RETRY_DELAY_SECONDS)
 
     # Starting and killing managers
 
@@ -150,14 +150,14 @@ class SimulatedCluster:
     async def start_manager(self, manager: SimulatedManager | None = None) -> None:
         """Start a manager (by default the first) from the state on its disk."""
         manager = manager or self.managers[0]
-        manager.process = self._spawn(manager.run(self.checker.look, self._note), manager.name)
+        manager.process = self._spawn(manager.run(self.checker.check_entry, self._count_decision), manager.name)
         while not manager.is_running:
             await asyncio.sleep(0)
 
     async def kill_manager(self, manager: SimulatedManager | None = None) -> None:
         """Kill a manager (by default the leader) as SIGKILL would. Agents see their connections break."""
         manager = manager or self.leader
-        manager.vanish()
+        manager.crash()
         await _kill(manager.process)
         manager.process = None
 
@@ -165,7 +165,7 @@ class SimulatedCluster:
         """Force a leader election. A single manager is re-elected immediately, in a new Raft term."""
         self.log.depose()
 
-    def _note(self, decision: Decision) -> None:
+    def _count_decision(self, decision: Decision) -> None:
         self.decided.update(decision.reasons.values())
 
     # Starting and killing agents
@@ -186,11 +186,11 @@ class SimulatedCluster:
 
     async def submit(self, command: Input) -> Reply:
         """Submit a command to the leader, retrying until it replies."""
-        return await self._ask(lambda writer: writer.submit(command))
+        return await self._call_with_retry(lambda writer: writer.submit(command))
 
     async def submit_all(self, commands: Sequence[Input]) -> tuple[Reply, ...]:
         """Submit commands as one batch, which the engine decides in a single step."""
-        return await self._ask(lambda writer: writer.submit_all(commands))
+        return await self._call_with_retry(lambda writer: writer.submit_all(commands))
 
     async def deploy(self, *stacks: StackSpec, label: str = "", prune: tuple[str, ...] = (), reverts: bool = False) -> Reply:
         """Deploy stacks in the same way as a source sync."""
@@ -203,18 +203,18 @@ class SimulatedCluster:
             prune=prune,
             reverts=reverts,
         )
-        return await self._ask(lambda writer: deploy(writer, prepared, command))
+        return await self._call_with_retry(lambda writer: deploy(writer, prepared, command))
 
-    async def _ask(self, question: Callable[[Writer], Awaitable[T]]) -> T:
+    async def _call_with_retry(self, request: Callable[[Writer], Awaitable[T]]) -> T:
         while True:
             try:
-                async with asyncio.timeout(ANSWER_SECONDS):
-                    return await question(self._whom_to_ask().writer)
+                async with asyncio.timeout(COMMAND_TIMEOUT_SECONDS):
+                    return await request(self._pick_manager().writer)
             except (StackdError, TimeoutError):
-                await asyncio.sleep(ASK_AGAIN_SECONDS)
+                await asyncio.sleep(RETRY_DELAY_SECONDS)
 
-    def _whom_to_ask(self) -> SimulatedManager:
-        return self._clients.choice(self.managers) if self._clients.random() < ASTRAY else self.leader
+    def _pick_manager(self) -> SimulatedManager:
+        return self._clients.choice(self.managers) if self._clients.random() < MISDIRECTED_SHARE else self.leader
 
     # Invariants
 
@@ -238,7 +238,9 @@ class SimulatedCluster:
                 view = manager.writer.view
                 self.checker.findings += check_state(view)
                 name, other = seen.setdefault(view.index, (manager.name, view))
-                self.checker.findings += [f"{manager.name} and {name} differ in {table}" for table in differing(view, other)]
+                self.checker.findings += [
+                    f"{manager.name} and {name} differ in {table}" for table in differing_tables(view, other)
+                ]
         self.require_no_violations()
 
     def require_nothing_left(self) -> None:
@@ -267,10 +269,10 @@ class SimulatedCluster:
             if count > 1
         ]
 
-    async def settle_nodes(self) -> None:
+    async def wait_for_nodes(self) -> None:
         """Wait until every joined node is in the store. Raises Violation on timeout."""
         try:
-            async with asyncio.timeout(2 * ANSWER_SECONDS):
+            async with asyncio.timeout(2 * COMMAND_TIMEOUT_SECONDS):
                 while not self._all_known():
                     await asyncio.sleep(0.25)
         except TimeoutError:
@@ -282,17 +284,17 @@ class SimulatedCluster:
         except Unavailable:
             return False
 
-    async def settle(self, seconds: float = 600.0) -> None:
+    async def wait_converged(self, seconds: float = 600.0) -> None:
         """Wait until the cluster converges. On timeout, raise Violation with the remaining differences."""
         try:
             async with asyncio.timeout(seconds):
-                while self.unsettled():
+                while self.convergence_gaps():
                     await asyncio.sleep(0.25)
         except TimeoutError:
             self.require_no_violations()
-            raise Violation(f"seed {self.seed}: cluster did not converge: " + "; ".join(self.unsettled()[:10])) from None
+            raise Violation(f"seed {self.seed}: cluster did not converge: " + "; ".join(self.convergence_gaps()[:10])) from None
 
-    def unsettled(self) -> list[str]:
+    def convergence_gaps(self) -> list[str]:
         """Return the differences from the desired state, in the store and on the hosts. An empty list means converged."""
         try:
             return find_convergence_gaps(self.view, {node.id: node.host for node in self.nodes if node.joined})

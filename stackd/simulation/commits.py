@@ -31,8 +31,8 @@ from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot, StackReader
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.views.revisions import history
-from stackd.simulation.cluster import ANSWER_SECONDS, ASK_AGAIN_SECONDS, SimulatedCluster, Violation
-from stackd.simulation.faults import Faults
+from stackd.simulation.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster, Violation
+from stackd.simulation.faults import FaultInjector
 from stackd.simulation.loop import VirtualClock, run
 from stackd.spec.files import DictFiles
 
@@ -50,7 +50,7 @@ MANUAL_SHARE = 0.15
 
 APPROVED_SHARE = 0.5
 
-UNSEEN_SHARE = 0.1
+UNPOLLED_SHARE = 0.1
 """Fraction of commits that are not polled before the next commit is made."""
 
 GOOD = ("img:v1", "img:v2", "img:v3", "img:starts-in-3s", "img:stops-in-8s")
@@ -126,7 +126,7 @@ class _CommitTree:
 
 
 @dataclass
-class Judged:
+class ObservedRevision:
     """The commit label of a revision and, once the revision has finished, its result."""
 
     label: str
@@ -134,7 +134,7 @@ class Judged:
 
 
 @dataclass
-class CommitHistory:
+class CommitSimulation:
     """A simulated git repository that makes commits, has the leader sync them, and checks the results.
 
     It also acts as the source's `Origin`. With `reverts`, failed commits are reverted automatically and no stack needs
@@ -147,60 +147,60 @@ class CommitHistory:
     counts: Counter[str] = field(default_factory=Counter)
 
     def __post_init__(self) -> None:
-        self._chance = self.cluster.chance("commits")
+        self._rng = self.cluster.make_rng("commits")
         self._reader = StackReader({})
-        self._revisions: dict[str, Judged] = {}
-        self._asked: dict[str, str] = {}
+        self._revisions: dict[str, ObservedRevision] = {}
+        self._expected_images: dict[str, str] = {}
         """The images that the cluster should have deployed, by stack."""
-        self.cluster.checker.observers.append(self._judge)
+        self.cluster.checker.observers.append(self._check_revisions)
 
     # User actions.
 
     async def keep_committing(self, number: int) -> None:
         for _ in range(number):
-            (kind,) = self._chance.choices(list(KINDS), list(KINDS.values()))
+            (kind,) = self._rng.choices(list(KINDS), list(KINDS.values()))
             self._commit(kind)
             self.counts[kind] += 1
-            if self._chance.random() >= UNSEEN_SHARE:
-                await self.look()
-                if self.commits[-1].left and self._chance.random() < APPROVED_SHARE:
+            if self._rng.random() >= UNPOLLED_SHARE:
+                await self.sync()
+                if self.commits[-1].left and self._rng.random() < APPROVED_SHARE:
                     await self._approve()
-            await asyncio.sleep(self._chance.expovariate(1 / PAUSE_SECONDS))
+            await asyncio.sleep(self._rng.expovariate(1 / PAUSE_SECONDS))
 
     async def finish(self) -> None:
         """Make and sync a final commit in which every stack works."""
         images = {name: image if image in GOOD else GOOD[0] for name, image in self._latest_images().items()}
         self._add("the last one", images or {STACKS[0]: GOOD[0]}, may_wait=False)
-        await self.look()
+        await self.sync()
 
     def _commit(self, kind: str) -> None:
         images = dict(self._latest_images())
         present, absent = sorted(images), sorted(set(STACKS) - set(images))
         match kind:
             case "reverted" if self.commits:
-                return self._add(kind, self._chance.choice(self.commits).images)
+                return self._add(kind, self._rng.choice(self.commits).images)
             case "stack removed" if len(present) > 1:
-                del images[self._chance.choice(present)]
+                del images[self._rng.choice(present)]
             case "stack added" if absent:
-                images[self._chance.choice(absent)] = self._chance.choice(GOOD)
+                images[self._rng.choice(absent)] = self._rng.choice(GOOD)
             case "bad":
-                images[self._chance.choice(present or STACKS)] = self._chance.choice(BAD)
+                images[self._rng.choice(present or STACKS)] = self._rng.choice(BAD)
             case "nothing deployed changed":
                 pass
             case _:
-                images[self._chance.choice(present or STACKS)] = self._chance.choice(GOOD)
+                images[self._rng.choice(present or STACKS)] = self._rng.choice(GOOD)
         return self._add(kind, images, is_broken=kind == "half-broken")
 
     def _latest_images(self) -> Mapping[str, str]:
         return self.commits[-1].images if self.commits else {}
 
     def _add(self, subject: str, images: Mapping[str, str], *, is_broken: bool = False, may_wait: bool = True) -> None:
-        label = f"{len(self.commits):04x}{self._chance.getrandbits(144):036x}"
+        label = f"{len(self.commits):04x}{self._rng.getrandbits(144):036x}"
         files = {f"{name}.yaml": self._text(image) for name, image in sorted(images.items())}
         if is_broken:
             files["new.yaml"] = "services:\n  web:\n    imaeg: img:v1\n"
         may_wait = may_wait and not self.reverts
-        manual = frozenset(name for name in STACKS if may_wait and self._chance.random() < MANUAL_SHARE)
+        manual = frozenset(name for name in STACKS if may_wait and self._rng.random() < MANUAL_SHARE)
         files[SETTINGS_FILE] = json.dumps({"stacks": {name: {"approval": "manual"} for name in sorted(manual)}})
         self.commits.append(Commit(label, subject, files | {"README.md": label}, dict(images), is_broken, manual))
 
@@ -208,27 +208,27 @@ class CommitHistory:
         then = "rollback" if len(image) % 2 else "pause"
         return _STACK.format(image=image, replicas=REPLICAS, then=then)
 
-    async def follow(self) -> None:
+    async def add_source(self) -> None:
         source = Source(name=NAME, kind=SourceKind.GIT, location="https://git.test/ops.git", reverts=self.reverts)
         await self.cluster.submit(PutSource(source=source, principal=SYSTEM))
 
-    async def look(self) -> None:
+    async def sync(self) -> None:
         """Sync the latest commit on the current leader, retrying until it is accepted or rejected."""
         commit = self.commits[-1]
         while not commit.answered:
             try:
-                async with asyncio.timeout(ANSWER_SECONDS):
+                async with asyncio.timeout(COMMAND_TIMEOUT_SECONDS):
                     proposals = SourceDeployer(self.cluster.leader.writer, self.cluster.key)
                     await SourceRunner(NAME, self, proposals, VirtualClock()).sync_now(approve_prune=True)
                 if commit.is_broken:
-                    self._find(f"commit {commit.label} was accepted although it contains an invalid file")
+                    self._report(f"commit {commit.label} was accepted although it contains an invalid file")
                 self._expect(commit, commit.manual)
             except SpecErrors:
                 if not commit.is_broken:
                     raise
                 commit.answered = True
             except (TimeoutError, StackdError):
-                await asyncio.sleep(ASK_AGAIN_SECONDS)
+                await asyncio.sleep(RETRY_DELAY_SECONDS)
 
     async def _approve(self) -> None:
         """Approve the latest commit for all its stacks, and sync it."""
@@ -236,24 +236,24 @@ class CommitHistory:
         command = ApproveSource(name=NAME, commit=commit.label, principal=SYSTEM)
         while isinstance(await self.cluster.submit(command), Rejected):  # the pending approval was not stored
             commit.answered = False
-            await self.look()
+            await self.sync()
         commit.answered = False
         commit.manual = frozenset()
         self.counts["approved"] += 1
-        await self.look()
+        await self.sync()
 
     def _expect(self, commit: Commit, manual: frozenset[str]) -> None:
         """Record the expected outcome of a commit that the cluster has synced."""
         commit.answered = True
-        changed = {name for name in STACKS if commit.images.get(name) != self._asked.get(name)}
+        changed = {name for name in STACKS if commit.images.get(name) != self._expected_images.get(name)}
         commit.left = manual & changed
         if changed and changed == commit.left and not commit.deployed:
             self.counts["fully awaiting approval"] += 1
             return
         self.counts["partly awaiting approval"] += bool(commit.left)
         commit.deployed = True
-        kept = {name: self._asked[name] for name in commit.left if name in self._asked}
-        self._asked = {name: image for name, image in commit.images.items() if name not in commit.left} | kept
+        kept = {name: self._expected_images[name] for name in commit.left if name in self._expected_images}
+        self._expected_images = {name: image for name, image in commit.images.items() if name not in commit.left} | kept
 
     # The Origin interface.
 
@@ -283,27 +283,27 @@ class CommitHistory:
 
     # Invariants.
 
-    def _find(self, what: str) -> None:
+    def _report(self, what: str) -> None:
         self.cluster.checker.findings.append(what)
 
-    def _judge(self, _past: View, present: View, changes: Changes) -> None:
+    def _check_revisions(self, _past: View, present: View, changes: Changes) -> None:
         for row in changes.puts:
             if not isinstance(row, Revision) or row.source != NAME:
                 continue
             self.counts["reverted automatically"] += bool(row.back_from) and row.id not in self._revisions
-            known = self._revisions.setdefault(row.id, Judged(row.label))
+            known = self._revisions.setdefault(row.id, ObservedRevision(row.label))
             if row.finished_at and known.result is None:
                 known.result = row.state
                 self.counts[f"result {row.state}"] += 1
-                for what in self._untrue(present, row):
-                    self._find(f"{row.label[:4]} ({self._named(row.label).subject}) is {row.state}: {what}")
+                for what in self._result_violations(present, row):
+                    self._report(f"{row.label[:4]} ({self._commit_by_label(row.label).subject}) is {row.state}: {what}")
 
-    def _named(self, label: str) -> Commit:
+    def _commit_by_label(self, label: str) -> Commit:
         return next(commit for commit in self.commits if commit.label == label)
 
-    def _untrue(self, view: View, revision: Revision) -> Iterator[str]:
+    def _result_violations(self, view: View, revision: Revision) -> Iterator[str]:
         """Yield the facts that contradict a revision's result at the time the result is recorded."""
-        images = self._named(revision.label).images
+        images = self._commit_by_label(revision.label).images
         services = [row for key in revision.services if (row := view.services.get(key)) is not None and not row.removing]
         own = [row for row in services if row.revision == revision.id]
         match revision.state:
@@ -321,14 +321,14 @@ class CommitHistory:
             case other:
                 yield f"{other} is not a final state"
 
-    def _untold(self, shown: Sequence[RevisionView]) -> Iterator[str]:
+    def _history_violations(self, shown: Sequence[RevisionView]) -> Iterator[str]:
         """Yield the commits that the revision history omits, or wrongly shows as skipped or refused."""
-        told = {one.commit for one in shown}
+        listed = {one.commit for one in shown}
         for commit in self.commits[-SKIPPED_COMMITS_MAX:]:
-            if commit.label not in told:
+            if commit.label not in listed:
                 yield f"{commit.label[:4]} ({commit.subject}) isn't in the history"
         for one in shown:
-            commit = self._named(one.commit)
+            commit = self._commit_by_label(one.commit)
             if not one.id and (commit.deployed or (one.result == "refused" and not commit.is_broken)):
                 yield f"{one.commit[:4]} ({commit.subject}) is shown as {one.result}"
 
@@ -340,45 +340,47 @@ class CommitHistory:
         specs = [view.specs.get(task.spec) for task in tasks if view.status_of(task.id).state is TaskState.RUNNING]
         return Counter(row.spec.container.image for row in specs if row is not None)
 
-    def judge_the_end(self) -> None:
+    def check_final_state(self) -> None:
         """Check that the cluster runs exactly the last commit, and that the revision history lists every synced commit."""
         view, last = self.cluster.view, self.commits[-1]
         runs = {name: self._running(view, name) for name in sorted(row.name for row in view.services.values())}
         wanted = {f"{name}_web": Counter({image: REPLICAS}) for name, image in sorted(last.images.items())}
         if runs != wanted:
-            self._find(f"the cluster runs {runs}, but the last commit specifies {wanted}")
+            self._report(f"the cluster runs {runs}, but the last commit specifies {wanted}")
         if (containers := sum(one.running for node in self.cluster.nodes for one in node.host.containers.values())) != (
             REPLICAS * len(wanted)
         ):
-            self._find(f"unexpected number of running containers: {containers}")
-        told = [one.label for one in self._revisions.values()]
+            self._report(f"unexpected number of running containers: {containers}")
+        listed = [one.label for one in self._revisions.values()]
         taken = [commit.label for commit in self.commits if commit.deployed]
-        if list(dict.fromkeys(told)) != taken:
-            odd = set(told) ^ set(taken)
-            self._find(f"revisions don't match the commits: {[self._named(label).subject for label in odd] or 'order'}")
-        for what in self._untold(history(view, NAME, passed=True)):
-            self._find(what)
+        if list(dict.fromkeys(listed)) != taken:
+            odd = set(listed) ^ set(taken)
+            self._report(
+                f"revisions don't match the commits: {[self._commit_by_label(label).subject for label in odd] or 'order'}"
+            )
+        for what in self._history_violations(history(view, NAME, passed=True)):
+            self._report(what)
         for shown in history(view, NAME):
-            commit, judged = self._named(shown.commit), self._revisions[shown.id]
-            if (shown.result, shown.subject, shown.author) != (judged.result, commit.subject, "Ann"):
-                self._find(f"{shown.commit[:4]} is shown as {shown.result} {shown.subject}, and was {judged.result}")
+            commit, observed = self._commit_by_label(shown.commit), self._revisions[shown.id]
+            if (shown.result, shown.subject, shown.author) != (observed.result, commit.subject, "Ann"):
+                self._report(f"{shown.commit[:4]} is shown as {shown.result} {shown.subject}, and was {observed.result}")
 
 
-async def commit_history(seed: int, commits: int = COMMITS, *, reverts: bool = False) -> Counter[str]:
+async def simulate_commits(seed: int, commits: int = COMMITS, *, reverts: bool = False) -> Counter[str]:
     """Run the commit simulation for one seed, and return its event counts. Raises Violation if a check fails."""
     cluster = SimulatedCluster(seed, nodes=3, managers=3)
     async with cluster.running():
-        repository, trouble = CommitHistory(cluster, reverts), Faults(cluster)
-        await repository.follow()
+        repository, injector = CommitSimulation(cluster, reverts), FaultInjector(cluster)
+        await repository.add_source()
         async with asyncio.TaskGroup() as group:
-            coming = group.create_task(trouble.keep_coming(commits // COMMITS_PER_FAULT, commits * PAUSE_SECONDS))
+            injection = group.create_task(injector.inject_many(commits // COMMITS_PER_FAULT, commits * PAUSE_SECONDS))
             await repository.keep_committing(commits)
-            trouble.heal()
-            await coming
+            injector.heal()
+            await injection
         await repository.finish()
-        await cluster.settle()
-        repository.judge_the_end()
-    repository.counts["faults"] = trouble.counts.total()
+        await cluster.wait_converged()
+        repository.check_final_state()
+    repository.counts["faults"] = injector.counts.total()
     return repository.counts
 
 
@@ -395,7 +397,7 @@ def main() -> int:
     failed = 0
     for seed in range(options.seed, options.seed + options.count):
         try:
-            total += run(commit_history(seed, options.commits, reverts=options.reverts), grain=0.25)
+            total += run(simulate_commits(seed, options.commits, reverts=options.reverts), grain=0.25)
             print(f"seed {seed}: the last commit is running, and the revision history is correct", flush=True)
         except* Violation as errors:
             failed += 1

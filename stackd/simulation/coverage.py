@@ -23,10 +23,10 @@ from stackd.engine.state.view import View
 Counts = Counter[tuple[str, str]]
 """Coverage counts, keyed by group and event name."""
 
-Moves = Counter[tuple[TaskState, TaskState]]
+Transitions = Counter[tuple[TaskState, TaskState]]
 """Counts of task state transitions, keyed by old and new state."""
 
-_LADDER = (
+_AGENT_STATES = (
     TaskState.ASSIGNED,
     TaskState.ACCEPTED,
     TaskState.PREPARING,
@@ -36,14 +36,14 @@ _LADDER = (
 )
 """The task states that an agent goes through, in order."""
 
-_HANDED_ON = ("fence", "slot moves to another host")
-_FOUND_AGAIN = ("data", "slot starts with its data")
-_GIVEN_UP = ("data", "slot is allowed to start without its data")
+_FENCED_SLOT_MOVED = ("fence", "slot moves to another host")
+_STARTED_WITH_DATA = ("data", "slot starts with its data")
+_STARTED_WITHOUT_DATA = ("data", "slot is allowed to start without its data")
 
 _REFUSALS = {one.code: re.escape(one.explain(2)).replace(re.escape("2 nodes"), r"\d+ nodes?") for one in FILTERS}
 
 
-class Recorder:
+class CoverageRecorder:
     """Records the coverage of one simulation run, as an observer of `Checker`."""
 
     def __init__(self) -> None:
@@ -63,25 +63,27 @@ class Recorder:
                 case _:
                     pass
 
-    def add_moves(self, moves: Moves) -> None:
+    def add_transitions(self, moves: Transitions) -> None:
         """Add the task state transitions that an agent made. They are counted on the host because status reports are
         coalesced.
         """
-        self.counts.update({("task", _move(before, after)): count for (before, after), count in moves.items()})
+        self.counts.update(
+            {("task", _format_task_transition(before, after)): count for (before, after), count in moves.items()}
+        )
 
-    def add_handed_on(self, slots: int) -> None:
+    def add_fenced_moves(self, slots: int) -> None:
         """Add the number of fenced slots that moved to another host."""
-        self.counts.update({_HANDED_ON: slots} if slots else {})
+        self.counts.update({_FENCED_SLOT_MOVED: slots} if slots else {})
 
     def add_data(self, found_again: int, given_up: int) -> None:
         """Add the number of slots that started with their own data, and the number that were allowed to start without it."""
-        self.counts.update({_FOUND_AGAIN: found_again} if found_again else {})
-        self.counts.update({_GIVEN_UP: given_up} if given_up else {})
+        self.counts.update({_STARTED_WITH_DATA: found_again} if found_again else {})
+        self.counts.update({_STARTED_WITHOUT_DATA: given_up} if given_up else {})
 
     def _status(self, past: View, present: View, row: TaskStatus) -> None:
         before = past.status_of(TaskId(row.id)).state
         if before < TaskState.ASSIGNED and row.state is not before:
-            self.counts["task", _move(before, row.state)] += 1
+            self.counts["task", _format_task_transition(before, row.state)] += 1
         task = present.tasks.get(row.id)
         if task is not None and row.state >= TaskState.ASSIGNED:
             self.counts["agent", next_step(row.state, task.desired).value] += 1
@@ -90,58 +92,58 @@ class Recorder:
                 self.counts["filter", code] += 1
 
 
-def required() -> set[tuple[str, str]]:
+def required_events() -> set[tuple[str, str]]:
     """Return the events that a large set of runs must cover, other than changes, faults and branches."""
     return {
-        *(("task", move) for move in _task_moves()),
+        *(("task", move) for move in _task_transitions()),
         *(("agent", step.value) for step in Step if step is not Step.NOTHING),
         *(("filter", one.code) for one in FILTERS),
-        *(("rollout", move) for move in _rollout_moves()),
-        _HANDED_ON,
-        _FOUND_AGAIN,
-        _GIVEN_UP,
+        *(("rollout", move) for move in _rollout_transitions()),
+        _FENCED_SLOT_MOVED,
+        _STARTED_WITH_DATA,
+        _STARTED_WITHOUT_DATA,
     }
 
 
-def _task_moves() -> Iterator[str]:
+def _task_transitions() -> Iterator[str]:
     """Yield each forward task state transition, and each possible transition to a terminal state."""
-    yield _move(TaskState.NEW, TaskState.PENDING)
-    yield _move(TaskState.NEW, TaskState.ASSIGNED)
-    for lower, upper in pairwise(_LADDER):
-        yield _move(lower, upper)
-    for state in (TaskState.PENDING, *_LADDER):
+    yield _format_task_transition(TaskState.NEW, TaskState.PENDING)
+    yield _format_task_transition(TaskState.NEW, TaskState.ASSIGNED)
+    for lower, upper in pairwise(_AGENT_STATES):
+        yield _format_task_transition(lower, upper)
+    for state in (TaskState.PENDING, *_AGENT_STATES):
         if state is not TaskState.ACCEPTED:  # an accepted task moves to PREPARING in the same instant
-            yield _move(state, TaskState.SHUTDOWN)
-    yield _move(TaskState.PENDING, TaskState.ASSIGNED)
-    yield _move(TaskState.PREPARING, TaskState.REJECTED)
-    yield _move(TaskState.STARTING, TaskState.FAILED)
-    yield _move(TaskState.RUNNING, TaskState.FAILED)
-    yield _move(TaskState.RUNNING, TaskState.COMPLETE)
+            yield _format_task_transition(state, TaskState.SHUTDOWN)
+    yield _format_task_transition(TaskState.PENDING, TaskState.ASSIGNED)
+    yield _format_task_transition(TaskState.PREPARING, TaskState.REJECTED)
+    yield _format_task_transition(TaskState.STARTING, TaskState.FAILED)
+    yield _format_task_transition(TaskState.RUNNING, TaskState.FAILED)
+    yield _format_task_transition(TaskState.RUNNING, TaskState.COMPLETE)
 
 
-def _rollout_moves() -> Iterator[str]:
+def _rollout_transitions() -> Iterator[str]:
     """Yield the state transitions within one rollout. A rollback or a new submission starts a new rollout."""
-    yield _arrow(RolloutState.UPDATING, RolloutState.PAUSED)
-    yield _arrow(RolloutState.UPDATING, RolloutState.COMPLETED)
-    yield _arrow(RolloutState.PAUSED, RolloutState.COMPLETED)
-    yield _arrow(RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_COMPLETED)
-    yield _arrow(RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED)
+    yield _format_rollout_transition(RolloutState.UPDATING, RolloutState.PAUSED)
+    yield _format_rollout_transition(RolloutState.UPDATING, RolloutState.COMPLETED)
+    yield _format_rollout_transition(RolloutState.PAUSED, RolloutState.COMPLETED)
+    yield _format_rollout_transition(RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_COMPLETED)
+    yield _format_rollout_transition(RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED)
 
 
-def _move(before: TaskState, after: TaskState) -> str:
+def _format_task_transition(before: TaskState, after: TaskState) -> str:
     return f"{before.word} -> {after.word}{' (end)' if is_terminal(after) else ''}"
 
 
-def _arrow(before: RolloutState, after: RolloutState) -> str:
+def _format_rollout_transition(before: RolloutState, after: RolloutState) -> str:
     return f"{before} -> {after}"
 
 
-def table(counts: Counts, wanted: Iterable[tuple[str, str]]) -> list[str]:
+def format_table(counts: Counts, required: Iterable[tuple[str, str]]) -> list[str]:
     """Format the coverage counts as lines, by group. Required events that never occurred are marked with "!"."""
-    rows = sorted({*counts, *wanted})
+    rows = sorted({*counts, *required})
     return [f"{counts[row]:>9}{'  ' if counts[row] else ' !'}{row[0]:<8}{row[1]}" for row in rows]
 
 
-def missing(counts: Counts, wanted: Iterable[tuple[str, str]]) -> list[str]:
+def missing_events(counts: Counts, required: Iterable[tuple[str, str]]) -> list[str]:
     """Return the required events that never occurred."""
-    return [f"{group}: {name}" for group, name in sorted(set(wanted) - set(counts))]
+    return [f"{group}: {name}" for group, name in sorted(set(required) - set(counts))]

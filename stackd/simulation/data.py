@@ -21,12 +21,12 @@ WRITTEN_SECONDS = 1.0
 """Time after which a running task has committed a row, and the managers can have received its status."""
 
 
-class _Place(NamedTuple):
+class _SlotVolume(NamedTuple):
     slot: str
     volume: str
 
 
-class Data:
+class VolumeDataChecker:
     """Checks the volume data on `hosts`.
 
     `findings` lists the violations. `found_again` counts starts with the slot's own data, and `given_up` counts approved starts
@@ -37,20 +37,20 @@ class Data:
         self.findings: list[str] = []
         self.found_again = 0
         self.given_up = 0
-        self._rows: dict[_Place, int] = {}
-        self._on: dict[FakeHost, dict[_Place, int]] = defaultdict(dict)
-        self._running: dict[tuple[str, _Place], Container] = {}
-        self._left_behind: dict[tuple[str, _Place], frozenset[str]] = {}
+        self._rows: dict[_SlotVolume, int] = {}
+        self._rows_by_host: dict[FakeHost, dict[_SlotVolume, int]] = defaultdict(dict)
+        self._running: dict[tuple[str, _SlotVolume], Container] = {}
+        self._left_behind: dict[tuple[str, _SlotVolume], frozenset[str]] = {}
         """Tasks that may still start or write to a released volume on an unreachable host, by host and slot volume."""
-        self._is_kept = False
+        self._tracks_volumes = False
         for host in hosts:
-            host.watchers.append(self._look)
+            host.watchers.append(self._check_start)
 
     def observe(self, past: View, _present: View, changes: Changes) -> None:
         """Record released volumes, and whether the cluster's feature level supports volume tracking yet."""
         for row in changes.puts:
             if isinstance(row, Cluster):
-                self._is_kept = row.feature_level >= Volume.needs_level
+                self._tracks_volumes = row.feature_level >= Volume.needs_level
         if not any(isinstance(row, Event) and row.kind.startswith("volume.") for row in changes.puts):
             return
         held = {row.key: set(row.holders) for row in changes.puts if isinstance(row, Volume)}
@@ -59,31 +59,33 @@ class Data:
             if (before := past.volumes.get(key)) is None:
                 continue
             for holder in set(before.holders) - holders:
-                place = _Place(f"{holder.service}.{holder.slot}", before.name)
-                self.given_up += self._rows.pop(place, None) is not None
-                self._left_behind[before.hostname, place] = _tasks_of(past, holder.service, holder.slot)
+                slot_volume = _SlotVolume(f"{holder.service}.{holder.slot}", before.name)
+                self.given_up += self._rows.pop(slot_volume, None) is not None
+                self._left_behind[before.hostname, slot_volume] = _tasks_of(past, holder.service, holder.slot)
 
-    def _look(self, host: FakeHost, container: Container) -> None:
+    def _check_start(self, host: FakeHost, container: Container) -> None:
         for volume in container.volumes:
-            place = _Place(container.slot, volume)
-            if container.task_id in self._left_behind.get((host.hostname, place), ()):
+            slot_volume = _SlotVolume(container.slot, volume)
+            if container.task_id in self._left_behind.get((host.hostname, slot_volume), ()):
                 continue
-            present, wanted = self._on[host].get(place), self._rows.get(place)
+            present, expected = self._rows_by_host[host].get(slot_volume), self._rows.get(slot_volume)
             at = f"{asyncio.get_running_loop().time():.1f} s: {container.task_id} ({container.slot}) starts on {host.hostname}"
-            if wanted is not None and present != wanted:
-                self.findings.append(f"{at} with row {present} of {volume}, where row {wanted} was committed")
-            other = self._running.get((host.hostname, place))
+            if expected is not None and present != expected:
+                self.findings.append(f"{at} with row {present} of {volume}, where row {expected} was committed")
+            other = self._running.get((host.hostname, slot_volume))
             if other is not None and other.running and other is not container:
                 self.findings.append(f"{at}, where {other.task_id} still uses {volume}")
-            self.found_again += wanted is not None
-            self._running[host.hostname, place] = container
-            self._left_behind.pop((host.hostname, place), None)
-            if self._is_kept:
-                asyncio.get_running_loop().call_later(WRITTEN_SECONDS, self._commit, host, container, container.pid, place)
+            self.found_again += expected is not None
+            self._running[host.hostname, slot_volume] = container
+            self._left_behind.pop((host.hostname, slot_volume), None)
+            if self._tracks_volumes:
+                asyncio.get_running_loop().call_later(
+                    WRITTEN_SECONDS, self._commit, host, container, container.pid, slot_volume
+                )
 
-    def _commit(self, host: FakeHost, container: Container, pid: int, place: _Place) -> None:
-        if container.running and container.pid == pid and (host.hostname, place) not in self._left_behind:
-            self._rows[place] = self._on[host][place] = self._rows.get(place, 0) + 1
+    def _commit(self, host: FakeHost, container: Container, pid: int, slot_volume: _SlotVolume) -> None:
+        if container.running and container.pid == pid and (host.hostname, slot_volume) not in self._left_behind:
+            self._rows[slot_volume] = self._rows_by_host[host][slot_volume] = self._rows.get(slot_volume, 0) + 1
 
 
 def _tasks_of(view: View, service: str, slot: int) -> frozenset[str]:

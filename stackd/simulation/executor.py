@@ -179,7 +179,7 @@ class FakeExecutor:
         self.migration = None
 
     async def start(self) -> None:
-        self._host.attend(True)
+        self._host.set_agent_running(True)
 
     async def describe(self) -> NodeDescription:
         if not self._host.engine_up:
@@ -201,7 +201,7 @@ class FakeExecutor:
         return tuple(self._host.containers)
 
     async def close(self) -> None:
-        self._host.attend(False)
+        self._host.set_agent_running(False)
 
 
 class FakeNetworks:

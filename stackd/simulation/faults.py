@@ -31,16 +31,16 @@ JUMP = seconds(300)
 Fault = Callable[[], Awaitable[None]]
 
 
-class Faults:
+class FaultInjector:
     """Injects faults into `cluster`. `counts` records how often each kind of fault occurred."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.counts: Counter[str] = Counter()
         self._cluster = cluster
-        self._chance = cluster.chance("faults")
+        self._rng = cluster.make_rng("faults")
         self._healed = asyncio.Event()
         self._managers_busy = asyncio.Lock()
-        self._usual: dict[str, NodeDescription] = {}
+        self._original_descriptions: dict[str, NodeDescription] = {}
         self._kinds: dict[str, Fault] = {
             "agent crash": self._crash_agent,
             "host reboot": self._reboot_host,
@@ -68,42 +68,42 @@ class Faults:
     def kinds(self) -> tuple[str, ...]:
         return tuple(self._kinds)
 
-    async def one(self) -> None:
+    async def inject_one(self) -> None:
         """Inject one random fault, and wait until it ends."""
-        kind = self._chance.choice(self.kinds)
+        kind = self._rng.choice(self.kinds)
         self.counts[kind] += 1
         await self._kinds[kind]()
 
-    async def keep_coming(self, count: int, within_seconds: float) -> None:
+    async def inject_many(self, count: int, within_seconds: float) -> None:
         """Inject `count` faults at random times within `within_seconds`, and wait until all have ended."""
-        starts = sorted(self._chance.uniform(0, within_seconds) for _ in range(count))
+        starts = sorted(self._rng.uniform(0, within_seconds) for _ in range(count))
         begun = 0.0
         async with asyncio.TaskGroup() as group:
             for start in starts:
                 await asyncio.sleep(start - begun)
                 begun = start
-                group.create_task(self.one())
+                group.create_task(self.inject_one())
 
     def heal(self) -> None:
         """End all faults now."""
         self._healed.set()
 
-    async def _last(self) -> None:
+    async def _wait_fault_duration(self) -> None:
         """Wait for the random duration of a fault, or until all faults are healed."""
         try:
-            async with asyncio.timeout(self._chance.uniform(SHORTEST_SECONDS, LONGEST_SECONDS)):
+            async with asyncio.timeout(self._rng.uniform(SHORTEST_SECONDS, LONGEST_SECONDS)):
                 await self._healed.wait()
         except TimeoutError:
             return
 
-    def _victim(self) -> SimulatedNode:
-        return self._chance.choice(self._cluster.nodes)
+    def _pick_node(self) -> SimulatedNode:
+        return self._rng.choice(self._cluster.nodes)
 
     async def _crash_agent(self) -> None:
-        await self._without_agent(self._victim(), reboot=False)
+        await self._without_agent(self._pick_node(), reboot=False)
 
     async def _reboot_host(self) -> None:
-        await self._without_agent(self._victim(), reboot=True)
+        await self._without_agent(self._pick_node(), reboot=True)
 
     async def _without_agent(self, node: SimulatedNode, *, reboot: bool) -> None:
         if node.process is None:
@@ -111,76 +111,76 @@ class Faults:
         await self._cluster.kill_agent(node)
         if reboot:
             node.reboot()
-        await self._last()
+        await self._wait_fault_duration()
         self._cluster.start_agent(node)
 
     async def _restart_agent_cut_off(self) -> None:
-        node = self._victim()
+        node = self._pick_node()
         node.cut_off(True)
-        await self._last()
+        await self._wait_fault_duration()
         await self._without_agent(node, reboot=False)
-        await self._last()
+        await self._wait_fault_duration()
         node.cut_off(False)
 
     async def _cut(self) -> None:
-        if wire := self._victim().wire:
+        if wire := self._pick_node().wire:
             wire.cut()
 
     async def _stall(self) -> None:
-        if wire := self._victim().wire:
+        if wire := self._pick_node().wire:
             wire.stall()
-            await self._last()
+            await self._wait_fault_duration()
             wire.stall(False)
 
     async def _isolate(self) -> None:
-        node = self._victim()
+        node = self._pick_node()
         node.cut_off(True)
-        await self._last()
+        await self._wait_fault_duration()
         node.cut_off(False)
 
     async def _stop_engine(self) -> None:
-        host = self._victim().host
+        host = self._pick_node().host
         host.engine_up = False
-        await self._last()
+        await self._wait_fault_duration()
         host.engine_up = True
 
     async def _kill_engine(self) -> None:
         """Stop a host's Docker Engine until all faults are healed."""
-        host = self._victim().host
+        host = self._pick_node().host
         host.engine_up = False
         await self._healed.wait()
         host.engine_up = True
 
     async def _crash_task(self) -> None:
-        host = self._victim().host
+        host = self._pick_node().host
         if running := [one for one in host.containers.values() if one.running]:
-            host.end(self._chance.choice(running), self._chance.choice([0, 1, 137]))
+            host.end(self._rng.choice(running), self._rng.choice([0, 1, 137]))
 
     async def _change_host(self) -> None:
         """Temporarily take away most of a host's CPUs, change its zone, or remove its executors."""
-        host = self._victim().host
-        usual = self._usual.setdefault(host.hostname, host.description)
+        host = self._pick_node().host
+        usual = self._original_descriptions.setdefault(host.hostname, host.description)
         changes = ({"resources": Resources(nano_cpus=1_000_000_000)}, {"engine_labels": (("zone", "c"),)}, {"executors": ()})
-        host.description = msgspec.structs.replace(usual, **self._chance.choice(changes))
-        await self._last()
+        host.description = msgspec.structs.replace(usual, **self._rng.choice(changes))
+        await self._wait_fault_duration()
         host.description = usual
 
     async def _fill_agents_disk(self) -> None:
-        states = self._victim().host.states
+        states = self._pick_node().host.states
         states.full = True
-        await self._last()
+        await self._wait_fault_duration()
         states.full = False
 
     async def _shift_clock(self) -> None:
-        self._victim().clock.drift = Duration(self._chance.randint(-DRIFT, DRIFT))
+        self._pick_node().clock.drift = Duration(self._rng.randint(-DRIFT, DRIFT))
 
     async def _shift_managers_clock(self) -> None:
-        manager = self._chance.choice(self._cluster.managers)
-        manager.clock.drift = Duration(self._chance.randint(-DRIFT, DRIFT))
+        manager = self._rng.choice(self._cluster.managers)
+        manager.clock.drift = Duration(self._rng.randint(-DRIFT, DRIFT))
 
     async def _jump_managers_clock(self) -> None:
-        manager = self._chance.choice(self._cluster.managers)
-        manager.clock.drift = Duration(self._chance.randint(-JUMP, JUMP))
+        manager = self._rng.choice(self._cluster.managers)
+        manager.clock.drift = Duration(self._rng.randint(-JUMP, JUMP))
 
     # Only one manager fault runs at a time: without a quorum there would be no state to check.
 
@@ -194,20 +194,20 @@ class Faults:
         async with self._managers_busy:
             if manager := self._manager(leader=leader):
                 await self._cluster.kill_manager(manager)
-                await self._last()
+                await self._wait_fault_duration()
                 await self._cluster.start_manager(manager)
 
     async def _cut_leader_off(self) -> None:
-        await self._separate(leader=True)
+        await self._partition_manager(leader=True)
 
     async def _cut_follower_off(self) -> None:
-        await self._separate(leader=False)
+        await self._partition_manager(leader=False)
 
-    async def _separate(self, *, leader: bool) -> None:
+    async def _partition_manager(self, *, leader: bool) -> None:
         async with self._managers_busy:
             if manager := self._manager(leader=leader):
                 self._cluster.log.partition(manager.name)
-                await self._last()
+                await self._wait_fault_duration()
                 self._cluster.log.heal_partition(manager.name)
 
     async def _depose_leader(self) -> None:
@@ -218,12 +218,12 @@ class Faults:
         async with self._managers_busy:
             if manager := self._manager(leader=True):
                 self._cluster.log.set_full(manager.name, True)
-                await self._last()
+                await self._wait_fault_duration()
                 self._cluster.log.set_full(manager.name, False)
-                self._cluster.engines.wait_anew()
+                self._cluster.engines.reset_deadline()
 
     def _manager(self, *, leader: bool) -> SimulatedManager | None:
         """Return the leader or a random follower, or None if there is no such manager."""
         present = self._cluster.log.leader
         fitting = [manager for manager in self._cluster.managers if (manager.name == present) == leader]
-        return self._chance.choice(fitting) if fitting else None
+        return self._rng.choice(fitting) if fitting else None

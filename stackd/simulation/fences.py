@@ -15,14 +15,14 @@ from stackd.engine.state.view import View
 from stackd.simulation.host import Container, FakeHost, FencedSlot
 from stackd.spec.stack import ServiceSettings, UpdateOrder
 
-EXCUSED_SECONDS = 15.0
+STOP_GRACE_SECONDS = 15.0
 """Time that a host gets to stop a fenced task after its agent and Docker Engine are both back.
 
 A host cannot stop anything without both. The time covers the delay before a stop is retried, and the slowest image's stop.
 """
 
 
-class Fences:
+class FencingChecker:
     """Checks fencing on `hosts`. `findings` lists the violations; `handed_on` counts slots that moved to another host."""
 
     def __init__(self, hosts: list[FakeHost]) -> None:
@@ -31,30 +31,30 @@ class Fences:
         self._last: dict[FencedSlot, list[tuple[FakeHost, Container]]] = {}
         self._overlapping: set[ServiceId] = set()
         for host in hosts:
-            host.watchers.append(self._look)
+            host.watchers.append(self._check_start)
 
     def observe(self, _past: View, _present: View, changes: Changes) -> None:
         """Record services that use start-first order, where two tasks of a slot overlap on purpose (see `Checker`)."""
         for row in changes.puts:
-            if isinstance(row, Service) and _asks_for_overlap(row.settings):
+            if isinstance(row, Service) and _uses_start_first(row.settings):
                 self._overlapping.add(row.id)
 
-    def _look(self, host: FakeHost, container: Container) -> None:
+    def _check_start(self, host: FakeHost, container: Container) -> None:
         slot = container.fenced
         if slot is None or slot.service_id in self._overlapping:
             return
         before = self._last.get(slot, [])
-        others = [(there, other) for there, other in before if other.running and there is not host]
-        for there, other in others:
-            if there.in_hand_seconds >= EXCUSED_SECONDS:
+        others = [(other_host, other) for other_host, other in before if other.running and other_host is not host]
+        for other_host, other in others:
+            if other_host.operational_seconds >= STOP_GRACE_SECONDS:
                 at = asyncio.get_running_loop().time()
                 self.findings.append(
                     f"{at:.1f} s: {container.task_id} starts on {host.hostname} in slot {slot.number} of {slot.service_id}, "
-                    f"where {other.task_id} is running on {there.hostname}"
+                    f"where {other.task_id} is running on {other_host.hostname}"
                 )
         self.handed_on += bool(before) and before[-1][0] is not host
         self._last[slot] = [*others, (host, container)]
 
 
-def _asks_for_overlap(settings: ServiceSettings) -> bool:
+def _uses_start_first(settings: ServiceSettings) -> bool:
     return UpdateOrder.START_FIRST in (settings.update.order, settings.rollback.order)

@@ -37,7 +37,7 @@ _SLOW = re.compile(r":(pulls|starts|stops)-in-(\d+)s")
 
 
 @dataclass(frozen=True, slots=True)
-class Behaviour:
+class ImageBehaviour:
     """Behaviour of a fake image's containers.
 
     A duration of None means a random delay chosen by the host. If `exits_after` is None, the container never exits.
@@ -52,11 +52,11 @@ class Behaviour:
     exits_after: float | None = None
 
 
-def behaviour_of(image: str) -> Behaviour:
+def behaviour_of(image: str) -> ImageBehaviour:
     """Parse a fake image's name into its behaviour."""
     slow = {kind: float(amount) for kind, amount in _SLOW.findall(image)}
     exits = _EXITS.search(image)
-    return Behaviour(
+    return ImageBehaviour(
         missing=":missing" in image,
         fails_at_start=":fails-at-start" in image,
         pull_seconds=slow.get("pulls"),
@@ -188,8 +188,8 @@ class FakeHost:
         self.watchers: list[Callable[[FakeHost, Container], None]] = []
         self._engine_up = True
         self._engine_dead_since = 0.0
-        self._is_attended = False
-        self._in_hand_since = 0.0
+        self._is_agent_running = False
+        self._operational_since = 0.0
         self._entropy = entropy
         self._pids = 1000
 
@@ -207,21 +207,23 @@ class FakeHost:
         if up or self._engine_up:
             self._engine_dead_since = 0.0 if up else asyncio.get_running_loop().time()
         self._engine_up = up
-        self._in_hand_since = asyncio.get_running_loop().time()
+        self._operational_since = asyncio.get_running_loop().time()
 
-    def attend(self, is_attended: bool) -> None:
+    def set_agent_running(self, is_running: bool) -> None:
         """Record that an agent has started or stopped on this host."""
-        self._is_attended = is_attended
-        self._in_hand_since = asyncio.get_running_loop().time()
+        self._is_agent_running = is_running
+        self._operational_since = asyncio.get_running_loop().time()
 
     @property
-    def in_hand_seconds(self) -> float:
+    def operational_seconds(self) -> float:
         """Return how long the agent and the Docker Engine have both been up. Stopping a container needs both."""
-        return asyncio.get_running_loop().time() - self._in_hand_since if self._is_attended and self._engine_up else 0.0
+        return (
+            asyncio.get_running_loop().time() - self._operational_since if self._is_agent_running and self._engine_up else 0.0
+        )
 
-    def delay(self, wanted: float | None, low: float, high: float) -> float:
+    def delay(self, specified: float | None, low: float, high: float) -> float:
         """Return the delay that the image specifies, or else a random delay between `low` and `high`."""
-        return self._entropy.uniform(low, high) if wanted is None else wanted
+        return self._entropy.uniform(low, high) if specified is None else specified
 
     def create(
         self, task_id: TaskId, fenced: FencedSlot | None = None, slot: str = "", volumes: tuple[str, ...] = ()
@@ -229,7 +231,7 @@ class FakeHost:
         """Return the task's container, creating it if necessary."""
         return self.containers.setdefault(task_id, Container(task_id, fenced, slot, volumes))
 
-    def start(self, container: Container, behaviour: Behaviour) -> None:
+    def start(self, container: Container, behaviour: ImageBehaviour) -> None:
         """Start the container's process, or restart it if it has exited."""
         loop = asyncio.get_running_loop()
         self._pids += 1

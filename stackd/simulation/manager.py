@@ -29,12 +29,12 @@ OnDecision = Callable[[Decision], None]
 class SimulatedManager:
     """A manager that can be killed and restarted by calling `run` again. Only its disk in the ensemble survives."""
 
-    def __init__(self, name: str, ensemble: Ensemble, chance: random.Random, key: RootKey) -> None:
+    def __init__(self, name: str, ensemble: Ensemble, rng: random.Random, key: RootKey) -> None:
         self.name = name
         self.clock = VirtualClock()
         self.process: asyncio.Task[None] | None = None
         self._ensemble = ensemble
-        self._chance = chance
+        self._rng = rng
         self._key = key
         self._member: EnsembleMember | None = None
         self._writer: Writer | None = None
@@ -72,7 +72,7 @@ class SimulatedManager:
         def follows() -> bool:
             return member.known_leader not in ("", self.name)
 
-        writer = Writer(store, member, self.clock, self._chance, decide=decide, follows=follows)
+        writer = Writer(store, member, self.clock, self._rng, decide=decide, follows=follows)
         role = LeaderRole(writer, member, self._key.open_blob, lambda: member.known_leader)
         writer.listen(lambda changes: on_applied(store.view, changes))
         self._member, self._writer, self._role = member, writer, role
@@ -85,7 +85,7 @@ class SimulatedManager:
             if self._member is member:
                 raise  # otherwise the manager was killed, and errors of a killed process are ignored
 
-    def vanish(self) -> None:
+    def crash(self) -> None:
         """Crash the manager's consensus member and cut its connections. The caller must then cancel `process`."""
         if self._member is not None:
             self._member.crash()

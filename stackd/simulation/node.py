@@ -21,7 +21,7 @@ from stackd.simulation.manager import SimulatedManager
 from stackd.simulation.wire import Latency, Wire
 
 
-class _Listening:
+class _RedirectTrackingStream:
     """The agent's end of a stream. It records the leader that a `Goodbye` message names."""
 
     def __init__(self, stream: Stream[FromManager, FromAgent], node: SimulatedNode) -> None:
@@ -52,7 +52,7 @@ class SimulatedNode:
     id: NodeId
     host: FakeHost
     managers: Sequence[SimulatedManager]
-    chance: random.Random
+    rng: random.Random
     latency: Latency
     clock: VirtualClock = field(default_factory=VirtualClock)
     process: asyncio.Task[None] | None = None
@@ -65,7 +65,7 @@ class SimulatedNode:
     def agent(self) -> Agent:
         """Create a new agent from the state on the host."""
         executor = FakeExecutor(self.host, self.clock)
-        return Agent(self.id, executor, self._connect, self.host.states, self.clock, self.chance)
+        return Agent(self.id, executor, self._connect, self.host.states, self.clock, self.rng)
 
     def reboot(self) -> None:
         """Reboot the host. Its agent must already have been killed."""
@@ -81,10 +81,12 @@ class SimulatedNode:
     async def _connect(self) -> Stream[FromManager, FromAgent]:
         if not self.reachable:
             raise Unavailable("simulation.unreachable", "no manager can be reached")
-        manager, self.leader = self._whom_to_ask(), ""
+        manager, self.leader = self._pick_manager(), ""
         self.wire = Wire(self.latency)
-        return _Listening(manager.accept(self.wire, Node(id=self.id, created_at=self.clock.now(), labels=self.labels)), self)
+        return _RedirectTrackingStream(
+            manager.accept(self.wire, Node(id=self.id, created_at=self.clock.now(), labels=self.labels)), self
+        )
 
-    def _whom_to_ask(self) -> SimulatedManager:
+    def _pick_manager(self) -> SimulatedManager:
         named = [manager for manager in self.managers if manager.name == self.leader and manager.is_running]
-        return self.chance.choice(named or self.managers)
+        return self.rng.choice(named or self.managers)

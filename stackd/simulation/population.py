@@ -53,7 +53,7 @@ IMPOSSIBLE = "node.labels.disk == tape"
 JOBS = (ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB)
 MODES = (ServiceMode.REPLICATED,) * 8 + (ServiceMode.GLOBAL,) * 2 + JOBS
 
-DEMANDS: tuple[dict[str, Any], ...] = (
+RARE_REQUIREMENTS: tuple[dict[str, Any], ...] = (
     {"executor": "docker"},
     {"log": LogDriver(name="syslog")},
     {"platform": "linux/arm64"},
@@ -75,7 +75,7 @@ _CONDITIONS_OF_SERVICES = (DependencyCondition.STARTED, DependencyCondition.HEAL
 REPLICAS_MAX = 4
 
 
-def furnish(nodes: Sequence[SimulatedNode]) -> None:
+def diversify_nodes(nodes: Sequence[SimulatedNode]) -> None:
     """Give the nodes different disks, zones and features.
 
     Every second node supports shared ports, and the last node can't map ports.
@@ -91,28 +91,28 @@ def furnish(nodes: Sequence[SimulatedNode]) -> None:
         )
 
 
-class Population:
+class SpecGenerator:
     """Generates random services for a cluster of `nodes` nodes."""
 
-    def __init__(self, chance: random.Random, nodes: int) -> None:
-        self._chance = chance
+    def __init__(self, rng: random.Random, nodes: int) -> None:
+        self._rng = rng
         self._nodes = nodes
         self._ports = 30_000
 
     def stack(self, name: str) -> StackSpec:
         """Return a random stack, which may have a network, and a service with a config and a secret."""
-        services = [self.service(f"s{n}") for n in range(self._chance.randint(1, 2))]
-        if self._chance.random() < 0.3:
+        services = [self.service(f"s{n}") for n in range(self._rng.randint(1, 2))]
+        if self._rng.random() < 0.3:
             services[-1] = self._dependent(services[-1], services[0])
         networks: tuple[NetworkSpec, ...] = ()
-        if self._chance.random() < 0.3:
+        if self._rng.random() < 0.3:
             networks = (NetworkSpec(name=f"{name}_net", pools=(Pool(subnet=SUBNET.format(len(name) + ord(name[0]))),)),)
             services = [_with_task(one, networks=(NetworkAttachment(network=f"{name}_net"),)) for one in services]
-        stack = self._with_contents(name, services) if self._chance.random() < 0.3 else a_stack(name, *services)
+        stack = self._with_contents(name, services) if self._rng.random() < 0.3 else a_stack(name, *services)
         return msgspec.structs.replace(stack, networks=networks)
 
     def _with_contents(self, name: str, services: Sequence[ServiceSpec]) -> StackSpec:
-        config, secret = (f"{kind} {self._chance.randint(1, 3)}".encode() for kind in ("config", "secret"))
+        config, secret = (f"{kind} {self._rng.randint(1, 3)}".encode() for kind in ("config", "secret"))
         key, conf = f"{name}_key", f"{name}_conf"
         service = a_service("configured", self.image(), config=config, config_name=conf, secret=key)
         return a_stack(name, *services, service, config=config, config_name=conf, secrets={key: secret})
@@ -122,50 +122,50 @@ class Population:
         if service.name == other.name:
             return service
         is_job = other.settings.mode in JOBS
-        condition = DependencyCondition.COMPLETED if is_job else self._chance.choice(_CONDITIONS_OF_SERVICES)
+        condition = DependencyCondition.COMPLETED if is_job else self._rng.choice(_CONDITIONS_OF_SERVICES)
         return _with_settings(service, depends_on=(Dependency(service=other.name, condition=condition),))
 
     def service(self, name: str) -> ServiceSpec:
-        chance = self._chance
-        mode = chance.choice(MODES)
-        has_port = mode is ServiceMode.REPLICATED and chance.random() < 0.15
+        rng = self._rng
+        mode = rng.choice(MODES)
+        has_port = mode is ServiceMode.REPLICATED and rng.random() < 0.15
         service = a_service(
             name,
             self.image(mode),
             replicas=self.replicas(),
             mode=mode,
-            parallelism=chance.randint(0, 3),
-            delay_seconds=chance.choice([0.0, 0.0, 2.0]),
-            order=chance.choice(list(UpdateOrder)),
-            failure_action=chance.choice(list(FailureAction)),
-            max_failure_ratio=chance.choice([0.0, 0.0, 0.3, 1.0]),
-            monitor_seconds=chance.choice([0.0, 1.0, 5.0]),
-            restart=chance.choice(_RESTARTS),
-            restart_seconds=chance.choice([0.0, 1.0, 5.0]),
-            max_attempts=chance.choice([0, 0, 0, 2]),
+            parallelism=rng.randint(0, 3),
+            delay_seconds=rng.choice([0.0, 0.0, 2.0]),
+            order=rng.choice(list(UpdateOrder)),
+            failure_action=rng.choice(list(FailureAction)),
+            max_failure_ratio=rng.choice([0.0, 0.0, 0.3, 1.0]),
+            monitor_seconds=rng.choice([0.0, 1.0, 5.0]),
+            restart=rng.choice(_RESTARTS),
+            restart_seconds=rng.choice([0.0, 1.0, 5.0]),
+            max_attempts=rng.choice([0, 0, 0, 2]),
             port=self._port() if has_port else 0,
             placement=Placement() if has_port else self.placement(),
             reservations=self.reservations(),
         )
-        service = _with_settings(service, drain_start_first=chance.random() < 0.1, max_concurrent=chance.randint(0, 2))
+        service = _with_settings(service, drain_start_first=rng.random() < 0.1, max_concurrent=rng.randint(0, 2))
         fenced = FENCED_SHARE if service.settings.update.order is UpdateOrder.STOP_FIRST else 0.0
-        service = _with_task(service, fence=chance.random() < fenced)
-        if mode is ServiceMode.REPLICATED and chance.random() < VOLUME_SHARE:
+        service = _with_task(service, fence=rng.random() < fenced)
+        if mode is ServiceMode.REPLICATED and rng.random() < VOLUME_SHARE:
             return self._with_data(service)
-        return self._demanding(service)
+        return self._maybe_with_requirement(service)
 
     def _with_data(self, service: ServiceSpec) -> ServiceSpec:
         """Return the service with a volume that is either its own or shared with other services."""
-        volume = Mount(type=MountType.VOLUME, target="/data", source=self._chance.choice(["shared", f"of_{service.name}"]))
+        volume = Mount(type=MountType.VOLUME, target="/data", source=self._rng.choice(["shared", f"of_{service.name}"]))
         container = msgspec.structs.replace(service.task.container, mounts=(volume,))
-        lost = self._chance.choice((WhenLost.WAIT, WhenLost.WAIT, WhenLost.EMPTY))
+        lost = self._rng.choice((WhenLost.WAIT, WhenLost.WAIT, WhenLost.EMPTY))
         return _with_settings(_with_task(service, container=container), when_lost=lost)
 
-    def _demanding(self, service: ServiceSpec) -> ServiceSpec:
+    def _maybe_with_requirement(self, service: ServiceSpec) -> ServiceSpec:
         """Return the service, occasionally with a requirement that few nodes meet."""
-        if self._chance.random() > 0.1:
+        if self._rng.random() > 0.1:
             return service
-        demand = self._chance.choice(DEMANDS)
+        demand = self._rng.choice(RARE_REQUIREMENTS)
         of_container = {key: value for key, value in demand.items() if key in ("platform", "mounts")}
         of_task = {key: value for key, value in demand.items() if key not in of_container}
         container = msgspec.structs.replace(service.task.container, **of_container)
@@ -176,35 +176,35 @@ class Population:
         edits: tuple[Callable[[ServiceSpec], ServiceSpec], ...] = (
             lambda one: with_image(one, self.image(one.settings.mode)),
             lambda one: with_image(one, self.image(one.settings.mode)),
-            self._demanding,
+            self._maybe_with_requirement,
             lambda one: _with_task(one, placement=self.placement()),
             lambda one: _with_task(one, reservations=self.reservations()),
             lambda one: _with_settings(one, update=self.service("").settings.update),
             lambda one: _with_settings(one, replicas=self.replicas()),
         )
-        return self._chance.choice(edits)(service)
+        return self._rng.choice(edits)(service)
 
     def image(self, mode: ServiceMode = ServiceMode.REPLICATED) -> str:
-        is_bad = self._chance.random() < BAD_SHARE
+        is_bad = self._rng.random() < BAD_SHARE
         if mode in JOBS:
-            return self._chance.choice(BAD_RUNS if is_bad else GOOD_RUNS)
-        return self._chance.choice(BAD_IMAGES if is_bad else GOOD_IMAGES)
+            return self._rng.choice(BAD_RUNS if is_bad else GOOD_RUNS)
+        return self._rng.choice(BAD_IMAGES if is_bad else GOOD_IMAGES)
 
     def replicas(self) -> int:
-        return self._chance.randint(0, REPLICAS_MAX)
+        return self._rng.randint(0, REPLICAS_MAX)
 
     def placement(self) -> Placement:
-        chance = self._chance
-        constraint = IMPOSSIBLE if chance.random() < 0.1 else chance.choice(CONSTRAINTS)
+        rng = self._rng
+        constraint = IMPOSSIBLE if rng.random() < 0.1 else rng.choice(CONSTRAINTS)
         return Placement(
-            constraints=(constraint,) if chance.random() < 0.25 else (),
-            spread=("engine.labels.zone",) if chance.random() < 0.2 else (),
-            max_per_node=chance.choice([0, 0, 0, 1, 2]),
+            constraints=(constraint,) if rng.random() < 0.25 else (),
+            spread=("engine.labels.zone",) if rng.random() < 0.2 else (),
+            max_per_node=rng.choice([0, 0, 0, 1, 2]),
         )
 
     def reservations(self) -> Resources:
         """Return random resource reservations: none, small, or nearly a whole node."""
-        cpus, gpus = self._chance.choice([(0, 0), (0, 0), (0, 0), (1, 0), (7, 0), (0, 1)])
+        cpus, gpus = self._rng.choice([(0, 0), (0, 0), (0, 0), (1, 0), (7, 0), (0, 1)])
         generic = (GenericResource(kind="gpu", amount=gpus),) if gpus else ()
         return Resources(nano_cpus=cpus * 1_000_000_000, generic=generic)
 
@@ -213,7 +213,7 @@ class Population:
         return self._ports
 
 
-def in_its_last_version(service: ServiceSpec, nodes: int) -> ServiceSpec:
+def make_runnable(service: ServiceSpec, nodes: int) -> ServiceSpec:
     """Return a version of the service that can converge on `nodes` healthy nodes, one of which can't map ports."""
     container = msgspec.structs.replace(service.task.container, platform="", mounts=())
     service = _with_task(service, container=container, placement=Placement(), reservations=Resources(), executor="", log=None)

@@ -26,7 +26,7 @@ _Attempts = tuple[ServiceId, int, int, SpecDigest, int]
 _ENDED_BY_ITSELF = (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
 
 
-class Promises:
+class TemporalInvariants:
     """An observer of `Checker` that passes violations of temporal invariants to `report`."""
 
     def __init__(self, report: Callable[[str], None]) -> None:
@@ -38,29 +38,29 @@ class Promises:
         for row in changes.puts:
             match row:
                 case Task():
-                    self._tell(_broken_by_task(past, present, row))
+                    self._report_all(_task_violations(past, present, row))
                     if row.id not in past.tasks:
-                        self._begin_anew(past, present, row)
-                        self._tell(self._too_many_attempts(present, row))
+                        self._reset_empty_slot(past, present, row)
+                        self._report_all(self._too_many_attempts(present, row))
                 case TaskStatus() if row.state in _ENDED_BY_ITSELF and (task := past.tasks.get(row.id)):
                     self._count_failure(past, task)
                 case Service() if (before := past.services.get(row.key)) is not None and before.spec != row.spec:
                     self._forget_failures(row)
                 case Rollout():
-                    self._tell(_broken_by_rollout(past.rollouts.get(row.key), row))
+                    self._report_all(_rollout_violations(past.rollouts.get(row.key), row))
                 case Revision():
-                    self._tell(_broken_by_revision(past.revisions.get(row.key), present, row))
+                    self._report_all(_revision_violations(past.revisions.get(row.key), present, row))
                 case _:
                     pass
-        self._tell(self._late_evictions(present))
+        self._report_all(self._late_evictions(present))
 
-    def _tell(self, findings: Iterator[str]) -> None:
+    def _report_all(self, findings: Iterator[str]) -> None:
         for finding in findings:
             self._report(finding)
 
     def _late_evictions(self, view: View) -> Iterator[str]:
         """Yield a violation for each task whose eviction from its node is overdue."""
-        leaving = {task.id: task for node in view.nodes.values() if (tasks := _has_to_leave(view, node.id)) for task in tasks}
+        leaving = {task.id: task for node in view.nodes.values() if (tasks := _tasks_to_evict(view, node.id)) for task in tasks}
         self._overdue = {task_id: self._overdue.get(task_id, view.now) for task_id in leaving}
         for task_id, since in self._overdue.items():
             if view.now - since > EVICTION_SECONDS * SECOND:
@@ -72,7 +72,7 @@ class Promises:
         if service is not None and task.desired <= TaskState.COMPLETE:
             self._failures.setdefault(_attempts_of(service, task), set()).add(task.id)
 
-    def _begin_anew(self, past: View, view: View, task: Task) -> None:
+    def _reset_empty_slot(self, past: View, view: View, task: Task) -> None:
         """Reset the failure count of a slot that was empty because its node, and so its task history, was removed."""
         service = view.services.get(task.service_id)
         if service is not None and not any(one.slot == task.slot for one in past.tasks_of_service(service.id)):
@@ -100,17 +100,19 @@ def _attempts_of(service: Service, task: Task) -> _Attempts:
     return service.id, service.spec_version, task.slot, task.spec, task.rollout
 
 
-def _has_to_leave(view: View, node_id: str) -> list[Task]:
+def _tasks_to_evict(view: View, node_id: str) -> list[Task]:
     """Return the tasks that must be evicted from a node, if the node is drained or down."""
     node, status = view.nodes.get(node_id), view.node_statuses.get(node_id)
     if node is None or status is None:
         return []
     if node.availability is not Availability.DRAIN and status.state is not NodeState.DOWN:
         return []
-    return [task for task in view.tasks_of_node(node.id) if _may_be_moved(view, task) and not _is_kept(view, status, task)]
+    return [
+        task for task in view.tasks_of_node(node.id) if _may_be_moved(view, task) and not _is_held_by_fence(view, status, task)
+    ]
 
 
-def _is_kept(view: View, status: NodeStatus, task: Task) -> bool:
+def _is_held_by_fence(view: View, status: NodeStatus, task: Task) -> bool:
     """Return True if the task is fenced and may still be running on a down node whose agent is still connected."""
     row = view.specs.get(task.spec)
     return status.state is NodeState.DOWN and bool(status.trouble) and row is not None and row.spec.fence
@@ -123,18 +125,18 @@ def _may_be_moved(view: View, task: Task) -> bool:
     return task.desired <= TaskState.COMPLETE and TaskState.ASSIGNED <= view.status_of(task.id).state <= TaskState.RUNNING
 
 
-def _broken_by_task(past: View, present: View, task: Task) -> Iterator[str]:
+def _task_violations(past: View, present: View, task: Task) -> Iterator[str]:
     before = past.tasks.get(task.id)
     if before is None:
         return
     if before.desired is TaskState.READY and task.desired is TaskState.RUNNING and before.gate is not None:
         if before.gate.not_before > present.now:
             yield f"task {task.id} was started before its delay was over"
-        if _still_waited_for(present, before):
+        if _predecessor_may_run(present, before):
             yield f"task {task.id} was started before its predecessor had stopped"
 
 
-def _still_waited_for(view: View, task: Task) -> bool:
+def _predecessor_may_run(view: View, task: Task) -> bool:
     """Return True if the predecessor named in the task's start gate may still be running."""
     gate = task.gate
     predecessor = view.tasks.get(gate.after) if gate is not None and gate.after else None
@@ -145,7 +147,7 @@ def _still_waited_for(view: View, task: Task) -> bool:
     return is_there and TaskState.STARTING <= view.status_of(predecessor.id).state <= TaskState.RUNNING
 
 
-def _broken_by_rollout(before: Rollout | None, after: Rollout) -> Iterator[str]:
+def _rollout_violations(before: Rollout | None, after: Rollout) -> Iterator[str]:
     if before is None or before.generation != after.generation:
         return
     if not set(before.failed) <= set(after.failed):
@@ -154,7 +156,7 @@ def _broken_by_rollout(before: Rollout | None, after: Rollout) -> Iterator[str]:
         yield f"the update of service {after.service_id} went from {before.state} to {after.state}"
 
 
-def _broken_by_revision(before: Revision | None, view: View, after: Revision) -> Iterator[str]:
+def _revision_violations(before: Revision | None, view: View, after: Revision) -> Iterator[str]:
     """Yield a violation if a revision is marked as converged while a service that it still owns lacks running replicas."""
     if after.state is not RevisionState.CONVERGED or (before is not None and before.state is after.state):
         return
@@ -163,17 +165,17 @@ def _broken_by_revision(before: Revision | None, view: View, after: Revision) ->
         if service is None or service.removing or service.revision != after.id:
             continue
         if service.settings.mode is ServiceMode.REPLICATED:
-            running = sum(_runs_as_wanted(view, service, task) for task in view.tasks_of_service(service_id))
+            running = sum(_is_stably_running(view, service, task) for task in view.tasks_of_service(service_id))
             if running < service.settings.replicas and not _may_be_finished(view, service):
                 yield f"revision {after.label} has converged with {running} of {service.settings.replicas} of {service.name}"
 
 
-def _runs_as_wanted(view: View, service: Service, task: Task) -> bool:
+def _is_stably_running(view: View, service: Service, task: Task) -> bool:
     """Return True if the task has been running for at least the update's monitor period."""
     status = view.status_of(task.id)
     watched = service.settings.update.monitor_ns
-    has_stood = watched < MILLISECOND or view.now - status.running_at >= watched
-    return task.desired is TaskState.RUNNING and status.state is TaskState.RUNNING and has_stood
+    is_stable = watched < MILLISECOND or view.now - status.running_at >= watched
+    return task.desired is TaskState.RUNNING and status.state is TaskState.RUNNING and is_stable
 
 
 def _may_be_finished(view: View, service: Service) -> bool:

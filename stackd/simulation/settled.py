@@ -19,9 +19,9 @@ def find_convergence_gaps(view: View, hosts: Mapping[NodeId, FakeHost]) -> list[
     """Return a description of each remaining difference from the desired state."""
     findings = list(_unconverged(view))
     for node_id, host in hosts.items():
-        findings += _absent(view, node_id, host)
-        findings += _strays(view, node_id, host)
-        findings += _missing(view, node_id, host)
+        findings += _node_not_ready(view, node_id, host)
+        findings += _stray_containers(view, node_id, host)
+        findings += _missing_containers(view, node_id, host)
     return findings
 
 
@@ -35,13 +35,13 @@ def _unconverged(view: View) -> Iterator[str]:
             yield f"task {task.id} has not stopped"
 
 
-def _absent(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
+def _node_not_ready(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
     status = view.node_statuses.get(node_id)
     if status is None or status.state != NodeState.READY:
         yield f"{host.hostname} is not ready"
 
 
-def _strays(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
+def _stray_containers(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
     """Yield the containers on a host that should have been stopped or removed."""
     for task_id, container in host.containers.items():
         task = view.tasks.get(task_id)
@@ -51,7 +51,7 @@ def _strays(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
             yield f"{task_id} still runs on {host.hostname}"
 
 
-def _missing(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
+def _missing_containers(view: View, node_id: NodeId, host: FakeHost) -> Iterator[str]:
     """Yield the tasks that the store shows as running but that have no running container."""
     for task in view.tasks_of_node(node_id):
         container = host.containers.get(task.id)

@@ -8,9 +8,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 
-from stackd.simulation.corners import CORNERS
+from stackd.simulation.corners import SCENARIOS
 from stackd.simulation.coverage import Counts
-from stackd.simulation.history import Outcome, play, play_corner, prepare_process, wanted
+from stackd.simulation.history import RunResult, play, play_scenario, prepare_process, required_coverage
 
 CHUNK = 4
 """Number of seeds sent to a worker process at once."""
@@ -19,32 +19,32 @@ _QUIET_DUE_TO_FAULTS = logging.CRITICAL
 """Log level that is disabled in workers, because every injected fault would be logged."""
 
 
-def _begin() -> None:
+def _init_worker() -> None:
     logging.disable(_QUIET_DUE_TO_FAULTS)
     prepare_process()
 
 
-def outcomes(seeds: Iterable[int], processes: int) -> Iterator[Outcome]:
+def run_all(seeds: Iterable[int], processes: int) -> Iterator[RunResult]:
     """Yield the result of each scenario, then the result of each seed, in order."""
     context = multiprocessing.get_context("spawn")
-    with ProcessPoolExecutor(processes, context, initializer=_begin) as pool:
-        yield from pool.map(play_corner, CORNERS, chunksize=CHUNK)
+    with ProcessPoolExecutor(processes, context, initializer=_init_worker) as pool:
+        yield from pool.map(play_scenario, SCENARIOS, chunksize=CHUNK)
         yield from pool.map(play, seeds, chunksize=CHUNK)
 
 
-def everything_wanted() -> set[tuple[str, str]]:
+def load_required_coverage() -> set[tuple[str, str]]:
     """Return the events that a large set of runs must cover.
 
     They are computed in a separate process, because branch counting modifies the engine's code.
     """
     context = multiprocessing.get_context("spawn")
-    with ProcessPoolExecutor(1, context, initializer=_begin) as pool:
-        return pool.submit(wanted).result()
+    with ProcessPoolExecutor(1, context, initializer=_init_worker) as pool:
+        return pool.submit(required_coverage).result()
 
 
-def summed(played: Iterable[Outcome]) -> Counts:
+def total_coverage(results: Iterable[RunResult]) -> Counts:
     """Return the sum of the coverage counts of all results."""
     total: Counts = Counter()
-    for outcome in played:
+    for outcome in results:
         total.update(outcome.counts)
     return total

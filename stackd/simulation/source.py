@@ -19,7 +19,7 @@ from stackd.engine.state.view import View
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
-from stackd.simulation.cluster import ANSWER_SECONDS, ASK_AGAIN_SECONDS, SimulatedCluster
+from stackd.simulation.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster
 from stackd.simulation.loop import VirtualClock
 from stackd.simulation.population import GOOD_IMAGES, LAST_IMAGE
 from stackd.simulation.stacks import a_service, a_stack
@@ -27,7 +27,7 @@ from stackd.spec.load import LoadedStack
 from stackd.spec.sourcemap import SourceMap
 
 NAME = "main"
-PLACES = ("here", "there")
+REPOSITORIES = ("here", "there")
 STACK_NAMES = ("infra", "proxy", "cron", "logs")
 
 KINDS = {"commit": 6, "lost stack": 3, "moved": 2, "approval": 1}
@@ -37,7 +37,7 @@ PAUSE_SECONDS = 5.0
 """Mean time between two user actions on the source."""
 
 
-class FollowedSource:
+class SimulatedSource:
     """A source that switches between two repository URLs, and acts as its own `Origin`. `counts` records the actions by
     kind.
     """
@@ -45,30 +45,30 @@ class FollowedSource:
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.counts: Counter[str] = Counter()
         self._cluster = cluster
-        self._chance = cluster.chance("source")
-        self._place = PLACES[0]
-        self._trees: dict[str, dict[str, str]] = {place: {} for place in PLACES}
+        self._rng = cluster.make_rng("source")
+        self._repository = REPOSITORIES[0]
+        self._trees: dict[str, dict[str, str]] = {repository: {} for repository in REPOSITORIES}
         self._came_from: dict[str, str] = {}
         self._is_approved = False
-        cluster.checker.observers.append(self._judge)
+        cluster.checker.observers.append(self._check_removals)
 
     async def keep_changing(self, seconds: float) -> None:
         """Change the source at random for `seconds`, starting once the cluster's feature level supports it."""
         time = asyncio.get_running_loop().time
         end = time() + seconds
         while not self._is_upgraded():
-            await asyncio.sleep(ASK_AGAIN_SECONDS)
-        await self._follow()
+            await asyncio.sleep(RETRY_DELAY_SECONDS)
+        await self._put_source()
         while time() < end:
-            (kind,) = self._chance.choices(list(KINDS), list(KINDS.values()))
+            (kind,) = self._rng.choices(list(KINDS), list(KINDS.values()))
             await self._change(kind)
             self.counts[kind] += 1
-            await asyncio.sleep(self._chance.expovariate(1 / PAUSE_SECONDS))
+            await asyncio.sleep(self._rng.expovariate(1 / PAUSE_SECONDS))
 
     async def finish(self) -> None:
         """Commit a working version of every stack in the current repository, and prune the source's other stacks."""
         self._tree.update(dict.fromkeys(self._tree or STACK_NAMES[:1], LAST_IMAGE))
-        await self._look(approve=True)
+        await self._sync(approve=True)
 
     def _is_upgraded(self) -> bool:
         try:
@@ -80,29 +80,29 @@ class FollowedSource:
     async def _change(self, kind: str) -> None:
         match kind:
             case "commit":
-                self._tree[self._chance.choice(STACK_NAMES)] = self._chance.choice(GOOD_IMAGES)
+                self._tree[self._rng.choice(STACK_NAMES)] = self._rng.choice(GOOD_IMAGES)
             case "lost stack" if self._tree:
-                del self._tree[self._chance.choice(list(self._tree))]
+                del self._tree[self._rng.choice(list(self._tree))]
             case "moved":
-                self._place = next(place for place in PLACES if place != self._place)
-                await self._follow()
-        await self._look(approve=kind == "approval")
+                self._repository = next(repository for repository in REPOSITORIES if repository != self._repository)
+                await self._put_source()
+        await self._sync(approve=kind == "approval")
 
     @property
     def _tree(self) -> dict[str, str]:
         """Return the image of each stack in the current repository."""
-        return self._trees[self._place]
+        return self._trees[self._repository]
 
-    async def _follow(self) -> None:
-        source = Source(name=NAME, kind=SourceKind.GIT, location=f"https://git.test/{self._place}")
+    async def _put_source(self) -> None:
+        source = Source(name=NAME, kind=SourceKind.GIT, location=f"https://git.test/{self._repository}")
         await self._cluster.submit(PutSource(source=source, principal=SYSTEM))
 
-    async def _look(self, *, approve: bool) -> None:
+    async def _sync(self, *, approve: bool) -> None:
         """Sync the source on the current leader. The runner is new each time, as after a restart."""
         self._is_approved = approve
         while True:
             try:
-                async with asyncio.timeout(ANSWER_SECONDS):
+                async with asyncio.timeout(COMMAND_TIMEOUT_SECONDS):
                     proposals = SourceDeployer(self._cluster.leader.writer, self._cluster.key)
                     await SourceRunner(NAME, self, proposals, VirtualClock()).sync_now(approve_prune=approve)
                 break
@@ -111,16 +111,16 @@ class FollowedSource:
             except StackdError as error:
                 if error.retry is Retry.NEVER:
                     raise
-            await asyncio.sleep(ASK_AGAIN_SECONDS)
+            await asyncio.sleep(RETRY_DELAY_SECONDS)
         self._is_approved = False
-        self._came_from.update(dict.fromkeys(self._tree, self._place))
+        self._came_from.update(dict.fromkeys(self._tree, self._repository))
 
     # The Origin interface.
 
     async def snapshot(self) -> SourceSnapshot:
         stacks = (a_stack(name, a_service(image=image, monitor_seconds=1.0)) for name, image in sorted(self._tree.items()))
         loaded = (LoadedStack(one, SourceMap(), (), f"{one.name}.yaml", ()) for one in stacks)
-        return SourceSnapshot(label=f"{self._place} {sorted(self._tree.items())}", stacks=tuple(loaded))
+        return SourceSnapshot(label=f"{self._repository} {sorted(self._tree.items())}", stacks=tuple(loaded))
 
     async def changed(self) -> None:
         await asyncio.Event().wait()
@@ -130,11 +130,11 @@ class FollowedSource:
 
     # Invariants.
 
-    def _judge(self, past: View, _present: View, changes: Changes) -> None:
+    def _check_removals(self, past: View, _present: View, changes: Changes) -> None:
         """Check that each removed stack was deleted from its original repository, or that a user approved the removal."""
         gone = [stack for table, key in changes.deletes if table == "stacks" and (stack := past.stacks.get(key))]
         for name in (stack.name for stack in gone if stack.owner.source == NAME):
-            is_deleted = self._came_from.get(name) == self._place and name not in self._tree
+            is_deleted = self._came_from.get(name) == self._repository and name not in self._tree
             if not (is_deleted or self._is_approved or _was_removed_by_hand(name, changes.puts)):
                 self._cluster.checker.findings.append(f"stack {name} was removed without a commit or an approval")
 

@@ -26,8 +26,8 @@ from stackd.spec.stack import (
     UpdateOrder,
 )
 
-NOWHERE_SPECIAL = Placement()
-NOTHING = Resources()
+DEFAULT_PLACEMENT = Placement()
+NO_RESERVATIONS = Resources()
 
 
 def a_service(
@@ -50,8 +50,8 @@ def a_service(
     config: bytes = b"",
     config_name: str = "conf",
     secret: str = "",
-    placement: Placement = NOWHERE_SPECIAL,
-    reservations: Resources = NOTHING,
+    placement: Placement = DEFAULT_PLACEMENT,
+    reservations: Resources = NO_RESERVATIONS,
     completed: str = "",
     healthy: str = "",
 ) -> ServiceSpec:

@@ -17,11 +17,11 @@ from stackd.simulation.node import SimulatedNode
 from stackd.simulation.stacks import a_stack
 from stackd.spec.stack import ServiceSpec
 
-LOOK_SECONDS = 0.1
+POLL_INTERVAL_SECONDS = 0.1
 """Interval at which a scenario polls a condition."""
 
 
-class Stage:
+class ScenarioDriver:
     """Drives `cluster` in a scripted scenario. Task lists contain the tasks of `shop_web`, ordered by slot."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
@@ -31,14 +31,14 @@ class Stage:
 
     async def deploy(self, *services: ServiceSpec) -> None:
         """Deploy the stack and wait until the cluster converges."""
-        await self.begin(*services)
-        await self.cluster.settle()
+        await self.start_deploy(*services)
+        await self.cluster.wait_converged()
 
-    async def begin(self, *services: ServiceSpec, reverts: bool = False) -> None:
+    async def start_deploy(self, *services: ServiceSpec, reverts: bool = False) -> None:
         """Deploy the stack without waiting. With `reverts`, a failed deployment is reverted automatically."""
         await self.cluster.deploy(a_stack("shop", *services), reverts=reverts)
 
-    async def set_node(self, task: Task, availability: Availability) -> None:
+    async def set_availability(self, task: Task, availability: Availability) -> None:
         """Set the availability of the task's node."""
         await self.cluster.submit(UpdateNode(id=task.node_id, availability=availability, principal=SYSTEM))
 
@@ -52,7 +52,7 @@ class Stage:
     def node_of(self, task: Task) -> SimulatedNode:
         return next(node for node in self.cluster.nodes if node.id == task.node_id)
 
-    def node_beside(self, task: Task) -> SimulatedNode:
+    def other_node(self, task: Task) -> SimulatedNode:
         """Return a node other than the task's node."""
         return next(node for node in self.cluster.nodes if node.id != task.node_id)
 
@@ -73,7 +73,7 @@ class Stage:
     def state_of(self, task: Task) -> TaskState:
         return self.cluster.view.status_of(task.id).state
 
-    def are(self, state: TaskState) -> list[Task]:
+    def tasks_in(self, state: TaskState) -> list[Task]:
         """Return the tasks whose observed state is `state`."""
         return [task for task in self.tasks if self.state_of(task) is state]
 
@@ -81,7 +81,7 @@ class Stage:
     def running(self) -> list[Task]:
         """Return the tasks of the current spec whose observed and desired states are both RUNNING."""
         spec = self.service.spec
-        return [task for task in self.are(TaskState.RUNNING) if task.spec == spec and task.desired is TaskState.RUNNING]
+        return [task for task in self.tasks_in(TaskState.RUNNING) if task.spec == spec and task.desired is TaskState.RUNNING]
 
     @property
     def rollout(self) -> RolloutState | None:
@@ -93,7 +93,7 @@ class Stage:
         try:
             async with asyncio.timeout(within_seconds):
                 while not predicate():
-                    await asyncio.sleep(LOOK_SECONDS)
+                    await asyncio.sleep(POLL_INTERVAL_SECONDS)
         except TimeoutError:
             raise Violation(f"timed out waiting until {what}") from None
 
@@ -118,6 +118,6 @@ def with_deadline(service: ServiceSpec, progress_seconds: float) -> ServiceSpec:
     return msgspec.structs.replace(service, settings=msgspec.structs.replace(service.settings, update=update))
 
 
-def moved(service: ServiceSpec) -> ServiceSpec:
+def with_start_first_drain(service: ServiceSpec) -> ServiceSpec:
     """Return the service with start-first draining: a task leaves a drained node only once its replacement runs."""
     return msgspec.structs.replace(service, settings=msgspec.structs.replace(service.settings, drain_start_first=True))

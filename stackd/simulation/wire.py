@@ -22,7 +22,7 @@ class _Lane:
 
     def __init__(self, latency: Latency) -> None:
         self._latency = latency
-        self._under_way: deque[tuple[float, Any]] = deque()
+        self._in_flight: deque[tuple[float, Any]] = deque()
         self._arrived: deque[Any] = deque()
         self._latest = 0.0
         self._waiters: list[asyncio.Future[None]] = []
@@ -30,18 +30,18 @@ class _Lane:
         self.stalled = False
 
     async def put(self, message: Any) -> None:
-        while not self.closed and len(self._under_way) + len(self._arrived) >= QUEUE_LIMIT:
+        while not self.closed and len(self._in_flight) + len(self._arrived) >= QUEUE_LIMIT:
             await self._wait()
         if self.closed:
             raise StreamClosed
         loop = asyncio.get_running_loop()
         self._latest = max(self._latest, loop.time() + self._latency())
-        self._under_way.append((self._latest, message))
+        self._in_flight.append((self._latest, message))
         loop.call_at(self._latest, self._arrive)
 
     async def get(self) -> Any:
         while not self._arrived:
-            if self.closed and not self._under_way:
+            if self.closed and not self._in_flight:
                 raise StreamClosed
             await self._wait()
         message = self._arrived.popleft()
@@ -53,7 +53,7 @@ class _Lane:
         self._wake()
 
     def cut(self) -> None:
-        self._under_way.clear()
+        self._in_flight.clear()
         self._arrived.clear()
         self.close()
 
@@ -64,8 +64,8 @@ class _Lane:
     def _arrive(self) -> None:
         """Deliver the messages whose latency has elapsed."""
         now = asyncio.get_running_loop().time()
-        while self._under_way and not self.stalled and self._under_way[0][0] <= now:
-            self._arrived.append(self._under_way.popleft()[1])
+        while self._in_flight and not self.stalled and self._in_flight[0][0] <= now:
+            self._arrived.append(self._in_flight.popleft()[1])
         self._wake()
 
     def _wake(self) -> None:

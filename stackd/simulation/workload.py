@@ -35,7 +35,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.values import SYSTEM, Availability, Owner
 from stackd.manager.deploy.staging import PreparedStacks, prepare
 from stackd.simulation.cluster import SimulatedCluster, Violation
-from stackd.simulation.population import Population, in_its_last_version
+from stackd.simulation.population import SpecGenerator, make_runnable
 from stackd.spec.stack import ServiceSpec, StackSpec
 
 STACK_NAMES = ("shop", "blog", "mail", "wiki")
@@ -43,12 +43,12 @@ STACK_NAMES = ("shop", "blog", "mail", "wiki")
 BURSTS = (1, 2, 4, 240)
 """Choices for the maximum burst size. Small bursts give each change time to finish or fail; large ones change everything."""
 
-CALM_SECONDS = 2.5
+BURST_INTERVAL_SECONDS = 2.5
 """The mean pause between two bursts."""
 
-LAST_WORD = "last word"
+FINAL_DEPLOYMENT = "last word"
 
-SINGLY = 0.2
+UNBATCHED_SHARE = 0.2
 """Fraction of bursts whose changes are submitted one by one instead of as a batch."""
 
 
@@ -66,8 +66,8 @@ class Workload:
     def __init__(self, cluster: SimulatedCluster) -> None:
         self.counts: Counter[str] = Counter()
         self._cluster = cluster
-        self._chance = cluster.chance("workload")
-        self._population = Population(cluster.chance("population"), len(cluster.nodes))
+        self._rng = cluster.make_rng("workload")
+        self._generator = SpecGenerator(cluster.make_rng("population"), len(cluster.nodes))
         self._stacks: dict[str, StackSpec] = {}
         self._kinds: dict[str, tuple[int, Callable[[], Change | None]]] = {
             "deploy": (2, self._deploy),
@@ -91,26 +91,26 @@ class Workload:
         """Submit random changes until `changes` of them have taken effect."""
         while self.counts.total() < changes:
             burst = self._burst()
-            if self._chance.random() < SINGLY:
+            if self._rng.random() < UNBATCHED_SHARE:
                 async with asyncio.TaskGroup() as group:
                     for change in burst:
                         group.create_task(self._submit([change]))
             else:
                 await self._submit(burst)
-            await asyncio.sleep(self._chance.expovariate(1 / CALM_SECONDS))
+            await asyncio.sleep(self._rng.expovariate(1 / BURST_INTERVAL_SECONDS))
 
     async def finish(self) -> None:
         """Join and activate all nodes, deploy a working version of each stack, and remove the other stacks."""
         while self._join() is not None:
             pass
-        await self._cluster.settle_nodes()
+        await self._cluster.wait_for_nodes()
         nodes = [_availability(node.id, Availability.ACTIVE) for node in self._cluster.nodes]
         await self._cluster.submit_all(nodes)
         if not self._stacks:
             self._deploy()
         for stack in self._stacks.values():
-            services = tuple(in_its_last_version(service, len(self._cluster.nodes)) for service in stack.services)
-            await self._submit([self._put(LAST_WORD, msgspec.structs.replace(stack, services=services))])
+            services = tuple(make_runnable(service, len(self._cluster.nodes)) for service in stack.services)
+            await self._submit([self._put(FINAL_DEPLOYMENT, msgspec.structs.replace(stack, services=services))])
         applied = {stack.name for stack in self._cluster.view.stacks.values() if not stack.owner.source}
         await self._remove(applied - set(self._stacks))
 
@@ -124,33 +124,33 @@ class Workload:
 
     def _burst(self) -> list[Change]:
         weights = [weight for weight, _ in self._kinds.values()]
-        wanted = self._chance.choices(self.kinds, weights, k=self._chance.randint(1, self._chance.choice(BURSTS)))
-        return [change for kind in wanted if (change := self._kinds[kind][1]()) is not None]
+        chosen = self._rng.choices(self.kinds, weights, k=self._rng.randint(1, self._rng.choice(BURSTS)))
+        return [change for kind in chosen if (change := self._kinds[kind][1]()) is not None]
 
     async def _submit(self, burst: list[Change]) -> None:
         inputs = [one for change in burst for one in change.inputs]
         replies = iter(await self._cluster.submit_all(inputs))
         for change in burst:
-            answers = [next(replies) for _ in change.inputs]
-            reply = answers[-1] if answers else None
+            change_replies = [next(replies) for _ in change.inputs]
+            reply = change_replies[-1] if change_replies else None
             if isinstance(reply, Applied) and reply.changed:
                 self.counts[change.kind] += 1
-            elif change.kind == LAST_WORD and isinstance(reply, Rejected):
+            elif change.kind == FINAL_DEPLOYMENT and isinstance(reply, Rejected):
                 raise Violation(f"seed {self._cluster.seed}: the final deployment was rejected: {reply.message}")
 
     # Change generators. Each returns None if there is nothing to change.
 
     def _deploy(self) -> Change:
-        name = self._chance.choice(STACK_NAMES)
-        return self._put("deploy", self._population.stack(name))
+        name = self._rng.choice(STACK_NAMES)
+        return self._put("deploy", self._generator.stack(name))
 
     def _edit(self) -> Change | None:
         """Edit one service in a stack's file, and redeploy the stack."""
         if (stack := self._any_stack()) is None:
             return None
-        edited = self._chance.randrange(len(stack.services))
+        edited = self._rng.randrange(len(stack.services))
         services = list(stack.services)
-        services[edited] = self._population.edited(services[edited])
+        services[edited] = self._generator.edited(services[edited])
         return self._put("edit", msgspec.structs.replace(stack, services=tuple(services)))
 
     def _set_spec(self) -> Change | None:
@@ -158,7 +158,7 @@ class Workload:
         if (found := self._any_service()) is None:
             return None
         stack, service = found
-        edited = self._population.edited(service)
+        edited = self._generator.edited(service)
         prepared = self._prepare(msgspec.structs.replace(stack, services=(edited,)))
         (manifest,) = prepared.manifests[0].services
         name = f"{stack.name}_{service.name}"
@@ -166,7 +166,7 @@ class Workload:
         return Change("set spec", (_staged(prepared), command))
 
     def _scale(self) -> Change | None:
-        replicas = self._population.replicas()
+        replicas = self._generator.replicas()
         return self._on_service("scale", lambda name: ScaleService(name=name, replicas=replicas, principal=SYSTEM))
 
     def _force(self) -> Change | None:
@@ -186,9 +186,9 @@ class Workload:
 
     def _availability(self) -> Change:
         """Change a random node's availability. Half of the changes activate it, so that most nodes stay active."""
-        node = self._chance.choice(self._cluster.nodes)
+        node = self._rng.choice(self._cluster.nodes)
         choices = (Availability.ACTIVE, Availability.ACTIVE, Availability.PAUSE, Availability.DRAIN)
-        return Change("availability", (_availability(node.id, self._chance.choice(choices)),))
+        return Change("availability", (_availability(node.id, self._rng.choice(choices)),))
 
     def _join(self) -> Change | None:
         """Join a new node by starting its agent. This needs no command."""
@@ -201,7 +201,7 @@ class Workload:
 
     def _remove_node(self) -> Change:
         """Force the removal of a random node. Its agent keeps running and rejoins."""
-        node = self._chance.choice(self._cluster.nodes)
+        node = self._rng.choice(self._cluster.nodes)
         return Change("remove node", (RemoveNode(id=node.id, principal=SYSTEM, force=True),))
 
     # Helpers.
@@ -222,11 +222,11 @@ class Workload:
         return Change(kind, (command(f"{stack.name}_{service.name}"),))
 
     def _any_stack(self) -> StackSpec | None:
-        return self._chance.choice(list(self._stacks.values())) if self._stacks else None
+        return self._rng.choice(list(self._stacks.values())) if self._stacks else None
 
     def _any_service(self) -> tuple[StackSpec, ServiceSpec] | None:
         stack = self._any_stack()
-        return (stack, self._chance.choice(stack.services)) if stack else None
+        return (stack, self._rng.choice(stack.services)) if stack else None
 
 
 def _staged(prepared: PreparedStacks) -> StageContent:

@@ -1,5 +1,5 @@
 """Chaos runs: real clusters under injected faults. Each script exits with 1 if an invariant is violated."""
 
-from tests.support.registry_isolation import ask_none_but_own
+from tests.support.registry_isolation import disable_tag_resolution
 
-ask_none_but_own()
+disable_tag_resolution()

@@ -270,8 +270,8 @@ class Chaos:
     async def _pull(self) -> None:
         victim, _ = await self._victim()
         host = self._ground.host_of(victim)
-        self._ground.network.pull(host)
-        self._later(self._chance.uniform(0.3, 3.0), lambda: self._ground.network.plug(host))
+        self._ground.network.disconnect(host)
+        self._later(self._chance.uniform(0.3, 3.0), lambda: self._ground.network.reconnect(host))
 
     async def _block(self) -> None:
         one, other = self._chance.sample(self._ground.network.hosts, 2)

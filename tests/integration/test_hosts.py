@@ -40,7 +40,7 @@ def test_namespace_hosts_reach_each_other_until_they_are_partitioned() -> None:
                 network.separate(one, two)
                 assert not reaches(one, two)
                 assert reaches(three, two, 5)
-                network.pull(two)
+                network.disconnect(two)
                 assert not reaches(three, two)
                 network.heal()
                 assert reaches(one, two, 5)

@@ -235,13 +235,13 @@ def hunt(number: int, seeds: Sequence[int]) -> tuple[int, str]:
         with redirect_stdout(StringIO()):
             failed = pytest.main(["-q", "-x", "-p", "no:cacheprovider", *bug.found_by]) != 0
         return (0, "the listed tests fail") if failed else (-1, "")
-    from stackd.simulation.corners import CORNERS
-    from stackd.simulation.history import play, play_corner
+    from stackd.simulation.corners import SCENARIOS
+    from stackd.simulation.history import play, play_scenario
 
     for played, seed in enumerate(seeds, start=1):
         if error := play(seed).error:
             return played, error
-    return next(((len(seeds), f"{name}: {error}") for name in CORNERS if (error := play_corner(name).error)), (-1, ""))
+    return next(((len(seeds), f"{name}: {error}") for name in SCENARIOS if (error := play_scenario(name).error)), (-1, ""))
 
 
 def main() -> int:

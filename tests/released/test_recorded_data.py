@@ -104,7 +104,7 @@ def recorded(node: ClusterNode, request: pytest.FixtureRequest) -> dict[str, Any
 def start(node: ClusterNode) -> None:
     node.start_soon()
     node.wait_started()
-    node.eventually(lambda: _is_ready(node) and not node.lacks, "the node is ready")
+    node.eventually(lambda: _is_ready(node) and not node.waiting_for, "the node is ready")
 
 
 def _is_ready(node: ClusterNode) -> bool:

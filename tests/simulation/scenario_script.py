@@ -49,10 +49,10 @@ from stackd.spec.stack import FailureAction, RestartCondition, ServiceMode, Serv
 
 SEED = 1
 
-_TOLD = (TaskState.READY, TaskState.RUNNING)
+_REPORTED_STATES = (TaskState.READY, TaskState.RUNNING)
 """Non-terminal task states that appear in the output. Terminal states always appear."""
 
-_TOLD_OF_WISHES = {TaskState.SHUTDOWN: "stop", TaskState.REMOVE: "stop and go"}
+_DESIRED_STATE_VERBS = {TaskState.SHUTDOWN: "stop", TaskState.REMOVE: "stop and go"}
 
 _SETTINGS: dict[str, Callable[[str], Any]] = {
     "image": str,
@@ -98,7 +98,7 @@ def blocks_of(text: str) -> Iterator[Block]:
         yield Block(comment, rest[0], rest[1:at], rest[at + 1 :])
 
 
-def played(path: Path) -> str:
+def run_script(path: Path) -> str:
     """Run a script, and return its text with the actual output of each command."""
     blocks = list(blocks_of(path.read_text()))
     return "\n\n".join(block.text(output) for block, output in zip(blocks, run(_outputs(blocks)), strict=True)) + "\n"
@@ -109,7 +109,7 @@ async def _outputs(blocks: list[Block]) -> list[list[str]]:
     cluster = SimulatedCluster(SEED, nodes=int(first["nodes"]), managers=int(first.get("managers", 1)))
     script = Script(cluster)
     async with cluster.running():
-        return [script.begin(), *[await script.carry_out(block) for block in blocks[1:]]]
+        return [script.begin(), *[await script.execute(block) for block in blocks[1:]]]
 
 
 class Script:
@@ -127,7 +127,7 @@ class Script:
         self._seen.clear()
         return [f"{len(self._cluster.nodes)} nodes are ready"]
 
-    async def carry_out(self, block: Block) -> list[str]:
+    async def execute(self, block: Block) -> list[str]:
         name, *arguments = block.command.split()
         if name == "deploy":
             return await self._deploy(arguments[0], block.lines)
@@ -169,19 +169,19 @@ class Script:
 
     async def do_wait(self, seconds: str) -> list[str]:
         await asyncio.sleep(float(seconds))
-        return self._told()
+        return self._take_output()
 
     async def do_settle(self) -> list[str]:
         """Wait until the cluster converges."""
-        await self._cluster.settle()
-        return [*self._told(), f"settled at {_now():.1f}"]
+        await self._cluster.wait_converged()
+        return [*self._take_output(), f"settled at {_now():.1f}"]
 
     async def do_until(self, service: str, *words: str) -> list[str]:
         """Wait until the service's rollout reaches the given state."""
         async with asyncio.timeout(600):
             while self._rollout(service) != " ".join(words):
                 await asyncio.sleep(0.05)
-        return self._told()
+        return self._take_output()
 
     async def do_show(self, service: str) -> list[str]:
         """List a service's current tasks and the state of its rollout."""
@@ -207,9 +207,9 @@ class Script:
 
     # Output.
 
-    def _told(self) -> list[str]:
-        told, self._seen = self._seen, []
-        return told
+    def _take_output(self) -> list[str]:
+        output, self._seen = self._seen, []
+        return output
 
     def _observe(self, past: View, present: View, changes: Changes) -> None:
         at = (present.now - EPOCH) / SECOND
@@ -221,8 +221,8 @@ class Script:
         match row:
             case Task():
                 before = past.tasks.get(row.id)
-                if before is not None and before.desired < row.desired and row.desired in _TOLD_OF_WISHES:
-                    yield f"{self._name(present, row)} is told to {_TOLD_OF_WISHES[row.desired]}"
+                if before is not None and before.desired < row.desired and row.desired in _DESIRED_STATE_VERBS:
+                    yield f"{self._name(present, row)} is told to {_DESIRED_STATE_VERBS[row.desired]}"
             case TaskStatus():
                 task = present.tasks.get(row.id)
                 if task is not None and past.status_of(row.id).state is not row.state and self._is_worth_a_line(row):
@@ -240,7 +240,7 @@ class Script:
                 pass
 
     def _is_worth_a_line(self, status: TaskStatus) -> bool:
-        return status.state in _TOLD or status.state > TaskState.RUNNING or bool(status.error)
+        return status.state in _REPORTED_STATES or status.state > TaskState.RUNNING or bool(status.error)
 
     def _line(self, view: View, task: Task) -> str:
         spec = view.specs.get(task.spec)

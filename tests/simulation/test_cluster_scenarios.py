@@ -73,7 +73,7 @@ def containers(cluster: SimulatedCluster) -> int:
     return sum(len(node.host.containers) for node in cluster.nodes)
 
 
-class Lowest:
+class MinRunningTasks:
     """Context manager that tracks the minimum number of running tasks of a service."""
 
     def __init__(self, cluster: SimulatedCluster, name: str) -> None:
@@ -81,7 +81,7 @@ class Lowest:
         self._cluster = cluster
         self._name = name
 
-    async def __aenter__(self) -> Lowest:
+    async def __aenter__(self) -> MinRunningTasks:
         self._watching = asyncio.create_task(self._watch())
         return self
 
@@ -100,7 +100,7 @@ def test_deploy_spreads_replicas_evenly_and_runs_global_services_on_every_node()
         reply = await cluster.deploy(stack)
         assert isinstance(reply, Applied)
         assert reply.changed
-        await cluster.settle()
+        await cluster.wait_converged()
         assert [task.slot for task in running(cluster, "shop_web")] == [1, 2, 3, 4, 5]
         assert {task.node_id for task in running(cluster, "shop_agent")} == {node.id for node in cluster.nodes}
         spread = [sum(task.node_id == node.id for task in running(cluster, "shop_web")) for node in cluster.nodes]
@@ -113,7 +113,7 @@ def test_redeploying_an_unchanged_stack_writes_nothing() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         stack = a_stack("shop", a_service(replicas=2))
         await cluster.deploy(stack)
-        await cluster.settle()
+        await cluster.wait_converged()
         before = cluster.log.last_index
         reply = await cluster.deploy(stack, label="again")
         assert isinstance(reply, Applied)
@@ -127,10 +127,10 @@ def test_redeploying_an_unchanged_stack_writes_nothing() -> None:
 def test_rolling_update_replaces_one_slot_at_a_time() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=4)))
-        await cluster.settle()
-        async with Lowest(cluster, "shop_web") as lowest:
+        await cluster.wait_converged()
+        async with MinRunningTasks(cluster, "shop_web") as lowest:
             await cluster.deploy(a_stack("shop", a_service(image="img:v2", replicas=4)))
-            await cluster.settle()
+            await cluster.wait_converged()
         assert images(cluster, "shop_web") == {"img:v2"}
         assert lowest.value == 3
         assert rollout(cluster, "shop_web") == RolloutState.COMPLETED
@@ -141,10 +141,10 @@ def test_rolling_update_replaces_one_slot_at_a_time() -> None:
 def test_start_first_update_never_drops_below_the_replica_count() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3, order=UpdateOrder.START_FIRST)))
-        await cluster.settle()
-        async with Lowest(cluster, "shop_web") as lowest:
+        await cluster.wait_converged()
+        async with MinRunningTasks(cluster, "shop_web") as lowest:
             await cluster.deploy(a_stack("shop", a_service(image="img:v2", replicas=3, order=UpdateOrder.START_FIRST)))
-            await cluster.settle()
+            await cluster.wait_converged()
         assert lowest.value == 3
         assert images(cluster, "shop_web") == {"img:v2"}
 
@@ -154,8 +154,8 @@ def test_start_first_update_never_drops_below_the_replica_count() -> None:
 def test_an_unknown_image_pauses_the_update_without_any_downtime() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3)))
-        await cluster.settle()
-        async with Lowest(cluster, "shop_web") as lowest:
+        await cluster.wait_converged()
+        async with MinRunningTasks(cluster, "shop_web") as lowest:
             await cluster.deploy(a_stack("shop", a_service(image="img:missing", replicas=3)))
             await until(lambda: rollout(cluster, "shop_web") == RolloutState.PAUSED)
             await asyncio.sleep(600)
@@ -168,12 +168,12 @@ def test_an_unknown_image_pauses_the_update_without_any_downtime() -> None:
 def test_crashing_image_pauses_the_update_until_a_good_image_is_deployed() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3)))
-        await cluster.settle()
+        await cluster.wait_converged()
         await cluster.deploy(a_stack("shop", a_service(image="img:exits-1-after-2s", replicas=3)))
         await until(lambda: rollout(cluster, "shop_web") == RolloutState.PAUSED)
         assert len(running(cluster, "shop_web")) >= 2
         await cluster.deploy(a_stack("shop", a_service(image="img:v3", replicas=3)))
-        await cluster.settle()
+        await cluster.wait_converged()
         assert images(cluster, "shop_web") == {"img:v3"}
 
     play(scenario)
@@ -183,10 +183,10 @@ def test_crashing_image_pauses_the_update_until_a_good_image_is_deployed() -> No
 def test_a_failed_update_rolls_back_to_the_previous_spec(bad: str) -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3)))
-        await cluster.settle()
+        await cluster.wait_converged()
         await cluster.deploy(a_stack("shop", a_service(image=bad, replicas=3, failure_action=FailureAction.ROLLBACK)))
         await until(lambda: rollout(cluster, "shop_web") == RolloutState.ROLLBACK_COMPLETED)
-        await cluster.settle()
+        await cluster.wait_converged()
         assert images(cluster, "shop_web") == {"img:v1"}
         assert len(running(cluster, "shop_web")) == 3
 
@@ -197,9 +197,9 @@ def test_manual_rollback_restores_the_previous_image() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         for image in ("img:v1", "img:v2"):
             await cluster.deploy(a_stack("shop", a_service(image=image, replicas=2)))
-            await cluster.settle()
+            await cluster.wait_converged()
         await cluster.submit(RollbackService(name="shop_web", principal=SYSTEM))
-        await cluster.settle()
+        await cluster.wait_converged()
         assert images(cluster, "shop_web") == {"img:v1"}
 
     play(scenario)
@@ -208,11 +208,11 @@ def test_manual_rollback_restores_the_previous_image() -> None:
 def test_scaling_does_not_replace_the_remaining_tasks() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=5)))
-        await cluster.settle()
+        await cluster.wait_converged()
         before = {task.id for task in running(cluster, "shop_web")}
         for replicas in (3, 5):
             await cluster.submit(ScaleService(name="shop_web", replicas=replicas, principal=SYSTEM))
-            await cluster.settle()
+            await cluster.wait_converged()
             assert len(running(cluster, "shop_web")) == replicas
         assert [task.slot for task in running(cluster, "shop_web")] == [1, 2, 3, 4, 5]
         assert len(before & {task.id for task in running(cluster, "shop_web")}) == 3
@@ -223,7 +223,7 @@ def test_scaling_does_not_replace_the_remaining_tasks() -> None:
 def test_removing_a_stack_deletes_its_tasks_containers_and_agent_state() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=4, image="img:stops-in-8s")))
-        await cluster.settle()
+        await cluster.wait_converged()
         await cluster.submit(RemoveStack(name="shop", principal=SYSTEM))
         await until(lambda: not len(cluster.view.services) and not len(cluster.view.tasks))
         await until(lambda: containers(cluster) == 0)
@@ -236,7 +236,7 @@ def test_removing_a_stack_deletes_its_tasks_containers_and_agent_state() -> None
 def test_a_crashed_task_is_replaced_in_its_slot() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=2, restart_seconds=1)))
-        await cluster.settle()
+        await cluster.wait_converged()
         victim = running(cluster, "shop_web")[0]
         host = host_of(cluster, victim).host
         host.end(host.containers[victim.id], 1)
@@ -253,12 +253,12 @@ def test_a_crashed_task_is_replaced_in_its_slot() -> None:
 def test_tasks_keep_running_through_a_brief_agent_outage() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3)))
-        await cluster.settle()
+        await cluster.wait_converged()
         before = [task.id for task in running(cluster, "shop_web")]
         await cluster.kill_agent(cluster.nodes[0])
         await asyncio.sleep(5)
         cluster.start_agent(cluster.nodes[0])
-        await cluster.settle()
+        await cluster.wait_converged()
         assert [task.id for task in running(cluster, "shop_web")] == before
 
     play(scenario)
@@ -288,13 +288,13 @@ def test_single_node_restart_keeps_running_tasks_and_records_missed_exits() -> N
 def test_manager_killed_during_an_update_finishes_it_after_restart() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=6)))
-        await cluster.settle()
+        await cluster.wait_converged()
         await cluster.deploy(a_stack("shop", a_service(image="img:v2", replicas=6)))
         await until(lambda: images(cluster, "shop_web") == {"img:v1", "img:v2"})
         await cluster.kill_manager()
         await asyncio.sleep(30)
         await cluster.start_manager()
-        await cluster.settle()
+        await cluster.wait_converged()
         assert images(cluster, "shop_web") == {"img:v2"}
 
     play(scenario)
@@ -303,7 +303,7 @@ def test_manager_killed_during_an_update_finishes_it_after_restart() -> None:
 def test_lost_node_has_its_tasks_rescheduled_and_stops_them_when_it_returns() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3)))
-        await cluster.settle()
+        await cluster.wait_converged()
         lost = cluster.nodes[0]
         lost.reachable = False
         assert lost.wire is not None
@@ -312,7 +312,7 @@ def test_lost_node_has_its_tasks_rescheduled_and_stops_them_when_it_returns() ->
         await until(lambda: sum(task.node_id != lost.id for task in running(cluster, "shop_web")) == 3)
         assert any(one.running for one in lost.host.containers.values()), "an agent cut off keeps its tasks running"
         lost.reachable = True
-        await cluster.settle()
+        await cluster.wait_converged()
         assert not any(one.running for one in lost.host.containers.values())
 
     play(scenario)
@@ -321,10 +321,10 @@ def test_lost_node_has_its_tasks_rescheduled_and_stops_them_when_it_returns() ->
 def test_draining_a_node_moves_all_its_tasks_to_other_nodes() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=6)))
-        await cluster.settle()
+        await cluster.wait_converged()
         drained = cluster.nodes[1].id
         await cluster.submit(UpdateNode(id=drained, availability=Availability.DRAIN, principal=SYSTEM))
-        await cluster.settle()
+        await cluster.wait_converged()
         assert len(running(cluster, "shop_web")) == 6
         assert all(task.node_id != drained for task in running(cluster, "shop_web"))
 
@@ -334,14 +334,14 @@ def test_draining_a_node_moves_all_its_tasks_to_other_nodes() -> None:
 def test_docker_engine_outage_on_all_nodes_replaces_no_tasks() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=3)))
-        await cluster.settle()
+        await cluster.wait_converged()
         before = [task.id for task in running(cluster, "shop_web")]
         for node in cluster.nodes:
             node.host.engine_up = False
         await asyncio.sleep(120)
         for node in cluster.nodes:
             node.host.engine_up = True
-        await cluster.settle()
+        await cluster.wait_converged()
         assert [task.id for task in running(cluster, "shop_web")] == before
 
     play(scenario)
@@ -350,7 +350,7 @@ def test_docker_engine_outage_on_all_nodes_replaces_no_tasks() -> None:
 def test_full_raft_log_blocks_a_deploy_until_space_is_available() -> None:
     async def scenario(cluster: SimulatedCluster) -> None:
         await cluster.deploy(a_stack("shop", a_service(replicas=2)))
-        await cluster.settle()
+        await cluster.wait_converged()
         before = cluster.view.version
         cluster.log.set_full("manager-1", True)
         deploying = asyncio.create_task(cluster.deploy(a_stack("shop", a_service(image="img:v2", replicas=2))))
@@ -359,7 +359,7 @@ def test_full_raft_log_blocks_a_deploy_until_space_is_available() -> None:
         assert images(cluster, "shop_web") == {"img:v1"}
         cluster.log.set_full("manager-1", False)
         await deploying
-        await cluster.settle()
+        await cluster.wait_converged()
         assert images(cluster, "shop_web") == {"img:v2"}
 
     play(scenario)
@@ -372,14 +372,14 @@ def test_secrets_and_configs_reach_tasks_after_agent_and_manager_restarts() -> N
             await cluster.deploy(a_stack("shop", web, config=content, secrets={"key": b"hunter2"}))
 
         await shop(b"one")
-        await cluster.settle()
+        await cluster.wait_converged()
         for node in cluster.nodes:
             await cluster.kill_agent(node)
             cluster.start_agent(node)
         await cluster.kill_manager()
         await cluster.start_manager()
         await shop(b"two")
-        await cluster.settle()
+        await cluster.wait_converged()
         assert len(running(cluster, "shop_web")) == 3
         assert b"hunter2" not in b"".join(entry.data for entry in cluster.log.entries)
 
@@ -388,15 +388,15 @@ def test_secrets_and_configs_reach_tasks_after_agent_and_manager_restarts() -> N
 
 def test_one_simulated_hour_produces_the_same_events_for_the_same_seed() -> None:
     def history() -> list[str]:
-        said: list[str] = []
+        events: list[str] = []
 
         async def scenario(cluster: SimulatedCluster) -> None:
             await cluster.deploy(a_stack("shop", a_service(replicas=5, image="img:exits-1-after-600s")))
             await asyncio.sleep(3600)
-            said.extend(f"{event.at} {event.kind} {event.subject}" for event in cluster.view.events_after(0))
+            events.extend(f"{event.at} {event.kind} {event.subject}" for event in cluster.view.events_after(0))
 
         play(scenario, seed=7)
-        return said
+        return events
 
     first = history()
     assert len(first) > 20

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.simulation.commits import KINDS, commit_history
+from stackd.simulation.commits import KINDS, simulate_commits
 from stackd.simulation.loop import run
 
 SHORT = 60
@@ -15,7 +15,7 @@ SHORT = 60
 
 @pytest.mark.parametrize("seed", [1, 2], ids=lambda seed: f"seed-{seed}")
 def test_last_commit_runs_and_revision_history_is_correct_under_faults(seed: int) -> None:
-    counts = run(commit_history(seed, SHORT), grain=0.25)
+    counts = run(simulate_commits(seed, SHORT), grain=0.25)
     assert all(counts[kind] for kind in ("good", "bad", "half-broken", "reverted")), counts
     assert sum(counts[kind] for kind in KINDS) == SHORT
     assert all(counts[kind] for kind in ("fully awaiting approval", "partly awaiting approval", "approved")), counts
@@ -24,5 +24,5 @@ def test_last_commit_runs_and_revision_history_is_correct_under_faults(seed: int
 
 
 def test_failed_commits_are_reverted_automatically_and_the_last_commit_runs() -> None:
-    counts = run(commit_history(1, SHORT, reverts=True), grain=0.25)
+    counts = run(simulate_commits(1, SHORT, reverts=True), grain=0.25)
     assert counts["reverted automatically"], counts

@@ -17,7 +17,7 @@ from stackd.simulation.loop import run
 from stackd.simulation.stacks import a_service, a_stack
 
 
-def what_runs(cluster: SimulatedCluster) -> list[tuple[int, str]]:
+def running_tasks(cluster: SimulatedCluster) -> list[tuple[int, str]]:
     """Return the slot and image of every running task."""
     view = cluster.view
     running = [task for task in view.tasks.values() if view.status_of(task.id).state is TaskState.RUNNING]
@@ -28,13 +28,13 @@ async def updated(seed: int, kill_after: float | None) -> list[tuple[int, str]]:
     """Run an update, kill the leader after `kill_after` seconds unless it is None, and return the running tasks."""
     async with SimulatedCluster(seed, managers=3).running() as cluster:
         await cluster.deploy(a_stack("shop", a_service(replicas=5)))
-        await cluster.settle()
+        await cluster.wait_converged()
         await cluster.deploy(a_stack("shop", a_service(image="img:v2", replicas=4)))
         if kill_after is not None:
             await asyncio.sleep(kill_after)
             await cluster.kill_manager()
-        await cluster.settle()
-        return what_runs(cluster)
+        await cluster.wait_converged()
+        return running_tasks(cluster)
 
 
 def test_update_result_is_the_same_whenever_the_leader_is_killed() -> None:
@@ -45,7 +45,7 @@ def test_update_result_is_the_same_whenever_the_leader_is_killed() -> None:
 
 
 def test_follower_and_partitioned_leader_make_no_decisions() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             await cluster.deploy(a_stack("shop", a_service(image="img:exits-1-after-2s", replicas=3)))
             follower = next(manager for manager in cluster.managers if not manager.leads)
@@ -64,11 +64,11 @@ def test_follower_and_partitioned_leader_make_no_decisions() -> None:
                 while former.writer.view.index != cluster.view.index:
                     await asyncio.sleep(0.01)
 
-    run(story())
+    run(scenario())
 
 
 def test_leader_changes_do_not_mark_nodes_as_down() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1, nodes=5, managers=3).running() as cluster:
             for _ in range(4):
                 cluster.depose_manager()
@@ -76,14 +76,14 @@ def test_leader_changes_do_not_mark_nodes_as_down() -> None:
             kinds = [event.kind for event in cluster.view.events_after(0)]
             assert f"node.{NodeState.DOWN}" not in kinds
 
-    run(story())
+    run(scenario())
 
 
 def test_tasks_are_unaffected_by_ten_minutes_without_managers() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             await cluster.deploy(a_stack("shop", a_service(replicas=4)))
-            await cluster.settle()
+            await cluster.wait_converged()
             tasks = {task.id for task in cluster.view.tasks.values()}
             for manager in cluster.managers:
                 await cluster.kill_manager(manager)
@@ -91,14 +91,14 @@ def test_tasks_are_unaffected_by_ten_minutes_without_managers() -> None:
             assert sum(one.running for node in cluster.nodes for one in node.host.containers.values()) == 4
             for manager in cluster.managers:
                 await cluster.start_manager(manager)
-            await cluster.settle()
+            await cluster.wait_converged()
             await asyncio.sleep(60)
             assert {task.id for task in cluster.view.tasks.values()} == tasks
 
-    run(story())
+    run(scenario())
 
 
-async def span(cluster: SimulatedCluster, meanwhile: Callable[[], Awaitable[None]]) -> float:
+async def cluster_time_rate(cluster: SimulatedCluster, meanwhile: Callable[[], Awaitable[None]]) -> float:
     """Return the ratio of elapsed cluster time to real time, during `meanwhile` and ten seconds after it."""
     await cluster.deploy(a_stack("shop", a_service(replicas=1)))
     before, began = cluster.view.now, asyncio.get_running_loop().time()
@@ -111,17 +111,17 @@ async def span(cluster: SimulatedCluster, meanwhile: Callable[[], Awaitable[None
 
 @pytest.mark.parametrize("drift", [HOUR, Duration(-HOUR)])
 def test_new_leader_with_a_skewed_clock_continues_the_previous_cluster_time(drift: Duration) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             for manager in cluster.managers:
                 manager.clock.drift = Duration(0) if manager.leads else drift
-            assert 0.49 <= await span(cluster, cluster.kill_manager) <= 1.51
+            assert 0.49 <= await cluster_time_rate(cluster, cluster.kill_manager) <= 1.51
 
-    run(story())
+    run(scenario())
 
 
 def test_manager_restarted_with_its_clock_ahead_continues_the_stored_cluster_time() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             restarted = next(manager for manager in cluster.managers if not manager.leads)
 
@@ -133,16 +133,16 @@ def test_manager_restarted_with_its_clock_ahead_continues_the_stored_cluster_tim
                 await asyncio.sleep(1)
                 cluster.log.depose(restarted.name)
 
-            assert 0.9 <= await span(cluster, restart_and_lead) <= 1.51
+            assert 0.9 <= await cluster_time_rate(cluster, restart_and_lead) <= 1.51
             assert restarted.leads
 
-    run(story())
+    run(scenario())
 
 
 def test_cluster_time_catches_up_at_once_after_all_managers_were_down() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
-            await cluster.settle()
+            await cluster.wait_converged()
             for manager in cluster.managers:
                 await cluster.kill_manager(manager)
             await asyncio.sleep(HOUR / SECOND)
@@ -151,14 +151,14 @@ def test_cluster_time_catches_up_at_once_after_all_managers_were_down() -> None:
             await asyncio.sleep(5)
             assert abs(cluster.view.now - cluster.leader.clock.now()) < 10 * SECOND
 
-    run(story())
+    run(scenario())
 
 
 def test_restarted_agent_removes_the_containers_of_a_stack_removed_while_it_was_down() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1).running() as cluster:
             await cluster.deploy(a_stack("shop", a_service(replicas=3)))
-            await cluster.settle()
+            await cluster.wait_converged()
             away = cluster.nodes[0]
             await cluster.kill_agent(away)
             await asyncio.sleep(60)
@@ -166,23 +166,23 @@ def test_restarted_agent_removes_the_containers_of_a_stack_removed_while_it_was_
             await asyncio.sleep(60)
             assert any(container.running for container in away.host.containers.values())
             cluster.start_agent(away)
-            await cluster.settle()
+            await cluster.wait_converged()
             assert not away.host.containers
 
-    run(story())
+    run(scenario())
 
 
 def test_command_can_be_retried_after_the_leader_is_partitioned() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             await cluster.deploy(a_stack("shop", a_service(replicas=1)))
-            await cluster.settle()
+            await cluster.wait_converged()
             scale = ScaleService(name="shop_web", replicas=4, principal=SYSTEM)
             asking = asyncio.create_task(cluster.submit(scale))
             await asyncio.sleep(0)
             cluster.log.partition(cluster.leader.name)
             assert isinstance(await asking, Applied)
-            await cluster.settle()
-            assert len(what_runs(cluster)) == 4
+            await cluster.wait_converged()
+            assert len(running_tasks(cluster)) == 4
 
-    run(story())
+    run(scenario())

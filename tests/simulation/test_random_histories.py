@@ -8,22 +8,22 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.simulation.corners import CORNERS
-from stackd.simulation.coverage import missing, table
-from stackd.simulation.history import CHANGES, FAULTS, Outcome
-from stackd.simulation.soak import everything_wanted, outcomes, summed
+from stackd.simulation.corners import SCENARIOS
+from stackd.simulation.coverage import format_table, missing_events
+from stackd.simulation.history import CHANGES, FAULTS, RunResult
+from stackd.simulation.soak import load_required_coverage, run_all, total_coverage
 
-FOUND = (
+REGRESSION_SEEDS = (
     *(249, 379, 458, 773, 1347, 2016, 2209, 2521, 2663, 3019, 3573, 3586, 3812),
     *(21546, 21975, 24083, 29213, 30208, 50039, 50154, 70254, 71137, 80885, 710487, 710559, 710609),
     *(900673, 900700, 901453, 901531, 903230, 903632),
 )
 """Regression seeds: each once found a bug in the engine or in a checker."""
 
-SEEDS = (*range(1, 201), *FOUND)
+SEEDS = (*range(1, 201), *REGRESSION_SEEDS)
 PROCESSES = 2
 
-NEVER = {
+UNREACHABLE = {
     "branch: rollout.roll_back: previous is None": "the caller has already checked this",
     "filter: schedule.files": "all simulated nodes can mount what a stack brings along",
 }
@@ -31,10 +31,10 @@ NEVER = {
 
 
 @pytest.fixture(scope="module")
-def played(request: pytest.FixtureRequest) -> list[Outcome]:
+def played(request: pytest.FixtureRequest) -> list[RunResult]:
     """Run the scenarios and the selected seeds, and return their results."""
     chosen = [item.callspec.params["seed"] for item in request.session.items if _is_a_history(item)]  # type: ignore[attr-defined]
-    return list(outcomes(chosen, PROCESSES))
+    return list(run_all(chosen, PROCESSES))
 
 
 def _is_a_history(item: pytest.Item) -> bool:
@@ -43,7 +43,7 @@ def _is_a_history(item: pytest.Item) -> bool:
 
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"seed-{seed}")
-def test_cluster_converges_after_every_random_simulation_run(seed: int, played: list[Outcome]) -> None:
+def test_cluster_converges_after_every_random_simulation_run(seed: int, played: list[RunResult]) -> None:
     (outcome,) = [one for one in played if one.seed == seed and not one.corner]
     assert not outcome.error, outcome.error
     assert outcome.changes >= CHANGES
@@ -51,17 +51,17 @@ def test_cluster_converges_after_every_random_simulation_run(seed: int, played: 
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("name", CORNERS)
-def test_every_scripted_scenario_reaches_its_case_and_converges(name: str, played: list[Outcome]) -> None:
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_every_scripted_scenario_reaches_its_case_and_converges(name: str, played: list[RunResult]) -> None:
     (outcome,) = [one for one in played if one.corner == name]
     assert not outcome.error, outcome.error
 
 
 @pytest.mark.timeout(1800)
-def test_simulation_runs_cover_every_required_event_and_branch(played: list[Outcome]) -> None:
+def test_simulation_runs_cover_every_required_event_and_branch(played: list[RunResult]) -> None:
     """A run that never drains a node proves nothing about draining."""
-    if len(played) < len(SEEDS) + len(CORNERS):
+    if len(played) < len(SEEDS) + len(SCENARIOS):
         pytest.skip("not all seeds were run")
-    counts, wanted = summed(played), everything_wanted()
-    print("\n".join(table(counts, wanted)))
-    assert missing(counts, wanted) == list(NEVER)
+    counts, wanted = total_coverage(played), load_required_coverage()
+    print("\n".join(format_table(counts, wanted)))
+    assert missing_events(counts, wanted) == list(UNREACHABLE)

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.scenario_script import played
+from tests.simulation.scenario_script import run_script
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
 def test_scenario_script_produces_its_recorded_output(path: Path) -> None:
-    came_out = played(path)
+    came_out = run_script(path)
     if os.environ.get("REWRITE"):
         path.write_text(came_out)
     assert came_out == path.read_text()

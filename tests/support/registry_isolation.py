@@ -5,6 +5,6 @@ from __future__ import annotations
 import os
 
 
-def ask_none_but_own() -> None:
+def disable_tag_resolution() -> None:
     """Disable image tag resolution by default for all daemons that this process starts."""
     os.environ.setdefault("STACKD_RESOLVE_IMAGE", "never")

@@ -114,12 +114,12 @@ class Faults:
             seconds = min(seconds, 4.0)  # two long partitions at once could leave the cluster without a quorum
         self._cut_until = max(self._cut_until, time.monotonic() + seconds)
         self._recorder.tell(f"disconnect {victim.name} from the network for {seconds:.0f} s")
-        self._ground.cluster.network.pull(victim.host_of)
+        self._ground.cluster.network.disconnect(victim.host_of)
 
         def plug() -> None:
             if seconds >= LONG_CUT_SECONDS:
                 self._recorder.note_given_up(victim.name)
-            self._ground.cluster.network.plug(victim.host_of)
+            self._ground.cluster.network.reconnect(victim.host_of)
 
         self._later(seconds, plug)
 

@@ -144,7 +144,7 @@ def test_cluster_restore_recovers_the_state_and_workers_reconnect(cluster: Clust
     assert "daemon.restore.not_empty" in one.cli("cluster", "restore", "--data-dir", one.data, backup).err
     one.start_soon()
     one.wait_started()
-    cluster.eventually(lambda: worker(one, two).state == "ready" and not two.lacks, "the worker has come back")
+    cluster.eventually(lambda: worker(one, two).state == "ready" and not two.waiting_for, "the worker has come back")
     assert worker(one, two).labels == {"disk": "ssd"}
 
 

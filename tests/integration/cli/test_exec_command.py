@@ -17,7 +17,7 @@ from stackd.api.transport.server import serve_unix
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.live_manager import ANN, LiveManager
 from tests.support.fakes.exec_node import FakeExecNode, exec_helper_pids
-from tests.support.hosts.node import STACKD, Ended
+from tests.support.hosts.node import STACKD, CommandResult
 
 SECONDS = 30.0
 
@@ -32,13 +32,13 @@ class Host:
         environment = {**os.environ, "STACKD_HOST": f"unix://{self._socket}"}
         return await asyncio.create_subprocess_exec(*STACKD, command, *arguments, env=environment, **streams)
 
-    async def run(self, *arguments: str, command: str = "exec", given: bytes | None = None) -> Ended:
+    async def run(self, *arguments: str, command: str = "exec", given: bytes | None = None) -> CommandResult:
         pipe = asyncio.subprocess.PIPE
         process = await self.start(*arguments, command=command, stdin=pipe, stdout=pipe, stderr=pipe)
         async with asyncio.timeout(SECONDS):
             out, err = await process.communicate(given)
         assert process.returncode is not None
-        return Ended(process.returncode, out.decode(), err.decode())
+        return CommandResult(process.returncode, out.decode(), err.decode())
 
 
 @asynccontextmanager
@@ -67,7 +67,7 @@ def beside(story: Callable[[Host], Awaitable[None]], root: Path | None = None) -
 def test_exec_forwards_stdin_stdout_stderr_and_the_exit_code() -> None:
     async def story(host: Host) -> None:
         said = await host.run("-e", "A=1", "shop_web", "sh", "-c", "echo $TASK$A; echo wrong >&2; exit 7")
-        assert said == Ended(7, "11\n", "wrong\n")
+        assert said == CommandResult(7, "11\n", "wrong\n")
         large = await host.run("-i", "shop_web.1", "wc", "-c", given=b"x" * 1_000_000)
         assert (large.code, large.out.strip()) == (0, "1000000")
         missing = await host.run("shop_web", "no-such-program")
@@ -124,7 +124,7 @@ def test_cp_copies_files_from_and_to_a_task(tmp_path: Path) -> None:
     mine.mkdir()
 
     async def story(host: Host) -> None:
-        async def copied(*arguments: str, given: bytes | None = None) -> Ended:
+        async def copied(*arguments: str, given: bytes | None = None) -> CommandResult:
             ended = await host.run(*arguments, command="cp", given=given)
             assert ended.code == 0, ended.err
             return ended
@@ -164,7 +164,7 @@ def test_detached_exec_keeps_running_after_the_cli_exits(tmp_path: Path) -> None
         wait = f"until test -e {tmp_path}/go; do sleep 0.05; done"
         script = f"echo lost; {wait}; test -t 1 && echo terminal > {tmp_path}/done || echo none > {tmp_path}/done"
         for options, word in ((("-d",), "none"), (("-dt",), "terminal")):
-            assert await host.run(*options, "shop_web", "sh", "-c", script) == Ended(0, "", "")
+            assert await host.run(*options, "shop_web", "sh", "-c", script) == CommandResult(0, "", "")
             assert not (tmp_path / "done").exists()
             (tmp_path / "go").touch()
             async with asyncio.timeout(SECONDS):

@@ -68,16 +68,16 @@ def test_standalone_container_attaches_to_and_detaches_from_an_overlay_network(c
     address = json.loads(done.out)["addresses"][0].partition("/")[0]
 
     # The container reaches tasks on other nodes by name, and they can reach it.
-    def asks(url: str) -> str:
+    def fetch_from_container(url: str) -> str:
         try:
             return engine.docker("exec", "shop", "timeout", "5", "wget", "-O-", url)
         except RuntimeError as error:
             return f"no answer: {error}"
 
-    cluster.eventually(lambda: "Directory listing" in asks("http://web/"), "the container reaches the service")
-    assert "Directory listing" in asks("http://tasks.my_web/")
+    cluster.eventually(lambda: "Directory listing" in fetch_from_container("http://web/"), "the container reaches the service")
+    assert "Directory listing" in fetch_from_container("http://tasks.my_web/")
 
-    def fetched(node: ClusterNode, url: str) -> str:
+    def fetch_from_task(node: ClusterNode, url: str) -> str:
         """Fetch `url` from a task on the node, or return "" on failure. DNS and routes may reach the task later than the
         container.
         """
@@ -87,7 +87,7 @@ def test_standalone_container_attaches_to_and_detaches_from_an_overlay_network(c
             return ""
 
     for one in cluster.nodes[:2]:
-        cluster.eventually(lambda one=one: fetched(one, "http://shop/") == "hello", f"a task on {one.name} reaches it")
+        cluster.eventually(lambda one=one: fetch_from_task(one, "http://shop/") == "hello", f"a task on {one.name} reaches it")
     inspect = ("network", "inspect", "--verbose", "common")
     assert f"shop {address} on node1" in manager.cli(*inspect).out
     cluster.eventually(
@@ -96,11 +96,13 @@ def test_standalone_container_attaches_to_and_detaches_from_an_overlay_network(c
 
     # Connectivity survives a daemon kill and a container restart.
     node.kill()
-    assert "Directory listing" in asks("http://web/")
+    assert "Directory listing" in fetch_from_container("http://web/")
     node.start()
     engine.docker("restart", "--time", "0", "shop")
-    cluster.eventually(lambda: "Directory listing" in asks("http://web/"), "the container is back")
-    cluster.eventually(lambda: fetched(cluster[0], f"http://{address}/") == "hello", "tasks reach the restarted container")
+    cluster.eventually(lambda: "Directory listing" in fetch_from_container("http://web/"), "the container is back")
+    cluster.eventually(
+        lambda: fetch_from_task(cluster[0], f"http://{address}/") == "hello", "tasks reach the restarted container"
+    )
 
     # A rejected attachment reports the reason.
     for container, network, reason in (

@@ -40,7 +40,7 @@ def test_cluster_keeps_its_invariants_during_a_chaos_run(tmp_path: Path) -> None
     assert int(str(figures["tasks_started"])) >= 15
 
 
-def shown(release: int, *, converged: bool = False, updated: int = 0) -> dict[str, Any]:
+def inspect_output(release: int, *, converged: bool = False, updated: int = 0) -> dict[str, Any]:
     """Return the `service inspect -o json` output of a service with the given release."""
     return {
         "service": {"converged": converged, "updated": updated},
@@ -73,10 +73,10 @@ def test_check_log_detects_a_traceback_in_the_daemon_log(tmp_path: Path) -> None
 def test_check_release_detects_a_lost_acknowledged_release() -> None:
     recorder = recorder_of(Asked(3, open={4, 5}))
     for release in (3, 4, 5):
-        check_release(recorder, "red", shown(release))
+        check_release(recorder, "red", inspect_output(release))
     for release in (2, 6):
         with pytest.raises(Violation, match="acknowledged"):
-            check_release(recorder, "red", shown(release))
+            check_release(recorder, "red", inspect_output(release))
 
 
 def test_chaos_recorder_discards_unconfirmed_releases_after_an_acknowledgement() -> None:
@@ -93,18 +93,18 @@ def test_check_release_allows_a_rolled_back_release_until_the_update_completes()
     asked.note_acknowledged(2)
     asked.note_acknowledged(3)
     recorder = recorder_of(asked)
-    check_release(recorder, "red", shown(1))
-    check_release(recorder, "red", shown(2, converged=True))  # the update was rolled back
-    check_release(recorder, "red", shown(3, converged=True))
+    check_release(recorder, "red", inspect_output(1))
+    check_release(recorder, "red", inspect_output(2, converged=True))  # the update was rolled back
+    check_release(recorder, "red", inspect_output(3, converged=True))
     with pytest.raises(Violation, match="acknowledged"):
-        check_release(recorder, "red", shown(2))
+        check_release(recorder, "red", inspect_output(2))
 
 
 def test_check_release_detects_a_broken_release_reported_as_running() -> None:
     recorder = recorder_of(Asked(1))
     recorder.failing.add(("red", 1))
-    check_release(recorder, "red", shown(1))
-    for lie in (shown(1, converged=True), shown(1, updated=1)):
+    check_release(recorder, "red", inspect_output(1))
+    for lie in (inspect_output(1, converged=True), inspect_output(1, updated=1)):
         with pytest.raises(Violation, match="can't run"):
             check_release(recorder, "red", lie)
 

@@ -31,7 +31,7 @@ def cluster() -> Iterator[Cluster]:
         yield cluster
 
 
-def home_of(cluster: Cluster) -> ClusterNode:
+def volume_node(cluster: Cluster) -> ClusterNode:
     (task,) = cluster.eventually(lambda: cluster[0].running_tasks("db_pg"), "the task is reported as running")
     return cluster.named(task.node)
 
@@ -45,7 +45,7 @@ def test_task_waits_for_the_down_node_with_its_volume_until_the_volume_is_releas
     (manager.home / "db.yaml").write_text(DATABASE)
     done = manager.cli("apply", "-f", manager.home / "db.yaml")
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
-    home = home_of(cluster)
+    home = volume_node(cluster)
     assert home.name in manager.cli("volume", "ls").out
     home.clear()  # simulates a power failure
     manager.eventually(
@@ -56,7 +56,7 @@ def test_task_waits_for_the_down_node_with_its_volume_until_the_volume_is_releas
     assert f"its volume db_data is on {home.name}, which is down" in page
     home.start()
     manager.eventually(lambda: "rows=2" in rows(cluster), "the task restarts with its data")
-    assert home_of(cluster) is home
+    assert volume_node(cluster) is home
 
     home.clear()
     manager.eventually(
@@ -64,7 +64,7 @@ def test_task_waits_for_the_down_node_with_its_volume_until_the_volume_is_releas
     )
     assert manager.cli("volume", "release", "db_data").code == 0
     manager.eventually(lambda: manager.running_tasks("db_pg"), "the task runs on the other node with an empty volume")
-    other = home_of(cluster)
+    other = volume_node(cluster)
     assert other is not home
     home.start()
     manager.eventually(lambda: manager.nodes()[home.name].state == "ready", "the node is back")

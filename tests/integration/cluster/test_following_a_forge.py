@@ -78,12 +78,12 @@ def others(cluster: Cluster, node: ClusterNode) -> list[ClusterNode]:
     return [one for one in cluster.nodes if one is not node]
 
 
-def on_the_wall(cluster: Cluster) -> set[str]:
+def task_outputs(cluster: Cluster) -> set[str]:
     """Return the output of the `wall_paper` tasks, or an empty set until one runs on every node."""
     leader = cluster.leader()
     tasks = leader.running_tasks("wall_paper")
-    said = {line.split()[-1] for task in tasks for line in leader.cli("service", "logs", task.id).out.splitlines()}
-    return said if len(tasks) == len(cluster.nodes) else set()
+    outputs = {line.split()[-1] for task in tasks for line in leader.cli("service", "logs", task.id).out.splitlines()}
+    return outputs if len(tasks) == len(cluster.nodes) else set()
 
 
 def contents_of(node: ClusterNode) -> frozenset[str]:
@@ -91,7 +91,7 @@ def contents_of(node: ClusterNode) -> frozenset[str]:
     return frozenset(path.name for path in (node.data / "content").glob("*"))
 
 
-def shown(node: ClusterNode, name: str) -> dict[str, object]:
+def source_view(node: ClusterNode, name: str) -> dict[str, object]:
     return next(one for one in node.cli("source", "ls", "-o", "json").json()["items"] if one["name"] == name)
 
 
@@ -111,21 +111,21 @@ def test_new_leader_syncs_with_the_same_ssh_key_and_keeps_the_current_revision(c
     done = follower.cli("source", "update", "ops", "--ssh-key", forge.home / "deploy", *hosts)
     assert done.code == 0, done.err
     cluster.eventually(lambda: len(leader.running_tasks("shop_job")) == 3, "the first commit runs")
-    cluster.eventually(lambda: on_the_wall(cluster) == {"one"}, "each node has the files")
+    cluster.eventually(lambda: task_outputs(cluster) == {"one"}, "each node has the files")
     # Exclude the leader's own tasks: they are rescheduled if it stays down for long.
     before = {task.id for task in leader.running_tasks("shop_job") if task.node != leader.name}
     assert before
-    cluster.eventually(lambda: shown(leader, "ops")["label"] == first, "the source shows the commit")
+    cluster.eventually(lambda: source_view(leader, "ops")["label"] == first, "the source shows the commit")
 
     leader.kill()
     second = repository.commit({"blog.yaml": workers(name="blog", replicas=1), "posters/motd": "two\n"})
     rest = others(cluster, leader)
-    cluster.eventually(lambda: shown(cluster.leader(rest), "ops")["label"] == second, "the next leader has fetched")
+    cluster.eventually(lambda: source_view(cluster.leader(rest), "ops")["label"] == second, "the next leader has fetched")
     leader.start()
     cluster.until_ready(3)
     now = {task.id for task in cluster.leader().running_tasks("shop_job")}
     assert before <= now, "running tasks must not be replaced"
-    cluster.eventually(lambda: on_the_wall(cluster) == {"two"}, "each node has the changed file")
+    cluster.eventually(lambda: task_outputs(cluster) == {"two"}, "each node has the changed file")
     cluster.eventually(lambda: len({contents_of(node) for node in cluster.nodes}) == 1, "the restarted manager has all content")
 
     allowed, key = forge.home / "deploy.pub", (forge.home / "deploy.pub").read_text()
@@ -137,7 +137,7 @@ def test_new_leader_syncs_with_the_same_ssh_key_and_keeps_the_current_revision(c
 
     repository.git("reset", "--hard", first)
     forced = repository.commit({"wiki.yaml": workers(name="wiki", replicas=1)})
-    cluster.eventually(lambda: shown(cluster.leader(), "ops")["label"] == forced, "the force-pushed commit is deployed")
+    cluster.eventually(lambda: source_view(cluster.leader(), "ops")["label"] == forced, "the force-pushed commit is deployed")
     stacks = {stack.name for stack in cluster.leader().status().stacks}
     assert stacks == {"shop", "wall", "wiki"}
 
@@ -186,7 +186,7 @@ def test_source_cannot_take_a_stack_from_another_source_without_adopt(cluster: C
     assert leader.cli("sync", "rival", "--adopt").code == 0
     cluster.eventually(lambda: len(leader.running_tasks("site_job")) == 2, "the other source has adopted the stack")
     assert leader.cli("sync", "site").code != 0
-    assert shown(leader, "rival")["stacks"] == ["site"]
+    assert source_view(leader, "rival")["stacks"] == ["site"]
 
 
 def test_source_rollback_survives_failover_until_a_webhook_reports_a_new_commit(cluster: Cluster, forge: Forge) -> None:
@@ -202,7 +202,7 @@ def test_source_rollback_survives_failover_until_a_webhook_reports_a_new_commit(
     second = repository.commit({"cron.yaml": workers(name="cron", replicas=2)})
     assert push(others(cluster, leader)[0], "cron", "wrong") == 403
     assert push(others(cluster, leader)[0], "cron", SECRET) == 200
-    assert shown(leader, "cron")["label"] == second
+    assert source_view(leader, "cron")["label"] == second
 
     back = others(cluster, leader)[0].cli("rollback", "--source", "cron")
     assert back.code == 0, back.err
@@ -210,7 +210,7 @@ def test_source_rollback_survives_failover_until_a_webhook_reports_a_new_commit(
     leader.kill()
     rest = others(cluster, leader)
     cluster.eventually(lambda: cluster.leader(rest).cli("sync", "cron").code == 0, "the new leader has synced")
-    held = shown(cluster.leader(rest), "cron")
+    held = source_view(cluster.leader(rest), "cron")
     assert (held["standing"], held["label"]) == ("held", first)
     cluster.eventually(lambda: len(cluster.leader(rest).running_tasks("cron_job")) == 1, "exactly one task runs")
     leader.start()
@@ -218,7 +218,7 @@ def test_source_rollback_survives_failover_until_a_webhook_reports_a_new_commit(
 
     third = repository.commit({"cron.yaml": workers(name="cron", replicas=3)})
     assert push(others(cluster, cluster.leader())[0], "cron", SECRET) == 200
-    assert shown(cluster.leader(), "cron")["label"] == third
+    assert source_view(cluster.leader(), "cron")["label"] == third
 
 
 def push(node: ClusterNode, source: str, secret: str) -> int:

@@ -79,14 +79,14 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         engine.import_image(IMAGE, python_archive())
         cluster.form(1)
         for name in ("node1", "node2"):
-            said(cluster[0], "node", "update", "--entry", "on", name)
+            run_cli(cluster[0], "node", "update", "--entry", "on", name)
         deploy(cluster[0], stack())
         for number in (0, 1):
             until_served(cluster, number)
         yield cluster
 
 
-def said(node: ClusterNode, *command: str) -> str:
+def run_cli(node: ClusterNode, *command: str) -> str:
     done = node.cli(*command)
     assert done.code == 0, f"{done.err}\n{node.report()}"
     return done.out
@@ -95,10 +95,10 @@ def said(node: ClusterNode, *command: str) -> str:
 def deploy(node: ClusterNode, text: str) -> None:
     file = Path(node.home / "shop.yaml")
     file.write_text(text)
-    said(node, "apply", "-f", str(file))
+    run_cli(node, "apply", "-f", str(file))
 
 
-def ask(cluster: Cluster, number: int, url: str, *options: str) -> str:
+def fetch(cluster: Cluster, number: int, url: str, *options: str) -> str:
     """Request `url` through an ingress node from the third host, and return curl's output."""
     host, address = url.partition("://")[2].partition("/")[0], cluster[number].host_of.address
     name = ["--resolve", f"{host}:80:{address}", "--resolve", f"{host}:443:{address}"]
@@ -107,7 +107,7 @@ def ask(cluster: Cluster, number: int, url: str, *options: str) -> str:
 
 
 def until_served(cluster: Cluster, number: int) -> None:
-    cluster.eventually(lambda: "one" in ask(cluster, number, "http://plain.test/"), f"node{number + 1} serves the name")
+    cluster.eventually(lambda: "one" in fetch(cluster, number, "http://plain.test/"), f"node{number + 1} serves the name")
 
 
 def proxy_of(node: ClusterNode) -> HaproxyRuntime:
@@ -120,37 +120,37 @@ def owners() -> dict[str, Path]:
 
 
 def nodes_behind(cluster: Cluster, entry: int) -> set[str]:
-    return {ask(cluster, entry, "http://plain.test/").split()[0] for _ in range(12)}
+    return {fetch(cluster, entry, "http://plain.test/").split()[0] for _ in range(12)}
 
 
 def test_ingress_reaches_tasks_on_all_nodes_and_forwards_the_client_address(cluster: Cluster) -> None:
     client, nodes = cluster[2].host_of.address, {node.name for node in cluster.nodes}
     for entry in (0, 1):
         cluster.eventually(lambda entry=entry: nodes_behind(cluster, entry) == nodes, "processes and a container take requests")
-        answers = {ask(cluster, entry, "http://plain.test/", "-H", "X-Forwarded-For: 192.0.2.9") for _ in range(12)}
+        answers = {fetch(cluster, entry, "http://plain.test/", "-H", "X-Forwarded-For: 192.0.2.9") for _ in range(12)}
         assert {answer.partition(" ")[2] for answer in answers} == {f"one {client} http"}
-    assert "No service has the name other.test" in ask(cluster, 0, "http://other.test/")
+    assert "No service has the name other.test" in fetch(cluster, 0, "http://other.test/")
 
 
 def test_ingress_serves_https_with_the_cluster_ca_and_redirects_http(cluster: Cluster) -> None:
     root = cluster[2].home / "root.pem"
     cluster.eventually(lambda: cluster[0].cli("trust", "--print").code == 0, "the cluster CA has issued a certificate")
-    root.write_text(said(cluster[0], "trust", "--print"))
+    root.write_text(run_cli(cluster[0], "trust", "--print"))
     for entry in (0, 1):
-        cluster.eventually(lambda entry=entry: ask(cluster, entry, "https://app.test/", "--cacert", str(root)), "https")
-        seen = ask(cluster, entry, "https://app.test/", "--cacert", str(root), "--http2", "-w", " %{http_version}")
+        cluster.eventually(lambda entry=entry: fetch(cluster, entry, "https://app.test/", "--cacert", str(root)), "https")
+        seen = fetch(cluster, entry, "https://app.test/", "--cacert", str(root), "--http2", "-w", " %{http_version}")
         assert seen.endswith(f"{cluster[2].host_of.address} https 2")
-        moved = ask(cluster, entry, "http://app.test/x?y=1", "-w", "%{http_code} %{redirect_url}")
+        moved = fetch(cluster, entry, "http://app.test/x?y=1", "-w", "%{http_code} %{redirect_url}")
         assert moved == "308 https://app.test/x?y=1"
-    names = {one["name"]: one for one in json.loads(said(cluster[0], "status", "-o", "json"))["names"]}
+    names = {one["name"]: one for one in json.loads(run_cli(cluster[0], "status", "-o", "json"))["names"]}
     assert (names["app.test"]["https"], names["plain.test"]["https"]) == (True, False)
 
 
 @pytest.mark.needs("chromium", "certutil")
 def test_browser_accepts_the_ingress_certificate_after_trusting_the_cluster_ca(cluster: Cluster, tmp_path: Path) -> None:
-    cluster.eventually(lambda: ask(cluster, 0, "https://app.test/", "-k"), "https")
+    cluster.eventually(lambda: fetch(cluster, 0, "https://app.test/", "-k"), "https")
     root, store = tmp_path / "names.pem", tmp_path / ".pki" / "nssdb"
-    root.write_text(said(cluster[0], "trust", "--print"))
+    root.write_text(run_cli(cluster[0], "trust", "--print"))
     store.mkdir(parents=True)
     enter = (*cluster[2].host_of.enter, "env", f"HOME={tmp_path}")
     names = (f"--host-resolver-rules=MAP app.test {cluster[0].host_of.address}, MAP * ~NOTFOUND", "--no-proxy-server")
@@ -204,7 +204,7 @@ def test_acme_order_completes_after_the_leader_is_killed_midway(cluster: Cluster
         name_server(resolver, authority.zone, leader.host_of.enter),
     ):
         options = ("--acme-directory", authority.directory, "--acme-roots", str(authority.roots), "--acme-hook", str(hook))
-        said(leader, "cluster", "update", "--acme-email", "ops@example.com", *options)
+        run_cli(leader, "cluster", "update", "--acme-email", "ops@example.com", *options)
         cluster.eventually(authority.zone.exists, "the order is under way")
         leader.kill()
         hold.unlink()
@@ -212,12 +212,12 @@ def test_acme_order_completes_after_the_leader_is_killed_midway(cluster: Cluster
         cluster.until_ready(1)
         cluster.eventually(lambda: name_of(leader, "*.example.com")["https"], "there is a certificate")
         assert authority.orders == 1
-        cluster.eventually(lambda: ask(cluster, 1, "https://any.example.com/", "-k"), "the other node serves it")
-        said(leader, "cluster", "update", "--acme-email", "off")
+        cluster.eventually(lambda: fetch(cluster, 1, "https://any.example.com/", "-k"), "the other node serves it")
+        run_cli(leader, "cluster", "update", "--acme-email", "off")
 
 
 def name_of(node: ClusterNode, name: str) -> dict[str, Any]:
-    names: list[dict[str, Any]] = json.loads(said(node, "status", "-o", "json"))["names"]
+    names: list[dict[str, Any]] = json.loads(run_cli(node, "status", "-o", "json"))["names"]
     return next(one for one in names if one["name"] == name)
 
 
@@ -225,7 +225,7 @@ def test_ingress_proxy_survives_a_daemon_restart_and_is_restarted_if_killed(clus
     node = cluster[1]
     pid = proxy_of(node).info()["Pid"]
     node.kill()
-    assert "one" in ask(cluster, 1, "http://plain.test/")
+    assert "one" in fetch(cluster, 1, "http://plain.test/")
     node.start()
     cluster.until_ready(1)
     until_served(cluster, 1)
@@ -233,6 +233,6 @@ def test_ingress_proxy_survives_a_daemon_restart_and_is_restarted_if_killed(clus
     subprocess.run(["kill", "-9", pid], check=True)
     until_served(cluster, 1)
     assert proxy_of(node).info()["Pid"] != pid
-    said(cluster[0], "node", "update", "--entry", "off", "node2")
-    cluster.eventually(lambda: not ask(cluster, 1, "http://plain.test/"), "the port is closed")
+    run_cli(cluster[0], "node", "update", "--entry", "off", "node2")
+    cluster.eventually(lambda: not fetch(cluster, 1, "http://plain.test/"), "the port is closed")
     cluster.eventually(lambda: str((node.data / "process").resolve()) not in owners(), "nothing is left of the proxy")

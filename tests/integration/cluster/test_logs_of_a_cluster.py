@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.needs("root", "net"), pytest.mark.timeout(240)]
 
 JOB = "work_job"
 MANAGERS = 3
-AWAY_SECONDS = 9.0
+MAX_EXTRA_DELAY_SECONDS = 9.0
 """Maximum extra delay that an unreachable node may add to the logs. After ten seconds the node is known to be down."""
 
 
@@ -30,7 +30,7 @@ def cluster() -> Iterator[Cluster]:
         file.write_text(workers(replicas=MANAGERS + 1))
         done = cluster[0].cli("apply", "-f", file)
         assert done.code == 0, f"{done.err}\n{cluster.report()}"
-        cluster.eventually(lambda: logs(cluster[0]) == (everything(cluster), {}), "each task has logged a line")
+        cluster.eventually(lambda: logs(cluster[0]) == (expected_lines(cluster), {}), "each task has logged a line")
         yield cluster
 
 
@@ -46,11 +46,11 @@ def logs(manager: ClusterNode, *options: str) -> tuple[dict[str, list[str]], dic
     return lines, {one["node"]: one["warning"] for one in shown if one["warning"]}
 
 
-def everything(cluster: Cluster) -> dict[str, list[str]]:
+def expected_lines(cluster: Cluster) -> dict[str, list[str]]:
     return {node.name: ["release 1"] for node in cluster.nodes}
 
 
-def asked_together(cluster: Cluster) -> tuple[list[tuple[dict[str, list[str]], dict[str, str]]], float]:
+def logs_from_all_managers(cluster: Cluster) -> tuple[list[tuple[dict[str, list[str]], dict[str, str]]], float]:
     """Run `service logs` on all managers concurrently, and return the results and the elapsed time."""
     began = time.monotonic()
     with ThreadPoolExecutor() as pool:
@@ -60,27 +60,27 @@ def asked_together(cluster: Cluster) -> tuple[list[tuple[dict[str, list[str]], d
 
 def test_service_logs_shows_lines_from_all_nodes_on_every_manager(cluster: Cluster) -> None:
     for manager in cluster.nodes[:MANAGERS]:
-        assert logs(manager) == (everything(cluster), {})
+        assert logs(manager) == (expected_lines(cluster), {})
 
 
 def test_service_logs_warns_about_an_unreachable_node_on_every_manager(cluster: Cluster) -> None:
     worker = cluster[MANAGERS]
-    _, usual_seconds = asked_together(cluster)
-    cluster.network.pull(worker.host_of)
+    _, usual_seconds = logs_from_all_managers(cluster)
+    cluster.network.disconnect(worker.host_of)
     try:
-        shown, seconds = asked_together(cluster)
-        assert seconds - usual_seconds < AWAY_SECONDS
+        shown, seconds = logs_from_all_managers(cluster)
+        assert seconds - usual_seconds < MAX_EXTRA_DELAY_SECONDS
         for lines, warnings in shown:
-            assert lines == {name: said for name, said in everything(cluster).items() if name != worker.name}
+            assert lines == {name: said for name, said in expected_lines(cluster).items() if name != worker.name}
             assert warnings.keys() == {worker.name}
     finally:
-        cluster.network.plug(worker.host_of)
+        cluster.network.reconnect(worker.host_of)
 
 
 def test_service_logs_follow_streams_other_nodes_while_one_is_unreachable(cluster: Cluster) -> None:
     cluster.until_ready(MANAGERS)
     worker = cluster[MANAGERS]
-    cluster.network.pull(worker.host_of)
+    cluster.network.disconnect(worker.host_of)
     try:
         with cluster[1].cli_in_background("service", "logs", JOB, "--follow", "-o", "json") as following:
             assert following.stdout is not None
@@ -88,4 +88,4 @@ def test_service_logs_follow_streams_other_nodes_while_one_is_unreachable(cluste
             while awaited:
                 awaited.discard(json.loads(following.stdout.readline())["node"])
     finally:
-        cluster.network.plug(worker.host_of)
+        cluster.network.reconnect(worker.host_of)

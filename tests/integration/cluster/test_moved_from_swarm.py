@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.hosts.dockerd import wait_until
-from tests.support.hosts.swarm_hosts import WEB, asking, moved_file, stack_file, swarm_hosts
+from tests.support.hosts.swarm_hosts import WEB, moved_file, sending_requests, stack_file, swarm_hosts
 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
 
@@ -23,7 +23,7 @@ def test_stack_migrates_from_swarm_and_back_without_failed_requests(tmp_path: Pa
         outside = hosts.cluster.network.add_host(3)
         everywhere = [node.host_of.address for node in nodes]
         file.write_text(moved_file())
-        with asking(outside, WEB, *everywhere) as web, asking(nodes[1].host_of, WEB, "127.0.0.1") as own:
+        with sending_requests(outside, WEB, *everywhere) as web, sending_requests(nodes[1].host_of, WEB, "127.0.0.1") as own:
             hosts.do("apply", "-f", file, "--in-place", "--yes")
             assert not hosts.running("shop_web")
             assert not hosts.running("shop_db")

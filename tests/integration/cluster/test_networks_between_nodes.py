@@ -44,7 +44,7 @@ networks:
   front: {{name: my-network, external: true}}
 """
 
-ASK = """
+OVERLAY_PROBE = """
 import json, socket, sys
 def ask(family, address):
     with socket.socket(family) as client:
@@ -65,7 +65,7 @@ print(json.dumps({
 }))
 """
 
-KNOCK = """
+PORT_PROBE = """
 import socket, sys
 for _ in range(30):
     with socket.create_connection((sys.argv[1], 8080), timeout=3) as client:
@@ -81,17 +81,17 @@ def cluster() -> Iterator[Cluster]:
 
 
 def as_seen_by(node: ClusterNode) -> dict[str, list[str]]:
-    found: dict[str, list[str]] = json.loads(inside(node, "my_client", "python3", "-c", ASK))
+    found: dict[str, list[str]] = json.loads(inside(node, "my_client", "python3", "-c", OVERLAY_PROBE))
     return found
 
 
-def knocked(client: ClusterNode, entrance: str) -> set[str]:
+def probe_published_port(client: ClusterNode, address: str) -> set[str]:
     """Connect to the published port repeatedly, and return each responding node with the client address that it saw."""
-    return set(client.host_of.run("python3", "-c", KNOCK, entrance).splitlines())
+    return set(client.host_of.run("python3", "-c", PORT_PROBE, address).splitlines())
 
 
 def test_service_is_reachable_from_every_node_by_overlay_and_routing_mesh(cluster: Cluster) -> None:
-    first, everybody = cluster[0], ["node1", "node2", "node3"]
+    first, all_nodes = cluster[0], ["node1", "node2", "node3"]
     file = Path(first.home / "stack.yaml")
     file.write_text(STACK)
     assert first.cli("network", "create", "--ipv6", "my-network").code == 0
@@ -102,7 +102,7 @@ def test_service_is_reachable_from_every_node_by_overlay_and_routing_mesh(cluste
     def reached_from(node: ClusterNode) -> dict[str, list[str]] | None:
         """Return the view of the node's client task once it reaches all tasks over IPv4 and IPv6, else None."""
         view = as_seen_by(node)
-        return view if view["v4"] == view["v6"] == everybody else None
+        return view if view["v4"] == view["v6"] == all_nodes else None
 
     views = [
         cluster.eventually(lambda node=node: reached_from(node), f"{node.name} reaches all tasks") for node in cluster.nodes
@@ -118,13 +118,15 @@ def test_service_is_reachable_from_every_node_by_overlay_and_routing_mesh(cluste
 
     # The published port on any node reaches the tasks on all nodes. Remote tasks also see the client's address.
     client = cluster[2].host_of.address
-    everybody_sees = {f"node1 {client}", f"node2 {client}", f"node3 {cluster[0].host_of.address}"}
-    cluster.eventually(lambda: knocked(cluster[2], cluster[0].host_of.address) == everybody_sees, "all tasks answer")
+    expected_responses = {f"node1 {client}", f"node2 {client}", f"node3 {cluster[0].host_of.address}"}
+    cluster.eventually(
+        lambda: probe_published_port(cluster[2], cluster[0].host_of.address) == expected_responses, "all tasks answer"
+    )
     file.write_text(STACK.replace("replicas: 3", "replicas: 1"))
     assert first.cli("apply", "-f", file).code == 0
     (task,) = first.running_tasks("my_web")
     for node in cluster.nodes:
         cluster.eventually(
-            lambda node=node: {text.split()[0] for text in knocked(node, "127.0.0.1")} == {task.node},
+            lambda node=node: {text.split()[0] for text in probe_published_port(node, "127.0.0.1")} == {task.node},
             "the remaining task responds",
         )

@@ -52,7 +52,7 @@ def deploy(cluster: Cluster, release: str, replicas: int = 3) -> None:
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
 
 
-def where(cluster: Cluster) -> list[str]:
+def task_nodes(cluster: Cluster) -> list[str]:
     """Return the node of each task whose observed and desired states are both running."""
     return sorted(task.node for task in cluster[1].running_tasks(JOB) if task.desired_state == "running")
 
@@ -61,7 +61,7 @@ def spread(cluster: Cluster, release: str) -> None:
     """Deploy a release, and check that each node, including the Docker node, runs one task."""
     cluster.until_ready(3)
     deploy(cluster, release)
-    assert where(cluster) == ["node1", "node2", "node3"]
+    assert task_nodes(cluster) == ["node1", "node2", "node3"]
 
 
 def test_brief_docker_engine_hang_does_not_reschedule_tasks(cluster: Cluster, engine: PrivateDockerd) -> None:
@@ -110,13 +110,14 @@ def test_docker_engine_failure_reschedules_tasks_without_blocking_updates_or_dra
         cluster.eventually(lambda: cluster[1].nodes()["node1"].state == "down", "its node is down")
         assert time.monotonic() - began <= DOWN_SECONDS
         cluster.eventually(
-            lambda: where(cluster) in (["node2", "node2", "node3"], ["node2", "node3", "node3"]), "the tasks are rescheduled"
+            lambda: task_nodes(cluster) in (["node2", "node2", "node3"], ["node2", "node3", "node3"]),
+            "the tasks are rescheduled",
         )
         deploy(cluster, f"during {how.name}")
         with cluster[1].client() as client:
             client.call(UPDATE_NODE, UpdateNodeRequest(name="node3", availability=Availability.DRAIN))
             try:
-                cluster.eventually(lambda: where(cluster) == ["node2"] * 3, "another node can be drained")
+                cluster.eventually(lambda: task_nodes(cluster) == ["node2"] * 3, "another node can be drained")
             finally:
                 client.call(UPDATE_NODE, UpdateNodeRequest(name="node3", availability=Availability.ACTIVE))
     finally:

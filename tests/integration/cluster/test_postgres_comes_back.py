@@ -65,18 +65,18 @@ def cluster() -> Iterator[Cluster]:
             yield cluster
 
 
-def typed(cluster: Cluster, *arguments: str | Path) -> str:
+def run_cli(cluster: Cluster, *arguments: str | Path) -> str:
     done = cluster[0].cli(*arguments)
     assert done.code == 0, f"{arguments}: {done.err}\n{cluster.report()}"
     return done.out
 
 
-def home_of(cluster: Cluster) -> ClusterNode:
+def volume_node(cluster: Cluster) -> ClusterNode:
     (task,) = cluster.eventually(lambda: cluster[0].running_tasks("db_pg"), "the task is reported as running")
     return cluster.named(task.node)
 
 
-def asked(cluster: Cluster, query: str, database: str = "app") -> str:
+def run_query(cluster: Cluster, query: str, database: str = "app") -> str:
     """Run an SQL query, retrying until the server responds, and return its output."""
     words = ("exec", "db_pg", "psql", *CLIENT.split(), "-qAtX", "-c", query, database)
 
@@ -96,7 +96,7 @@ def asked(cluster: Cluster, query: str, database: str = "app") -> str:
 
 def rows(cluster: Cluster, database: str = "app") -> int:
     """Return the row count, after checking that the rows have no gaps and have correct checksums."""
-    answer = asked(
+    answer = run_query(
         cluster, "select count(*), coalesce(max(n), 0), count(*) filter (where sum = md5(n::text)) from rows", database
     )
     number, highest, right = map(int, answer.split("|"))
@@ -107,7 +107,7 @@ def rows(cluster: Cluster, database: str = "app") -> int:
 def check(cluster: Cluster) -> int:
     """Verify tables and indexes with `pg_amcheck`, check that writes continue, and return the row count."""
     number = rows(cluster)
-    typed(cluster, "exec", "db_pg", "pg_amcheck", *CLIENT.split(), "--install-missing", "--heapallindexed", "app")
+    run_cli(cluster, "exec", "db_pg", "pg_amcheck", *CLIENT.split(), "--install-missing", "--heapallindexed", "app")
     cluster.eventually(lambda: rows(cluster) > number, "new rows are written")
     return number
 
@@ -117,30 +117,30 @@ def acknowledged(cluster: Cluster, task: str) -> list[int]:
 
     Each writer continues after the last row that it finds. Rows written before a restore may be gone, which is correct.
     """
-    return [int(number) for number in re.findall(r"wrote (\d+)", typed(cluster, "service", "logs", task))]
+    return [int(number) for number in re.findall(r"wrote (\d+)", run_cli(cluster, "service", "logs", task))]
 
 
 def test_postgres_data_survives_backup_restore_volume_move_and_node_loss(cluster: Cluster, tmp_path: Path) -> None:
     manager, container, process = cluster.nodes
     assert container.engine is not None
-    typed(cluster, "node", "update", "--availability", "pause", process.name)
+    run_cli(cluster, "node", "update", "--availability", "pause", process.name)
     (manager.home / "db.yaml").write_text(json.dumps(STACK))
     done = manager.cli("apply", "-f", manager.home / "db.yaml", "--timeout", "20s")
     assert done.code == 0, f"{done.err}\n{manager.cli('service', 'logs', 'db_pg').out}"
-    typed(cluster, "node", "update", "--availability", "active", process.name)
+    run_cli(cluster, "node", "update", "--availability", "active", process.name)
     (manager.home / "nas.env").write_text("RESTIC_PASSWORD=x\n")
     add = ("backup", "target", "add", "nas", tmp_path / "nas", "--credentials", manager.home / "nas.env")
     cluster.eventually(lambda: manager.cli(*add).code == 0, "every node reports that it has restic")
-    assert home_of(cluster) is container
+    assert volume_node(cluster) is container
 
     # A backup with pg_dump doesn't pause the service, and is consistent.
     before = check(cluster)
     dump = f"pg_dump {CLIENT} -Fc -f /data/app.dump app"
-    made = json.loads(typed(cluster, "volume", "backup", "db_data", "--before", dump, "-o", "json"))
+    made = json.loads(run_cli(cluster, "volume", "backup", "db_data", "--before", dump, "-o", "json"))
     assert made["held_seconds"] == 0
-    typed(cluster, "volume", "restore", "db_data", "--as", "look")
+    run_cli(cluster, "volume", "restore", "db_data", "--as", "look")
     (found,) = container.engine.directory.glob("data/volumes/look/_data/app.dump")
-    typed(cluster, "exec", "db_pg", "createdb", *CLIENT.split(), "copy")
+    run_cli(cluster, "exec", "db_pg", "createdb", *CLIENT.split(), "copy")
     (running,) = container.engine.docker("ps", "--quiet").split()
     load = ("exec", "-i", running, "pg_restore", *CLIENT.split(), "-d", "copy")
     container.engine.docker(*load, data=found.read_bytes())
@@ -148,15 +148,15 @@ def test_postgres_data_survives_backup_restore_volume_move_and_node_loss(cluster
 
     # Back up the server's data files while it is paused.
     before = rows(cluster)
-    made = json.loads(typed(cluster, "volume", "backup", "db_data", "-o", "json"))
+    made = json.loads(run_cli(cluster, "volume", "backup", "db_data", "-o", "json"))
     assert 0 < made["held_seconds"] < 30
-    typed(cluster, "volume", "restore", "db_data")
+    run_cli(cluster, "volume", "restore", "db_data")
     assert check(cluster) >= before
 
     # Move the volume to the other node without losing an acknowledged row.
     (left,) = manager.running_tasks("db_pg")
-    typed(cluster, "volume", "move", "db_data", "--to", process.name)
-    assert home_of(cluster) is process
+    run_cli(cluster, "volume", "move", "db_data", "--to", process.name)
+    assert volume_node(cluster) is process
     check(cluster)
     (moved,) = manager.running_tasks("db_pg")
     since = cluster.eventually(lambda: acknowledged(cluster, moved.id), "the new writer has logged a row")
@@ -164,9 +164,9 @@ def test_postgres_data_survives_backup_restore_volume_move_and_node_loss(cluster
 
     # Lose that node, and restore the volume on the first worker.
     before = rows(cluster)
-    typed(cluster, "volume", "backup", "db_data")
+    run_cli(cluster, "volume", "backup", "db_data")
     process.clear()
     cluster.eventually(lambda: manager.nodes()[process.name].state == "down", "the node is down")
-    typed(cluster, "volume", "restore", "db_data", "--to", container.name)
-    cluster.eventually(lambda: home_of(cluster) is container, "the task runs on the other node")
+    run_cli(cluster, "volume", "restore", "db_data", "--to", container.name)
+    cluster.eventually(lambda: volume_node(cluster) is container, "the task runs on the other node")
     assert check(cluster) >= before

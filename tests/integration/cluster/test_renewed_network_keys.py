@@ -29,7 +29,7 @@ for address in sorted({found[4][0] for found in socket.getaddrinfo("tasks.web", 
 """
 
 
-def answers(node: ClusterNode) -> list[str]:
+def fetch_statuses(node: ClusterNode) -> list[str]:
     """Request every `web` task from this node's task, and return the HTTP statuses."""
     return inside(node, "my_web", "python3", "-c", ASK).split()
 
@@ -46,10 +46,10 @@ def test_network_renew_keys_rotates_all_keys_and_keeps_connectivity() -> None:
         done = first.cli("apply", "-f", file)
         assert done.code == 0, done.err
         for node in cluster.nodes:
-            cluster.eventually(lambda node=node: answers(node) == ["200", "200"], f"{node.name} reaches both")
+            cluster.eventually(lambda node=node: fetch_statuses(node) == ["200", "200"], f"{node.name} reaches both")
         before = keys(cluster)
         done = first.cli("network", "renew-keys", "--timeout", "60s", seconds=90)
         assert (done.code, done.out) == (0, "2 nodes have new keys\n"), f"{done.err}\n{cluster.report()}"
         assert not {*before} & {*keys(cluster)}
         for node in cluster.nodes:
-            assert answers(node) == ["200", "200"]
+            assert fetch_statuses(node) == ["200", "200"]

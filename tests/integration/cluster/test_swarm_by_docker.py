@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from tests.support.clients.docker_cli import DockerCommand, type_all
+from tests.support.clients.docker_cli import DockerCommand, run_all_commands
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.dockerd import PATH, private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
@@ -55,7 +55,7 @@ def test_swarm_tutorial_forms_a_cluster_on_fresh_docker_engines_that_survives_lo
     archive = cluster[0].home / "hello.tar"
     archive.write_bytes(busybox_image(name=IMAGE, form=docker_archive))
     assert cluster[0].cli("image", "push", "--file", archive).code == 0
-    type_all(two, cluster[1].home, image=IMAGE, node="node2")
+    run_all_commands(two, cluster[1].home, image=IMAGE, node="node2")
 
     # Two replicas on one node share a port, and the routing mesh serves it on every node. Both need stackd's own networking.
     two(

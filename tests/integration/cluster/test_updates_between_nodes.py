@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.hosts.cross_node_load import Askers, deploy, drain, lose_leader, mixed_cluster
+from tests.support.hosts.cross_node_load import LoadClients, deploy, drain, lose_leader, mixed_cluster
 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(300)]
 
@@ -13,7 +13,7 @@ def test_no_request_fails_while_tasks_are_replaced_on_all_nodes() -> None:
     """Cover an update, a node drain, and a leader restart during a second update."""
     with mixed_cluster() as cluster:
         deploy(cluster[1], "1", "stop-first")
-        asked = Askers(cluster)
+        asked = LoadClients(cluster)
         try:
             deploy(cluster[1], "2", "start-first")
             drain(cluster[1], cluster[2])

@@ -75,7 +75,7 @@ def cluster() -> Iterator[Cluster]:
         yield cluster
 
 
-def home_of(cluster: Cluster) -> ClusterNode:
+def volume_node(cluster: Cluster) -> ClusterNode:
     (task,) = cluster.eventually(lambda: cluster[0].running_tasks("db_pg"), "the task is reported as running")
     return cluster.named(task.node)
 
@@ -99,7 +99,7 @@ def rows_in(node: ClusterNode, volume: str = "db_data") -> int:
     return int(number)
 
 
-def writes(cluster: Cluster, node: ClusterNode, volume: str = "db_data") -> None:
+def wait_for_writes(cluster: Cluster, node: ClusterNode, volume: str = "db_data") -> None:
     before = rows_in(node, volume)
     cluster.eventually(lambda: rows_in(node, volume) > before, "the database is written to")
 
@@ -115,7 +115,7 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
     done = manager.cli("apply", "-f", manager.home / "db.yaml")
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
     assert "which does not exist" in done.err
-    home = home_of(cluster)
+    home = volume_node(cluster)
     (manager.home / "secrets.env").write_text("RESTIC_PASSWORD='a b'\n")
     add = ("backup", "target", "add", "nas", tmp_path / "nas", "--credentials", manager.home / "secrets.env")
     cluster.eventually(lambda: manager.cli(*add).code == 0, "every node reports that it has restic")
@@ -128,7 +128,7 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
     made = manager.cli("volume", "backup", "db_data", "-o", "json")
     assert made.code == 0, f"{made.err}\n{cluster.report()}"
     assert 0 < made.json()["held_seconds"] < 30
-    writes(cluster, home)
+    wait_for_writes(cluster, home)
     (home.home / "slow").touch()
     with manager.cli_in_background("volume", "backup", "db_data") as backing_up:
         cluster.eventually((home.data / "agent/paused").exists, "the service is paused")
@@ -136,7 +136,7 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
         assert backing_up.wait(60) != 0
     (home.home / "slow").unlink()
     home.start()
-    writes(cluster, home)
+    wait_for_writes(cluster, home)
     assert not (home.data / "agent/paused").exists()
     (kept,) = manager.cli("volume", "snapshots", "db_data", "-o", "json").json()["items"]
     assert kept["id"] == made.json()["snapshot"]
@@ -146,9 +146,9 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
     done = manager.cli("volume", "restore", "db_data", "-o", "json")
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
     old = done.json()["kept"]
-    cluster.eventually(lambda: home_of(cluster) is home, "the task runs again")
+    cluster.eventually(lambda: volume_node(cluster) is home, "the task runs again")
     assert before < rows_found(cluster) < rows_in(home, old)
-    writes(cluster, home)
+    wait_for_writes(cluster, home)
 
     # A move fails if the source node was disconnected meanwhile, because the service kept writing there.
     (other,) = [node for node in cluster.nodes[1:] if node is not home]
@@ -159,17 +159,17 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
         )
         home.kill()
         home.start()
-        writes(cluster, home)
+        wait_for_writes(cluster, home)
         (other.home / "slow").unlink()
         assert moving.wait(60) != 0
-    assert home_of(cluster) is home
+    assert volume_node(cluster) is home
 
     # Move the volume to the other node, with everything written until the task stopped.
     done = manager.cli("volume", "move", "db_data", "--to", other.name)
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
-    assert home_of(cluster) is other
+    assert volume_node(cluster) is other
     assert rows_in(other) >= rows_in(home)
-    writes(cluster, other)
+    wait_for_writes(cluster, other)
     home, other = other, home
 
     # Lose the node, and restore the volume on the other one.
@@ -177,8 +177,8 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
     cluster.eventually(lambda: manager.nodes()[home.name].state == "down", "the node is down")
     done = manager.cli("volume", "restore", "db_data", "--to", other.name)
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
-    cluster.eventually(lambda: home_of(cluster) is other, "the task runs on the other node")
-    writes(cluster, other)
+    cluster.eventually(lambda: volume_node(cluster) is other, "the task runs on the other node")
+    wait_for_writes(cluster, other)
     assert "ok" in manager.cli("service", "logs", "db_pg").out
     assert manager.cli("volume", "restore", "db_data", "--as", "look").code == 0
     assert rows_in(other, "look") >= before

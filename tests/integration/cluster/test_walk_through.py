@@ -28,7 +28,7 @@ def cluster() -> Iterator[Cluster]:
             yield cluster
 
 
-def ran(node: ClusterNode, *arguments: str) -> str:
+def run_cli(node: ClusterNode, *arguments: str) -> str:
     """Run a stackd command that must succeed, and return its output."""
     done = node.cli(*arguments)
     assert done.code == 0, f"stackd {' '.join(arguments)}: {done.err}\n{node.report()}"
@@ -43,7 +43,7 @@ def refused(node: ClusterNode, *arguments: str) -> str:
 
 def table(node: ClusterNode) -> dict[str, tuple[str, str, str]]:
     """Return the status, availability and manager status from `node ls`, by hostname."""
-    lines = ran(node, "node", "ls").splitlines()
+    lines = run_cli(node, "node", "ls").splitlines()
     columns = [lines[0].index(word) for word in ("HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS")]
     rows = [[line[start:].split("  ")[0].strip() for start in columns] for line in lines[1:]]
     return {name: (status, availability, manager) for name, status, availability, manager in rows}
@@ -51,10 +51,10 @@ def table(node: ClusterNode) -> dict[str, tuple[str, str, str]]:
 
 def form(cluster: Cluster) -> None:
     first, *others = cluster.nodes
-    said = ran(first, "cluster", "init", "--listen-addr", first.address, "--advertise-addr", first.address)
-    command = next(line.split() for line in said.splitlines() if "cluster join --token" in line)
+    output = run_cli(first, "cluster", "init", "--listen-addr", first.address, "--advertise-addr", first.address)
+    command = next(line.split() for line in output.splitlines() if "cluster join --token" in line)
     for node in others:
-        ran(node, *command[1:], "--listen-addr", node.address, "--advertise-addr", node.address)
+        run_cli(node, *command[1:], "--listen-addr", node.address, "--advertise-addr", node.address)
 
 
 def running_on(cluster: Cluster, manager: ClusterNode) -> Counter[str]:
@@ -76,32 +76,32 @@ def test_cluster_life_cycle_from_cluster_init_to_cluster_leave(cluster: Cluster)
     # create and scale
     stack = one.home / "stack.yaml"
     stack.write_text(workers("1", replicas=3, update="parallelism: 1, monitor: 100ms"))
-    ran(one, "apply", "-f", str(stack))
+    run_cli(one, "apply", "-f", str(stack))
     assert running_on(cluster, one) == {"node1": 1, "node2": 1, "node3": 1}
-    ran(one, "service", "scale", f"{JOB}=6")
+    run_cli(one, "service", "scale", f"{JOB}=6")
     assert running_on(cluster, one) == {"node1": 2, "node2": 2, "node3": 2}
     assert len(one.containers()) == 2
-    one.eventually(lambda: "release 1" in ran(one, "service", "logs", JOB), "the task's output is in the logs")
+    one.eventually(lambda: "release 1" in run_cli(one, "service", "logs", JOB), "the task's output is in the logs")
 
     # a rolling update replaces every task of the old release
     stack.write_text(workers("2", replicas=6, update="parallelism: 2, monitor: 100ms"))
-    ran(one, "apply", "-f", str(stack))
+    run_cli(one, "apply", "-f", str(stack))
     tasks = one.running_tasks(JOB)
     assert len(tasks) == 6
     assert len({task.spec_version for task in tasks}) == 1
 
     # drain and activate
-    ran(one, "node", "update", "--availability", "drain", "node1")
+    run_cli(one, "node", "update", "--availability", "drain", "node1")
     cluster.eventually(lambda: running_on(cluster, one) == {"node2": 3, "node3": 3}, "the Docker node's tasks are rescheduled")
     one.eventually(lambda: not running_containers(one), "no container is running")
     assert table(one)["node1"] == ("Ready", "Drain", "Leader")
-    ran(one, "node", "update", "--availability", "active", "node1")
-    ran(one, "service", "scale", f"{JOB}=9")
+    run_cli(one, "node", "update", "--availability", "active", "node1")
+    run_cli(one, "service", "scale", f"{JOB}=9")
     assert running_on(cluster, one)["node1"] == 3
 
     # promoting nodes doesn't affect tasks
     before = {task.id: task.pid for task in one.running_tasks(JOB)}
-    ran(one, "node", "promote", "node2", "node3")
+    run_cli(one, "node", "promote", "node2", "node3")
     cluster.until_ready(3)
     cluster.eventually(
         lambda: managers_at(three) == ["Leader", "Reachable", "Reachable"], "the third manager lists all managers"
@@ -118,19 +118,19 @@ def test_cluster_life_cycle_from_cluster_init_to_cluster_leave(cluster: Cluster)
 
     # demoting the leader elects a new one, without affecting tasks
     before = {task.id: task.pid for task in one.running_tasks(JOB)}
-    ran(two, "node", "demote", "node1")
+    run_cli(two, "node", "demote", "node1")
     cluster.eventually(lambda: one.state == "worker", "the first node is a worker")
     cluster.eventually(lambda: sorted(managers_at(two)) == ["", "Leader", "Reachable"], "one of the others leads")
     assert {task.id: task.pid for task in two.running_tasks(JOB)} == before
     assert all(alive(pid) for pid in before.values())
 
     # the tasks of a node that leaves are rescheduled
-    ran(one, "cluster", "leave")
+    run_cli(one, "cluster", "leave")
     assert one.state == "idle"
     cluster.eventually(lambda: on_two_nodes(running_on(cluster, two), 9), "the others have taken over")
     assert not running_containers(one)
     cluster.eventually(lambda: "node1" not in table(two), "the node is no longer listed")
-    ran(two, "node", "demote", "node3")
+    run_cli(two, "node", "demote", "node3")
     assert "hint:" in refused(two, "cluster", "leave")  # the only manager
 
 

@@ -95,7 +95,7 @@ def test_manager_without_a_quorum_reports_that_there_is_no_leader(cluster: Clust
 
     cluster.eventually(lambda: trouble() == "manager.no_leader", "people are told")
     what = f"a leader: it can reach 1 of 2 managers, including itself, but not {leader.address}"
-    cluster.eventually(lambda: other.lacks == what, "it says what it lacks")
+    cluster.eventually(lambda: other.waiting_for == what, "it says what it lacks")
     leader.start()
     cluster.until_ready(2)
 

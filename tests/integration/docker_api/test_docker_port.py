@@ -24,7 +24,7 @@ from stackd.security.identity import NodeKey
 from stackd.security.keys import Purpose
 from tests.support.builders.live_manager import NODE
 from tests.support.fakes.docker_socket import SECONDS, DockerHost, FakeDockerEngine, docker_host
-from tests.support.hosts.node import Ended
+from tests.support.hosts.node import CommandResult
 
 pytestmark = pytest.mark.needs("docker")
 
@@ -40,7 +40,7 @@ async def certified(host: DockerHost, issuer: Issuer, name: str, role: UserRole,
     return place
 
 
-async def docker(port: int, certificates: Path, *arguments: str) -> Ended:
+async def docker(port: int, certificates: Path, *arguments: str) -> CommandResult:
     environment = {**os.environ, "DOCKER_CONFIG": str(certificates), "DOCKER_CERT_PATH": str(certificates)}
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(
@@ -49,7 +49,7 @@ async def docker(port: int, certificates: Path, *arguments: str) -> Ended:
     async with asyncio.timeout(SECONDS):
         out, err = await process.communicate()
     assert process.returncode is not None
-    return Ended(process.returncode, out.decode(), err.decode())
+    return CommandResult(process.returncode, out.decode(), err.decode())
 
 
 def test_docker_tls_port_enforces_user_roles(tmp_path: Path) -> None:

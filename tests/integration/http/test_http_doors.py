@@ -43,12 +43,12 @@ UPGRADE = b"POST /exec HTTP/1.1\r\nHost: h\r\nConnection: Upgrade\r\nUpgrade: tc
 
 def test_hijacked_connection_carries_data_until_both_sides_close() -> None:
     async def scenario(client: Client) -> bytes:
-        await client.say(UPGRADE)
+        await client.send(UPGRADE)
         assert (
             await client.reader.readuntil(b"EARLY")
             == b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n{}EARLY"
         )
-        await client.say(b" and late")
+        await client.send(b" and late")
         client.writer.write_eof()
         return await client.rest()
 
@@ -69,7 +69,7 @@ def test_hijacking_handler_receives_the_raw_request_bytes() -> None:
 
     async def scenario(client: Client) -> bytes:
         for byte in text:
-            await client.say(bytes([byte]))
+            await client.send(bytes([byte]))
         client.writer.write_eof()
         return await client.rest()
 
@@ -88,7 +88,7 @@ def test_serve_unix_creates_an_owner_only_socket_and_removes_it_on_exit(tmp_path
         async with serve_unix(path, hello):
             assert path.stat().st_mode & 0o777 == 0o600
             client = Client(*await asyncio.open_unix_connection(path))
-            await client.say(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+            await client.send(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
             assert (await client.response())[2] == b"hello ''"
             client.writer.close()
         assert not path.exists()
@@ -107,15 +107,15 @@ def test_mtls_listener_requires_a_client_certificate_and_passes_it_to_the_handle
         async with serve_tcp("127.0.0.1", 0, echo_client_identity, tls=accept) as port:
             async with connected(port, ssl=dial, server_hostname="localhost") as client:
                 for _ in range(2):
-                    await client.say(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+                    await client.send(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
                     assert (await client.response())[2] == b"CN=ann at 127.0.0.1"
             anonymous = ssl.create_default_context(cafile=str(authority.certificate))
             async with connected(port, ssl=anonymous, server_hostname="localhost") as client:
-                await client.say(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+                await client.send(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
                 with pytest.raises((ssl.SSLError, ConnectionError)):
                     await client.rest()
             async with connected(port) as client:
-                await client.say(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+                await client.send(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
                 assert b"HTTP" not in await client.rest()
 
     asyncio.run(scenario())

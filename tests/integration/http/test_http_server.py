@@ -121,7 +121,7 @@ class EndlessHandlers:
 def test_http_server_reuses_a_connection_for_several_requests() -> None:
     async def scenario(client: Client) -> None:
         for _ in range(3):
-            await client.say(get())
+            await client.send(get())
             status, headers, body = await client.response()
             assert (status, body) == (200, b"hello")
             assert "Connection" not in headers
@@ -133,7 +133,7 @@ def test_http_server_reuses_a_connection_for_several_requests() -> None:
 def test_http_server_responds_to_pipelined_requests_in_order() -> None:
     async def scenario(client: Client) -> list[bytes]:
         words = [b"one", b"two", b"three"]
-        await client.say(b"".join(post("/echo", f"Content-Length: {len(word)}") + word for word in words) + get("/nowhere"))
+        await client.send(b"".join(post("/echo", f"Content-Length: {len(word)}") + word for word in words) + get("/nowhere"))
         return [(await client.response())[2] for _ in words] + [(await client.response())[0]]
 
     assert talk(ROUTES, scenario) == [b"one", b"two", b"three", 404]
@@ -141,8 +141,8 @@ def test_http_server_responds_to_pipelined_requests_in_order() -> None:
 
 def test_http_server_supports_chunked_requests_and_responses() -> None:
     async def scenario(client: Client) -> None:
-        await client.say(post("/pieces", "Transfer-Encoding: chunked") + b"5\r\nhello\r\n6\r\n worl")
-        await client.say(b"d\r\n0\r\n\r\n" + get())
+        await client.send(post("/pieces", "Transfer-Encoding: chunked") + b"5\r\nhello\r\n6\r\n worl")
+        await client.send(b"d\r\n0\r\n\r\n" + get())
         status, headers, body = await client.response()
         assert (status, headers["Transfer-Encoding"], body) == (200, "chunked", b"hello world")
         assert (await client.response())[2] == b"hello"
@@ -152,7 +152,7 @@ def test_http_server_supports_chunked_requests_and_responses() -> None:
 
 def test_http_1_0_client_gets_an_unchunked_body_followed_by_eof() -> None:
     async def scenario(client: Client) -> bytes:
-        await client.say(b"POST /pieces HTTP/1.0\r\nContent-Length: 5\r\n\r\nhello")
+        await client.send(b"POST /pieces HTTP/1.0\r\nContent-Length: 5\r\n\r\nhello")
         return await client.rest()
 
     head, _, body = talk(ROUTES, scenario).partition(b"\r\n\r\n")
@@ -163,11 +163,11 @@ def test_http_1_0_client_gets_an_unchunked_body_followed_by_eof() -> None:
 def test_head_response_has_no_body() -> None:
     async def scenario(client: Client) -> None:
         for path, header in (("/", "Content-Length"), ("/pieces", "Transfer-Encoding")):
-            await client.say(get(path).replace(b"GET", b"HEAD"))
+            await client.send(get(path).replace(b"GET", b"HEAD"))
             status, headers, _ = await client.response(has_body=False)
             assert status == 200
             assert header in headers
-        await client.say(get())
+        await client.send(get())
         assert (await client.response())[2] == b"hello"
 
     talk(ROUTES, scenario)
@@ -175,11 +175,11 @@ def test_head_response_has_no_body() -> None:
 
 def test_http_server_sends_100_continue_only_if_the_handler_reads_the_body() -> None:
     async def scenario(client: Client) -> None:
-        await client.say(post("/echo", "Content-Length: 5", "Expect: 100-continue"))
+        await client.send(post("/echo", "Content-Length: 5", "Expect: 100-continue"))
         assert await client.reader.readuntil(b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
-        await client.say(b"hello")
+        await client.send(b"hello")
         assert (await client.response())[2] == b"hello"
-        await client.say(post("/nowhere", "Content-Length: 5", "Expect: 100-continue"))
+        await client.send(post("/nowhere", "Content-Length: 5", "Expect: 100-continue"))
         status, headers, _ = await client.response()
         assert (status, headers["Connection"]) == (404, "close")
 
@@ -205,7 +205,7 @@ def test_http_server_sends_100_continue_only_if_the_handler_reads_the_body() -> 
 )
 def test_invalid_http_request_gets_an_error_status_and_a_text_body(request_: bytes, status: int) -> None:
     async def scenario(client: Client) -> None:
-        await client.say(request_)
+        await client.send(request_)
         found, headers, body = await client.response()
         assert found == status
         assert body.endswith(b"\n")
@@ -218,7 +218,7 @@ def test_invalid_http_request_gets_an_error_status_and_a_text_body(request_: byt
 @pytest.mark.parametrize("path", ["/broken", "/unsendable"])
 def test_handler_exception_is_logged_and_returns_a_generic_500(path: str, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(client: Client) -> None:
-        await client.say(get(path) + get())
+        await client.send(get(path) + get())
         status, headers, body = await client.response()
         assert (status, body) == (500, b"internal error; the daemon's log has the details\n")
         assert "X-A" not in headers
@@ -231,7 +231,7 @@ def test_handler_exception_is_logged_and_returns_a_generic_500(path: str, caplog
 
 def test_failed_streaming_response_omits_the_final_chunk(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(client: Client) -> bytes:
-        await client.say(get("/breaks-off"))
+        await client.send(get("/breaks-off"))
         return await client.rest()
 
     with caplog.at_level(logging.ERROR):
@@ -245,7 +245,7 @@ def test_failed_streaming_response_omits_the_final_chunk(caplog: pytest.LogCaptu
 @pytest.mark.parametrize("said", [b"", b"GET / HT", get() + b"GET"])
 def test_http_server_disconnects_a_client_that_stalls_in_the_request_head(said: bytes) -> None:
     async def scenario(client: Client) -> bytes:
-        await client.say(said)
+        await client.send(said)
         return await client.rest()
 
     assert talk(ROUTES, scenario, SHORT).endswith(b"hello" if b"\r\n" in said else b"")
@@ -253,7 +253,7 @@ def test_http_server_disconnects_a_client_that_stalls_in_the_request_head(said: 
 
 def test_stalled_request_body_returns_408() -> None:
     async def scenario(client: Client) -> int:
-        await client.say(post("/echo", "Content-Length: 5") + b"hel")
+        await client.send(post("/echo", "Content-Length: 5") + b"hel")
         return (await client.response())[0]
 
     assert talk(ROUTES, scenario, SHORT) == 408
@@ -262,7 +262,7 @@ def test_stalled_request_body_returns_408() -> None:
 def test_http_server_disconnects_a_client_that_does_not_read_the_response() -> None:
     async def scenario(client: Client) -> int:
         client.writer.transport.pause_reading()  # type: ignore[attr-defined]
-        await client.say(get("/large"))
+        await client.send(get("/large"))
         async with asyncio.timeout(SECONDS):
             while any(task.get_name() == "http" for task in asyncio.all_tasks()):
                 await asyncio.sleep(0.01)
@@ -274,7 +274,7 @@ def test_http_server_disconnects_a_client_that_does_not_read_the_response() -> N
 
 def test_half_closed_client_still_receives_the_response() -> None:
     async def scenario(client: Client) -> bytes:
-        await client.say(get("/large") + get())
+        await client.send(get("/large") + get())
         client.writer.write_eof()
         return await client.rest()
 
@@ -285,7 +285,7 @@ def test_half_closed_connection_stays_open_while_the_response_streams(monkeypatc
     monkeypatch.setattr(stream, "HALF_CLOSE_TIMEOUT_SECONDS", 1.0)
 
     async def scenario(client: Client) -> None:
-        await client.say(get())
+        await client.send(get())
         client.writer.write_eof()
         begin = asyncio.get_running_loop().time()
         while asyncio.get_running_loop().time() < begin + 1.5:
@@ -303,7 +303,7 @@ def test_handler_is_cancelled_when_the_client_disconnects(what: str, how: str, m
         endless = EndlessHandlers()
         async with serve_tcp("127.0.0.1", 0, Routes(Route("GET", "/", getattr(endless, what)))) as port:
             async with connected(port) as client, asyncio.timeout(SECONDS):
-                await client.say(get())
+                await client.send(get())
                 await endless.begun.wait()
                 if how == "reset":
                     client.writer.get_extra_info("socket").setsockopt(
@@ -323,12 +323,12 @@ def test_client_disconnect_at_any_byte_leaks_no_asyncio_task() -> None:
             before = asyncio.all_tasks()
             for place in range(len(text) + 1):
                 async with connected(port) as client:
-                    await client.say(text[:place])
+                    await client.send(text[:place])
             async with asyncio.timeout(SECONDS):
                 while asyncio.all_tasks() != before:
                     await asyncio.sleep(0.01)
             async with connected(port) as client:
-                await client.say(get())
+                await client.send(get())
                 assert (await client.response())[2] == b"hello"
 
     asyncio.run(scenario())
@@ -343,12 +343,12 @@ def test_http_server_closes_the_longest_idle_connection_at_the_connection_limit(
         routes = Routes(Route("GET", "/", hello), Route("GET", "/wait", endless.wait))
         async with serve_tcp("127.0.0.1", 0, routes, limits=Limits(connections=3)) as port:
             busy, *others = [Client(*await asyncio.open_connection("127.0.0.1", port)) for _ in range(3)]
-            await busy.say(get("/wait"))
+            await busy.send(get("/wait"))
             await endless.begun.wait()
             async with connected(port) as more:
                 assert await others[0].rest() == b""
                 for client in (others[1], more):
-                    await client.say(get())
+                    await client.send(get())
                     assert (await client.response())[0] == 200
                 assert not endless.cancelled.is_set()
             for client in (busy, *others):
@@ -362,7 +362,7 @@ def test_a_thousand_idle_connections_do_not_block_a_request() -> None:
         async with serve_tcp("127.0.0.1", 0, ROUTES) as port:
             silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(1000)]
             async with connected(port) as client:
-                await client.say(get())
+                await client.send(get())
                 assert (await client.response())[2] == b"hello"
             silent[0][1].write(get())
             assert (await Client(*silent[0]).response())[2] == b"hello"
@@ -386,8 +386,8 @@ def test_http_server_shutdown_finishes_in_flight_responses_and_cancels_endless_o
         routes = Routes(Route("GET", "/slow", slow), Route("GET", "/wait", endless.wait))
         async with serve_tcp("127.0.0.1", 0, routes) as port:
             silent, busy, waiting = [Client(*await asyncio.open_connection("127.0.0.1", port)) for _ in range(3)]
-            await busy.say(get("/slow"))
-            await waiting.say(get("/wait"))
+            await busy.send(get("/slow"))
+            await waiting.send(get("/wait"))
             await begun.wait()
             await endless.begun.wait()
             asyncio.get_running_loop().call_soon(ending.set)  # runs once shutdown has begun

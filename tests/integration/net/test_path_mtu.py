@@ -56,7 +56,7 @@ def test_overlay_mtu_adapts_to_a_smaller_path_mtu_and_to_later_changes(network: 
         link = [subprocess.check_output([*task, "ip", "-o", "link", "show", "eth1"], text=True) for task in inside]
         return [int(text.split(" mtu ")[1].split()[0]) for text in link]
 
-    network.narrow(network.hosts[1], 1400)
+    network.set_mtu(network.hosts[1], 1400)
     for host in network.hosts:
         host.run("ip", "link", "set", "eth0", "gso_max_segs", "1")  # disable segmentation offload, as on a physical link
     try:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.builders.stack_files import workers
-from tests.support.hosts.node import Ended, RunningNode
+from tests.support.hosts.node import CommandResult, RunningNode
 
 TASK_KEYS = """
 id name service slot node image desired_state state message error exit_code spec_version container_id pid updated_at
@@ -150,7 +150,7 @@ def test_manual_change_to_a_source_owned_service_needs_override_and_shows_as_dri
     assert node.status().sync == "synced"
 
 
-def _ok(done: Ended) -> None:
+def _ok(done: CommandResult) -> None:
     assert done.code == 0, done.err
 
 

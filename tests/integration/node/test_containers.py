@@ -8,7 +8,7 @@ from tests.support.builders.stack_files import web
 from tests.support.hosts.node import RunningNode, free_port, http
 from tests.support.images.archives import busybox_image, docker_archive, entry, layer
 
-SAID = {
+IMAGE_CONFIG = {
     "Entrypoint": ["/bin/sh", "-c", 'echo "$0 $COLOUR $(id -u) $(pwd)"; exec httpd -f -p 8080 -h /srv'],
     "Cmd": ["started"],
     "Env": ["PATH=/bin", "COLOUR=red"],
@@ -30,7 +30,9 @@ services:
 
 def test_image_runs_identically_with_and_without_a_docker_engine(node: RunningNode, tmp_path: Path) -> None:
     archive = tmp_path / "web.tar"
-    archive.write_bytes(busybox_image(layer(entry("srv/index.html", b"hello")), form=docker_archive, name="shop/web:1", **SAID))
+    archive.write_bytes(
+        busybox_image(layer(entry("srv/index.html", b"hello")), form=docker_archive, name="shop/web:1", **IMAGE_CONFIG)
+    )
     if node.engine is not None:  # the Docker Engine gets the image from the cluster
         assert "error[image.engine]" in node.cli("image", "ls").err
         pushed = node.cli("image", "push", "--file", archive)

@@ -7,7 +7,7 @@ import signal
 from collections.abc import Sequence
 
 from stackd.api.views import TaskView
-from tests.support.builders.stack_files import at_work, web, workers
+from tests.support.builders.stack_files import wait_for_signal_handlers, web, workers
 from tests.support.hosts.node import RunningNode, alive, free_port, http
 
 
@@ -36,7 +36,7 @@ def test_daemon_adopts_running_tasks_after_sigkill_without_restarting_them(node:
 def test_task_that_exits_while_the_daemon_is_down_is_replaced_and_keeps_its_exit_code(node: RunningNode) -> None:
     node.write("work.yaml", workers())
     node.converged("work_job")
-    first, second, third = at_work(node)
+    first, second, third = wait_for_signal_handlers(node)
 
     node.kill()
     os.kill(first.pid, signal.SIGUSR1)
@@ -113,7 +113,7 @@ def test_down_removes_all_tasks_with_or_without_a_running_daemon(node: RunningNo
 def test_tasks_of_a_rootless_node_outlive_the_daemon(plain_node: RunningNode) -> None:
     plain_node.write("work.yaml", workers())
     plain_node.converged("work_job")
-    before = at_work(plain_node)
+    before = wait_for_signal_handlers(plain_node)
     plain_node.kill()
     os.kill(before[0].pid, signal.SIGUSR1)
     plain_node.start()

@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from tests.support.builders.stack_files import workers
-from tests.support.clients.docker_cli import DockerCommand, clients, type_all
+from tests.support.clients.docker_cli import DockerCommand, clients, run_all_commands
 from tests.support.hosts.node import RunningNode
 
 IMAGE = "python:3-alpine"
@@ -20,7 +20,7 @@ def test_docker_cli_swarm_commands_work_alongside_a_source_owned_stack(docker_no
     docker = DockerCommand(node, CLIENTS[version])
     node.write("work.yaml", workers(replicas=1))
     node.converged("work_job")
-    type_all(docker, node.home, image=IMAGE, node=socket.gethostname())
+    run_all_commands(docker, node.home, image=IMAGE, node=socket.gethostname())
 
     assert 'stack "work" is owned by source "main"' in docker.refused("service update --replicas 2 work_job")
     assert docker(f"run --rm {IMAGE} echo plain") == "plain\n"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.views import TaskView
-from tests.support.builders.stack_files import at_work, workers
+from tests.support.builders.stack_files import wait_for_signal_handlers, workers
 from tests.support.hosts.node import RunningNode
 
 
@@ -13,7 +13,7 @@ def test_node_accepts_changes_during_a_docker_engine_restart_and_then_converges(
     assert engine is not None
     node.write("work.yaml", workers())
     node.converged("work_job")
-    before = {task.id for task in at_work(node)}
+    before = {task.id for task in wait_for_signal_handlers(node)}
 
     engine.stop()
     try:

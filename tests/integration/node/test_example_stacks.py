@@ -15,7 +15,7 @@ SERVICES = ("agent_probe", "broken_web", "hello_web", "notes_migrate", "notes_we
 """Example services that must converge. work_worker is excluded: its tasks crash at random, so it may never converge."""
 
 
-def _take_over(node: RunningNode, changes: dict[str, str]) -> None:
+def _install_examples(node: RunningNode, changes: dict[str, str]) -> None:
     """Copy the examples into the node's source with text replacements, because their usual ports may be in use."""
     for example in sorted(EXAMPLES.iterdir()):
         text = (example / "stack.yaml").read_text()
@@ -36,13 +36,13 @@ def _rename(node: RunningNode, before: str, after: str) -> None:
 
 def test_all_examples_deploy_and_the_broken_update_is_rolled_back_without_a_retry(node: RunningNode) -> None:
     hello, web = free_port(), free_port()
-    patience = {"timeout: 3s": "timeout: 30s"}  # a longer health check timeout, because this machine may be busy
-    _take_over(node, {'"8080:8080"': f'"{hello}:8080"', '"8081:80"': f'"{web}:80"'} | patience)
+    longer_timeout = {"timeout: 3s": "timeout: 30s"}  # a longer health check timeout, because this machine may be busy
+    _install_examples(node, {'"8080:8080"': f'"{hello}:8080"', '"8081:80"': f'"{web}:80"'} | longer_timeout)
     node.until(lambda services: services["work_worker"].running == 4, "the workers run")
     node.converged(*SERVICES)
     node.eventually(lambda: http(hello) == "Hello from stackd\n", "hello answers")
-    assert _ask(web, "me:open sesame") == (200, "Hello, you know the password")
-    assert _ask(web, "me:a guess")[0] == 401
+    assert _fetch(web, "me:open sesame") == (200, "Hello, you know the password")
+    assert _fetch(web, "me:a guess")[0] == 401
     before = node.tasks("broken_web")
     others = [node.tasks(name) for name in ("agent_probe", "hello_web", "web_server")]
 
@@ -74,7 +74,7 @@ def test_all_examples_deploy_and_the_broken_update_is_rolled_back_without_a_retr
 
 def test_rootless_node_runs_the_examples_and_reports_the_one_that_needs_root(plain_node: RunningNode) -> None:
     hello = free_port()
-    _take_over(plain_node, {"8080": str(hello)})
+    _install_examples(plain_node, {"8080": str(hello)})
     rest = [name for name in SERVICES if name != "web_server"]
     plain_node.until(lambda services: services["work_worker"].running == 4, "the workers run")
     services = plain_node.until(
@@ -87,7 +87,7 @@ def test_rootless_node_runs_the_examples_and_reports_the_one_that_needs_root(pla
     assert task.error in services["web_server"].message
 
 
-def _ask(port: int, login: str) -> tuple[int, str]:
+def _fetch(port: int, login: str) -> tuple[int, str]:
     """Request the web example with basic authentication, and return the status and body."""
     request = urllib.request.Request(f"http://127.0.0.1:{port}/")
     request.add_header("Authorization", f"Basic {b64encode(login.encode()).decode()}")

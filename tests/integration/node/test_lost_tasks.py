@@ -7,14 +7,14 @@ import signal
 from pathlib import Path
 
 from stackd.api.views import TaskView
-from tests.support.builders.stack_files import at_work, workers
+from tests.support.builders.stack_files import wait_for_signal_handlers, workers
 from tests.support.hosts.node import RunningNode
 
 
 def _deployed(node: RunningNode) -> list[TaskView]:
     node.write("work.yaml", workers(replicas=2))
     node.converged("work_job")
-    return at_work(node)
+    return wait_for_signal_handlers(node)
 
 
 def _replaced(node: RunningNode, lost: TaskView, kept: TaskView) -> TaskView:

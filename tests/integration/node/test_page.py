@@ -33,7 +33,7 @@ def link_of(ui) -> str:
     return next(word for word in ui.stdout.readline().split() if word.startswith("http://"))
 
 
-def refused(url: str, **headers: str) -> int:
+def http_status(url: str, **headers: str) -> int:
     try:
         with urllib.request.urlopen(urllib.request.Request(url, headers=headers), timeout=10) as answer:
             return answer.status
@@ -81,8 +81,8 @@ def test_dashboard_shows_services_and_failures_and_updates_live(process_node: Ru
             browser.wait_for(text)
             assert browser.run("document.documentElement.scrollWidth <= innerWidth"), view
         assert browser.run("document.title").endswith("stackd")
-        assert [said for said in browser.said if "ERR_NETWORK_CHANGED" not in said] == []
+        assert [said for said in browser.console if "ERR_NETWORK_CHANGED" not in said] == []
 
         home = browser.run("location.href.split('#')[0]")
-        assert refused(f"{home}watch") == 403  # without the cookie
-        assert refused(link.partition("#")[0], Host="evil.example") == 403
+        assert http_status(f"{home}watch") == 403  # without the cookie
+        assert http_status(link.partition("#")[0], Host="evil.example") == 403

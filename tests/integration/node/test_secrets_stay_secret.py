@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.support.hosts.dockerd import PrivateDockerd
 from tests.support.hosts.node import RunningNode
 
-PAGES = (
+VIEWER_COMMANDS = (
     ("status",),
     ("ps",),
     ("stack", "ls"),
@@ -91,9 +91,9 @@ def inspected_by(engine: PrivateDockerd, containers: Sequence[str]) -> str:
         return ""
 
 
-def shown(node: RunningNode, *options: str) -> Iterator[tuple[str, str]]:
+def command_outputs(node: RunningNode, *options: str) -> Iterator[tuple[str, str]]:
     """Yield each read-only command together with its output."""
-    for command in PAGES:
+    for command in VIEWER_COMMANDS:
         ended = node.cli(*command, *options)
         assert ended.code == 0, (command, ended.err)
         yield " ".join(command), ended.out + ended.err
@@ -112,7 +112,7 @@ def test_secret_values_do_not_leak_into_files_logs_backups_or_command_output(nod
     node.eventually(lambda: any(task.error for task in node.history("vault_broken")), "the secret template is rejected")
     node.eventually(lambda: any(task.exit_code == 3 for task in node.history("vault_failing")), "a task has failed")
 
-    def look(when: str) -> None:
+    def assert_no_leaks(when: str) -> None:
         places = [node.data, node.home / "daemon.log"]
         if node.engine is not None:
             places.append(node.engine.directory)
@@ -122,9 +122,9 @@ def test_secret_values_do_not_leak_into_files_logs_backups_or_command_output(nod
             assert files_with(secret.text, *places) == [], when
         assert files_with(password.text, node.home / "daemon.log") == [], when
 
-    look("after deploying")
+    assert_no_leaks("after deploying")
     node.kill()
-    look("after a crash")
+    assert_no_leaks("after a crash")
     node.start()
     # a random loopback address, to avoid port conflicts
     address = f"127.{secrets.randbelow(250) + 1}.{secrets.randbelow(250)}.1"
@@ -132,9 +132,9 @@ def test_secret_values_do_not_leak_into_files_logs_backups_or_command_output(nod
     viewer, backup = node.home / "viewer.json", node.home / "backup"
     assert node.cli("cluster", "ca", "user", "vic", "--role", "viewer", "--out", viewer).code == 0
     assert node.cli("cluster", "backup", backup).code == 0
-    look("after a backup")
+    assert_no_leaks("after a backup")
     assert not any(files_with(secret.text, backup) for secret in (*kept, password))
-    for command, page in shown(node):
+    for command, page in command_outputs(node):
         assert not any(secret.text in page for secret in kept), command
-    for command, page in shown(node, "--context", str(viewer)):
+    for command, page in command_outputs(node, "--context", str(viewer)):
         assert not any(secret.text in page for secret in (*kept, password)), command

@@ -50,7 +50,7 @@ def test_traefik_discovers_services_by_label_and_tracks_their_changes(docker_nod
     node, port = docker_node, free_port()
     docker = DockerCommand(node)
 
-    def asked(host: str) -> str:
+    def fetch(host: str) -> str:
         """Return the response body for `host`, or "" if the request fails."""
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
         try:
@@ -62,22 +62,22 @@ def test_traefik_discovers_services_by_label_and_tracks_their_changes(docker_nod
         finally:
             connection.close()
 
-    def answering(host: str, pages: int) -> None:
+    def wait_for_backends(host: str, pages: int) -> None:
         """Wait until exactly `pages` different tasks respond for `host`."""
-        node.eventually(lambda: len({asked(host) for _ in range(2 * pages)} - {""}) == pages, f"{pages} answer for {host}")
+        node.eventually(lambda: len({fetch(host) for _ in range(2 * pages)} - {""}) == pages, f"{pages} answer for {host}")
 
     file = node.home / "stack.yml"
     place = {"traefik": shutil.which("traefik"), "socket": node.data / "docker.sock"}
     file.write_text(STACK.format(image=IMAGE, port=port, **place))
     docker(f"stack deploy --detach --resolve-image never -c {file} shop")
-    answering("shop.test", 1)
-    assert asked("other.test") == ""
+    wait_for_backends("shop.test", 1)
+    assert fetch("other.test") == ""
 
     docker("service scale --detach shop_page=3")
-    answering("shop.test", 3)
+    wait_for_backends("shop.test", 3)
     by_address = "--label-add traefik.swarm.lbswarm=true"  # Traefik then uses the service's virtual IP, which picks a task
     docker(f"service update --detach {by_address} --label-add 'traefik.http.routers.page.rule=Host(`other.test`)' shop_page")
-    node.eventually(lambda: asked("other.test"), "the service answers by its new name")
-    assert asked("shop.test") == ""
+    node.eventually(lambda: fetch("other.test"), "the service answers by its new name")
+    assert fetch("shop.test") == ""
     docker("service rm shop_page")
-    node.eventually(lambda: not asked("other.test"), "Traefik has forgotten the service")
+    node.eventually(lambda: not fetch("other.test"), "Traefik has forgotten the service")

@@ -61,14 +61,14 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
 
 def said(browser: Browser) -> list[str]:
     """Return the browser's console messages, except network-change errors caused by other tests on this host."""
-    return [one for one in browser.said if "ERR_NETWORK_CHANGED" not in one]
+    return [one for one in browser.console if "ERR_NETWORK_CHANGED" not in one]
 
 
 def test_dashboard_views_render_without_errors_at_all_widths_in_light_and_dark_mode(browser: Browser) -> None:
     cluster = a_cluster_of_today(3)
     a_day(cluster)
     with on_stage(cluster, lines=[f"line with {MARKUP}"]) as stage:
-        browser.said.clear()
+        browser.console.clear()
         shown = browser.open(stage.link(), "Needs attention")
         assert f'unknown key "{MARKUP}"' in shown
         buttons = {one["what"]: one["buttons"] for one in browser.run(CARDS)}  # type: ignore[attr-defined]
@@ -91,7 +91,7 @@ def test_dashboard_views_render_without_errors_at_all_widths_in_light_and_dark_m
         browser.wait_for(f"line with {MARKUP}")
         assert str(browser.run("document.title")).endswith("stackd")
         assert said(browser) == []
-        assert {url.partition("/")[0] for url in browser.asked_for} == {f"127.0.0.1:{stage.port}"}
+        assert {url.partition("/")[0] for url in browser.requested_urls} == {f"127.0.0.1:{stage.port}"}
 
 
 def test_dashboard_search_works_by_keyboard_and_updates_keep_the_focus(browser: Browser) -> None:

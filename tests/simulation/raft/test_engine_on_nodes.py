@@ -27,7 +27,7 @@ def test_engine_simulation_converges_on_real_raft_nodes(
         return ensembles[-1]
 
     monkeypatch.setattr(simulated, "Ensemble", make)
-    outcome = run(history.history(seed, changes=CHANGES, faults=FAULTS), grain=GRAIN_SECONDS)
+    outcome = run(history.simulate(seed, changes=CHANGES, faults=FAULTS), grain=GRAIN_SECONDS)
     assert outcome.changes >= CHANGES
     assert outcome.faults >= FAULTS
     (ensemble,) = ensembles

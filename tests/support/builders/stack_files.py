@@ -91,7 +91,7 @@ services:
 {extra}"""
 
 
-def at_work(node: RunningNode, service: str = "work_job") -> list[TaskView]:
+def wait_for_signal_handlers(node: RunningNode, service: str = "work_job") -> list[TaskView]:
     """Wait until the shells of the `workers` tasks have installed their signal handlers, and return the tasks."""
 
     def found() -> list[TaskView]:

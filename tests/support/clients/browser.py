@@ -49,8 +49,8 @@ class Browser:
         self._out, self._in = os.fdopen(to_it[1], "wb", 0), os.fdopen(to_us[0], "rb", 0)
         self._rest = b""
         self._number = 0
-        self.said: list[str] = []
-        self.asked_for: list[str] = []
+        self.console: list[str] = []
+        self.requested_urls: list[str] = []
         self._session = ""
         targets = self._call("Target.getTargets")["targetInfos"]
         target = next(one["targetId"] for one in targets if one["type"] == "page")
@@ -88,9 +88,9 @@ class Browser:
 
     def run(self, script: str) -> object:
         """Evaluate a JavaScript expression in the page, and return its value. Promises are awaited."""
-        answer = self._call("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
-        assert "exceptionDetails" not in answer, answer["exceptionDetails"]
-        return answer["result"].get("value")
+        response = self._call("Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True)
+        assert "exceptionDetails" not in response, response["exceptionDetails"]
+        return response["result"].get("value")
 
     def text(self) -> str:
         return str(self.run("document.body?.innerText ?? ''"))
@@ -121,7 +121,7 @@ class Browser:
         """Type text into the focused element."""
         self._call("Input.insertText", text=text)
 
-    def picture(self, path: Path) -> None:
+    def screenshot(self, path: Path) -> None:
         path.write_bytes(b64decode(self._call("Page.captureScreenshot", captureBeyondViewport=True)["data"]))
 
     def _call(self, method: str, **parameters: object) -> dict:
@@ -129,21 +129,21 @@ class Browser:
         session = {"sessionId": self._session} if self._session else {}
         message = {"id": self._number, "method": method, "params": parameters} | session
         self._out.write(json.dumps(message).encode() + b"\0")
-        while (answer := self._next()).get("id") != self._number:
-            self._hear(answer)
-        assert "error" not in answer, answer
-        return answer["result"]
+        while (response := self._next()).get("id") != self._number:
+            self._record_event(response)
+        assert "error" not in response, response
+        return response["result"]
 
-    def _hear(self, event: dict) -> None:
+    def _record_event(self, event: dict) -> None:
         match event.get("method"):
             case "Runtime.consoleAPICalled":
-                self.said += [str(one.get("value", one.get("description"))) for one in event["params"]["args"]]
+                self.console += [str(one.get("value", one.get("description"))) for one in event["params"]["args"]]
             case "Log.entryAdded":
-                self.said.append(event["params"]["entry"]["text"])
+                self.console.append(event["params"]["entry"]["text"])
             case "Network.requestWillBeSent":
-                self.asked_for.append(event["params"]["request"]["url"].partition("://")[2])
+                self.requested_urls.append(event["params"]["request"]["url"].partition("://")[2])
             case "Runtime.exceptionThrown":
-                self.said.append(str(event["params"]["exceptionDetails"]))
+                self.console.append(str(event["params"]["exceptionDetails"]))
 
     def _next(self) -> dict:
         while b"\0" not in self._rest:

@@ -10,7 +10,7 @@ import subprocess
 import time
 from pathlib import Path
 
-from tests.support.hosts.node import WAIT_SECONDS, Ended, RunningNode
+from tests.support.hosts.node import WAIT_SECONDS, CommandResult, RunningNode
 
 STACK = """
 version: "3.8"
@@ -79,8 +79,8 @@ def clients() -> dict[str, str]:
     """Return the path of each Docker CLI on the PATH, by version."""
     found = {}
     for program in filter(None, (shutil.which("docker", path=folder) for folder in os.get_exec_path())):
-        said = subprocess.run([program, "--version"], capture_output=True, text=True, check=False).stdout
-        if version := re.match(r"Docker version (\d+\.\d+)", said):
+        output = subprocess.run([program, "--version"], capture_output=True, text=True, check=False).stdout
+        if version := re.match(r"Docker version (\d+\.\d+)", output):
             found[version[1]] = program
     return found
 
@@ -92,7 +92,7 @@ class DockerCommand:
         self._node = node
         self._program = program
 
-    def run(self, line: str, typed: str = "") -> Ended:
+    def run(self, line: str, typed: str = "") -> CommandResult:
         """Run a Docker command, with `typed` as its standard input."""
         command = [self._program, "-H", f"unix://{self._node.data}/docker.sock", *shlex.split(line)]
         environment = {**os.environ, "DOCKER_CONFIG": str(self._node.home)}
@@ -105,7 +105,7 @@ class DockerCommand:
             check=False,
             env=environment,
         )
-        return Ended(done.returncode, done.stdout, done.stderr)
+        return CommandResult(done.returncode, done.stdout, done.stderr)
 
     def __call__(self, line: str) -> str:
         done = self.run(line)
@@ -118,7 +118,7 @@ class DockerCommand:
         return done.err
 
 
-def type_all(docker: DockerCommand, folder: Path, *, image: str, node: str) -> None:
+def run_all_commands(docker: DockerCommand, folder: Path, *, image: str, node: str) -> None:
     """Run every command in `TABLE`, then fail with a list of the unexpected results."""
     (folder / "page").write_text("hello")
     (folder / "stack.yml").write_text(STACK.format(image=image))

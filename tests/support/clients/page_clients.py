@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 
 CLIENTS = 4
-PATIENCE_SECONDS = 10.0
+TIMEOUT_SECONDS = 10.0
 
 
 class Clients:
@@ -26,23 +26,23 @@ class Clients:
         self.connections = 0
         self.failed: list[str] = []
 
-    async def ask(self) -> None:
+    async def run(self) -> None:
         """Send requests as one client, forever."""
         while True:
             try:
-                async with asyncio.timeout(PATIENCE_SECONDS):
+                async with asyncio.timeout(TIMEOUT_SECONDS):
                     reader, writer = await asyncio.open_connection(*self._place)
                 self.connections += 1
-                while await self._answer(reader, writer):
+                while await self._send_request(reader, writer):
                     pass
                 writer.close()
             except (OSError, EOFError, TimeoutError) as error:
                 self.failed.append(repr(error))
                 await asyncio.sleep(0.01)
 
-    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+    async def _send_request(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
         """Send one request, and return True if the connection can be reused."""
-        async with asyncio.timeout(PATIENCE_SECONDS):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             writer.write(self._request)
             head = await reader.readuntil(b"\r\n\r\n")
             await reader.readexactly(5)
@@ -61,7 +61,7 @@ class Clients:
 
 async def main(host: str, port: str, connections: str, file: str) -> None:
     clients = Clients(socket.gethostbyname(host), int(port), kept=connections == "kept")
-    await asyncio.gather(clients.count(Path(file)), *(clients.ask() for _ in range(CLIENTS)))
+    await asyncio.gather(clients.count(Path(file)), *(clients.run() for _ in range(CLIENTS)))
 
 
 if __name__ == "__main__":

@@ -21,7 +21,7 @@ class Client:
         self.reader = reader
         self.writer = writer
 
-    async def say(self, text: bytes) -> None:
+    async def send(self, text: bytes) -> None:
         self.writer.write(text)
         await self.writer.drain()
 

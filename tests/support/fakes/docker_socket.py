@@ -19,7 +19,7 @@ from stackd.http.messages import Hijack, Request, Response
 from stackd.http.server import serve_unix
 from stackd.http.stream import Stream
 from tests.support.builders.live_manager import ANN, NODE, LiveManager
-from tests.support.hosts.node import Ended
+from tests.support.hosts.node import CommandResult
 
 T = TypeVar("T")
 
@@ -110,7 +110,7 @@ class DockerHost:
         command = ("docker", "-H", f"unix://{self.socket}", *arguments)
         return await asyncio.create_subprocess_exec(*command, env=environment, **streams)
 
-    async def docker(self, *arguments: str) -> Ended:
+    async def docker(self, *arguments: str) -> CommandResult:
         pipe = asyncio.subprocess.PIPE
         process = await self.start_docker(*arguments, stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe)
         try:
@@ -121,7 +121,7 @@ class DockerHost:
                 process.kill()
                 await process.wait()
         assert process.returncode is not None
-        return Ended(process.returncode, out.decode(), err.decode())
+        return CommandResult(process.returncode, out.decode(), err.decode())
 
     async def docker_json(self, *arguments: str) -> Any:
         """Run a Docker command that must succeed, and return its output lines parsed as JSON."""

@@ -30,7 +30,7 @@ from stackd.ingress.reconciler import stop_proxy
 from stackd.net.overlay.wireguard import WireGuard
 from tests.support.hosts.dockerd import WITH_HOSTNAME, PrivateDockerd
 from tests.support.hosts.namespaces import Host, Network, network_of_hosts
-from tests.support.hosts.node import WAIT_SECONDS, RunningNode, alive, looked_for
+from tests.support.hosts.node import WAIT_SECONDS, RunningNode, alive, poll_until
 
 PORT = 2377
 
@@ -99,7 +99,7 @@ class ClusterNode(RunningNode):
         self._process = self.launch()
 
     def wait_started(self) -> None:
-        self.eventually(self._answers, f"{self.name} answers")
+        self.eventually(self._responds, f"{self.name} answers")
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to the daemon, for example to pause or resume it."""
@@ -116,7 +116,7 @@ class ClusterNode(RunningNode):
         return ""
 
     @property
-    def lacks(self) -> str:
+    def waiting_for(self) -> str:
         """Return what the node says it is waiting for, or "" once it has its role and a session with a manager.
 
         Other nodes may still report its state from before the daemon started.
@@ -260,7 +260,7 @@ class Cluster:
                 and all(node.state == "ready" for node in nodes)
                 and len(statuses) == managers
                 and set(statuses) <= {"leader", "reachable"}
-                and not any(node.lacks for node in self.nodes)
+                and not any(node.waiting_for for node in self.nodes)
             )
 
         self.eventually(ready, "all nodes are ready")
@@ -283,9 +283,9 @@ class Cluster:
         found: ClusterNode = self.eventually(leading, "the cluster has a leader")
         return found
 
-    def eventually(self, look: Callable[[], Any], what: str, seconds: float = WAIT_SECONDS) -> Any:
+    def eventually(self, probe: Callable[[], Any], what: str, seconds: float = WAIT_SECONDS) -> Any:
         """Poll a condition until its result is true, and return the result. Connection errors are retried."""
-        return looked_for(look, what, seconds, self.report)
+        return poll_until(probe, what, seconds, self.report)
 
     def report(self) -> str:
         return "\n".join(f"===== {node.name} ({node.state or 'silent'})\n{node.report()}" for node in self.nodes)

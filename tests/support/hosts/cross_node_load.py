@@ -151,7 +151,7 @@ def lose_leader(cluster: Cluster, release: str, order: str) -> None:
     cluster.until_ready(len(cluster.nodes))
 
 
-class Askers:
+class LoadClients:
     """HTTP load from four places. Each place runs `each` concurrent clients, with a new connection per request.
 
     - A node requests its own published port.
@@ -199,5 +199,5 @@ class Askers:
 
     def end(self) -> list[tuple[int, list[str]]]:
         """Stop the clients, and return the response count and the failures for each place."""
-        said = [json.loads(process.communicate(timeout=30)[0]) for process in self._processes]
-        return [(one["answered"], one["faults"]) for one in said]
+        results = [json.loads(process.communicate(timeout=30)[0]) for process in self._processes]
+        return [(one["answered"], one["faults"]) for one in results]

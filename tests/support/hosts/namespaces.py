@@ -73,15 +73,15 @@ class Network:
         self.hosts.append(host)
         return host
 
-    def pull(self, host: Host) -> None:
+    def disconnect(self, host: Host) -> None:
         """Disconnect the host from the switch."""
         _ip(self._switch, "link", "set", self._port(host), "down")
 
-    def narrow(self, host: Host, mtu: int) -> None:
+    def set_mtu(self, host: Host, mtu: int) -> None:
         """Lower the MTU of the host's switch port, so that larger packets are dropped silently."""
         _ip(self._switch, "link", "set", self._port(host), "mtu", str(mtu))
 
-    def plug(self, host: Host) -> None:
+    def reconnect(self, host: Host) -> None:
         _ip(self._switch, "link", "set", self._port(host), "up")
 
     def block(self, source: Host, target: Host) -> None:
@@ -99,7 +99,7 @@ class Network:
     def heal(self) -> None:
         """Reconnect all hosts and unblock all traffic."""
         for host in self.hosts:
-            self.plug(host)
+            self.reconnect(host)
             self.unblock(host)
 
     def close(self) -> None:

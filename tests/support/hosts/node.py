@@ -33,26 +33,26 @@ from stackd.api.views import EventView, ServiceView, StatusView, TaskView
 from stackd.base.errors import StackdError
 from tests.support.hosts.dockerd import PrivateDockerd
 from tests.support.hosts.other_user import as_user, program_for
-from tests.support.registry_isolation import ask_none_but_own
+from tests.support.registry_isolation import disable_tag_resolution
 
 T = TypeVar("T")
 Services = dict[str, ServiceView]
 
-ask_none_but_own()
+disable_tag_resolution()
 
 STACKD = (str(Path(sys.executable).with_name("stackd")),)
 """The `stackd` console script of the environment that runs the tests."""
 
 WAIT_SECONDS = 60.0
 """Default timeout for waits: several hundred times the usual duration on an idle machine."""
-LOOK_AGAIN_SECONDS = 0.03
+POLL_INTERVAL_SECONDS = 0.03
 NOT_YET = (StackdError, OSError, LookupError, StopIteration, ValueError, subprocess.SubprocessError)
 """Exceptions that polling retries, because they mean that an object doesn't exist yet or a daemon is briefly unreachable."""
 NOBODY = 65534
 """User and group ID of rootless nodes."""
 
 
-class Ended(NamedTuple):
+class CommandResult(NamedTuple):
     """Exit code and output of a finished command."""
 
     code: int
@@ -95,7 +95,7 @@ class RunningNode:
     def start(self) -> RunningNode:
         """Start the daemon, and wait until it responds."""
         self._process = self.launch()
-        self.eventually(self._answers, "the daemon answers")
+        self.eventually(self._responds, "the daemon answers")
         return self
 
     def launch(self) -> subprocess.Popen[bytes]:
@@ -136,7 +136,7 @@ class RunningNode:
         self._process.send_signal(number)
         return self.ended()
 
-    def _answers(self) -> bool:
+    def _responds(self) -> bool:
         assert self._process is not None
         assert self._process.poll() is None, f"the daemon has exited\n{self.report()}"
         with contextlib.suppress(StackdError), self.client() as client:
@@ -159,13 +159,13 @@ class RunningNode:
     def client(self) -> Client:
         return Client(self.host)
 
-    def cli(self, *arguments: str | Path, seconds: float = WAIT_SECONDS) -> Ended:
+    def cli(self, *arguments: str | Path, seconds: float = WAIT_SECONDS) -> CommandResult:
         """Run a real `stackd` command against this node."""
         command = [*self.where, *self.program, *map(str, arguments)]
         done = subprocess.run(
             command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=seconds, check=False, **self._account()
         )
-        return Ended(done.returncode, done.stdout, done.stderr)
+        return CommandResult(done.returncode, done.stdout, done.stderr)
 
     @contextlib.contextmanager
     def cli_in_background(self, *arguments: str | Path) -> Iterator[subprocess.Popen[str]]:
@@ -184,7 +184,7 @@ class RunningNode:
             process.kill()
             process.communicate()
 
-    def down(self) -> Ended:
+    def down(self) -> CommandResult:
         """Run `stackd down`, whether or not the daemon is running."""
         engine = () if self.engine is None else ("--docker-host", self.engine.url)
         self._bridges.update(self._interfaces())
@@ -242,7 +242,7 @@ class RunningNode:
         A missing service counts as false. If the stream breaks while the daemon is running, as after a leader change, it is
         reopened.
         """
-        deadline, trouble = time.monotonic() + seconds, ""
+        deadline, last_error = time.monotonic() + seconds, ""
         while (left := deadline - time.monotonic()) > 0 and (self._process is None or self._process.poll() is None):
             with self.client() as client:
                 overdue = threading.Timer(left, client.close)
@@ -254,19 +254,19 @@ class RunningNode:
                             if true(services):
                                 return services
                 except StackdError as error:
-                    trouble = f" ({error})"
+                    last_error = f" ({error})"
                 finally:
                     overdue.cancel()
-            time.sleep(LOOK_AGAIN_SECONDS)
-        raise AssertionError(f"timed out after {seconds} s waiting for: {what}{trouble}\n{self.report()}")
+            time.sleep(POLL_INTERVAL_SECONDS)
+        raise AssertionError(f"timed out after {seconds} s waiting for: {what}{last_error}\n{self.report()}")
 
     def converged(self, *names: str) -> Services:
         """Wait until these services have converged."""
         return self.until(lambda services: all(services[name].converged for name in names), f"{', '.join(names)} converged")
 
-    def eventually(self, look: Callable[[], T], what: str, seconds: float = WAIT_SECONDS) -> T:
+    def eventually(self, probe: Callable[[], T], what: str, seconds: float = WAIT_SECONDS) -> T:
         """Poll a condition until its result is true, and return the result."""
-        return looked_for(look, what, seconds, self.report)
+        return poll_until(probe, what, seconds, self.report)
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[list[Services]]:
@@ -345,15 +345,15 @@ class RunningNode:
     def _interfaces(self) -> list[str]:
         if self.executor != "process" or os.geteuid():
             return []
-        said = subprocess.run(["ip", "-j", "-d", "link"], capture_output=True, text=True, check=True).stdout
-        return [link["ifname"] for link in json.loads(said) if str(self.data) in link.get("ifalias", "")]
+        output = subprocess.run(["ip", "-j", "-d", "link"], capture_output=True, text=True, check=True).stdout
+        return [link["ifname"] for link in json.loads(output) if str(self.data) in link.get("ifalias", "")]
 
     def _tables(self) -> list[str]:
         """Return the nftables tables of this node's bridges."""
         if not self._bridges:
             return []
-        said = subprocess.run(["nft", "list", "tables"], capture_output=True, text=True, check=True).stdout
-        return [line for line in said.splitlines() if line.split()[-1] in self._bridges]
+        output = subprocess.run(["nft", "list", "tables"], capture_output=True, text=True, check=True).stdout
+        return [line for line in output.splitlines() if line.split()[-1] in self._bridges]
 
     def containers(self) -> list[str]:
         """Return the IDs of all Docker containers of this node."""
@@ -396,19 +396,19 @@ def by_name(services: Sequence[ServiceView]) -> Services:
     return {service.name: service for service in services}
 
 
-def looked_for(look: Callable[[], T], what: str, seconds: float, report: Callable[[], str]) -> T:
+def poll_until(probe: Callable[[], T], what: str, seconds: float, report: Callable[[], str]) -> T:
     """Poll a condition until its result is true, and return the result. Exceptions in `NOT_YET` are retried."""
     deadline = time.monotonic() + seconds
     while True:
-        trouble = ""
+        last_error = ""
         try:
-            if found := look():
+            if found := probe():
                 return found
         except NOT_YET as error:
-            trouble = f" ({error!r})"
+            last_error = f" ({error!r})"
         if time.monotonic() > deadline:
-            raise AssertionError(f"timed out after {seconds} s waiting for: {what}{trouble}\n{report()}")
-        time.sleep(LOOK_AGAIN_SECONDS)
+            raise AssertionError(f"timed out after {seconds} s waiting for: {what}{last_error}\n{report()}")
+        time.sleep(POLL_INTERVAL_SECONDS)
 
 
 def free_port(row: int = 1) -> int:

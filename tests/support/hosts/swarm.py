@@ -76,7 +76,7 @@ class Swarm:
             if name not in known:
                 self._dockerd.docker("secret", "create", name, "-", data=b"made up")
 
-    def holds(self) -> dict[str, Any]:
+    def stack_objects(self) -> dict[str, Any]:
         """Return the stack's objects by kind and name, with IDs replaced by names and empty values omitted."""
         found = {kind: self._inspect(kind, LABEL) for kind in ("service", "network", "config")}
         names = {one["Id"]: one["Name"] for one in self._inspect("network")}
@@ -86,7 +86,7 @@ class Swarm:
         changing = ("Id", "Created", "Peers", "Containers", "ConfigFrom", "IPAM", "Options")
         for one in found["network"]:
             specs[f"network {one['Name']}"] = {key: value for key, value in one.items() if key not in changing}
-        return dict(_plain(specs, names))
+        return dict(_normalize(specs, names))
 
     def clear(self) -> None:
         """Remove all services, networks, configs and secrets, including external ones."""
@@ -112,13 +112,13 @@ class Swarm:
         return json.loads(self._dockerd.docker(kind, "inspect", *ids)) if ids else []
 
 
-def _plain(value: Any, names: dict[str, str]) -> Any:
+def _normalize(value: Any, names: dict[str, str]) -> Any:
     """Normalize a value for comparison: replace IDs by names, drop empty values and sort unordered lists."""
     if isinstance(value, dict):
-        inner = ((key, _plain(item, names)) for key, item in value.items())
+        inner = ((key, _normalize(item, names)) for key, item in value.items())
         return {key: sorted(item, key=str) if key in _SETS else item for key, item in inner if item not in ABSENT}
     if isinstance(value, list):
-        return [_plain(item, names) for item in value]
+        return [_normalize(item, names) for item in value]
     return names.get(value, value) if isinstance(value, str) else value
 
 
@@ -137,7 +137,7 @@ def compare(swarm: Swarm, file: Path) -> list[str]:
     """Deploy a stack, import it, redeploy it from the imported file, and return the differences."""
     swarm.make_external(file)
     swarm.deploy(file)
-    before = swarm.holds()
+    before = swarm.stack_objects()
     with tempfile.TemporaryDirectory() as folder:
         command = [*STACKD, "import", "swarm", "--docker-host", swarm.url, "--to", folder, "-o", "json"]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -152,4 +152,4 @@ def compare(swarm: Swarm, file: Path) -> list[str]:
             swarm.deploy(Path(found["files"][0]))
         except NotDeployableError as error:
             return [f"can't be deployed: {error}"]
-        return list(differences(before, swarm.holds()))
+        return list(differences(before, swarm.stack_objects()))

@@ -130,17 +130,17 @@ def _form_swarm(hosts: Sequence[Host], engines: Sequence[PrivateDockerd]) -> Non
         engine.docker("swarm", "join", "--token", token, *own, f"{address}:2377")
 
 
-def answers(where: Host, port: int, host: str) -> bool:
+def responds(where: Host, port: int, host: str) -> bool:
     """Return True if an HTTP request from the host `where` to `host` succeeds."""
     ask = f"import urllib.request; urllib.request.urlopen('http://{host}:{port}/', timeout=2).read()"
     return subprocess.run([*where.enter, sys.executable, "-c", ask], capture_output=True, check=False).returncode == 0
 
 
 @contextlib.contextmanager
-def asking(where: Host, port: int, *hosts: str) -> Iterator[dict[str, Any]]:
+def sending_requests(where: Host, port: int, *hosts: str) -> Iterator[dict[str, Any]]:
     """Send requests from `where` to `hosts` in turn during the block. The yielded dict holds the totals afterwards."""
-    told: dict[str, Any] = {}
+    totals: dict[str, Any] = {}
     command = [*where.enter, sys.executable, steady_requests.__file__, str(port), ",".join(hosts)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
-        yield told
-        told.update(json.loads(process.communicate(timeout=60)[0]))
+        yield totals
+        totals.update(json.loads(process.communicate(timeout=60)[0]))

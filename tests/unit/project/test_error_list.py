@@ -32,7 +32,7 @@ def trees() -> dict[Path, ast.Module]:
 
 
 @functools.cache
-def takers() -> dict[str, set[int]]:
+def code_positions() -> dict[str, set[int]]:
     """Return the positions of the `code` parameter for each function or class that has one, by name."""
     modules = trees().values()
     found: dict[str, set[int]] = {}
@@ -110,7 +110,7 @@ def _code_arguments(call: ast.Call) -> Iterator[ast.expr]:
         case ast.Name(id=name) | ast.Attribute(attr=name):
             if name == "__init__":  # super().__init__ of an error class with a fixed code
                 yield from call.args[:1]
-            yield from (call.args[position] for position in takers().get(name, ()) if position < len(call.args))
+            yield from (call.args[position] for position in code_positions().get(name, ()) if position < len(call.args))
 
 
 def _literals(value: ast.expr, constants: dict[str, ast.expr]) -> Iterator[str]:

@@ -17,11 +17,11 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.store import Store, Transaction, encode_transaction
 from stackd.engine.state.taskstate import TaskState
 from stackd.engine.state.values import SYSTEM, Availability
-from stackd.simulation.branches import Branches
-from stackd.simulation.checker import Checker, differing, left_undone
+from stackd.simulation.branches import BranchCoverage
+from stackd.simulation.checker import Checker, differing_tables, find_missed_work
 from stackd.simulation.cluster import SimulatedCluster, Violation
-from stackd.simulation.coverage import Recorder, missing, required, table
-from stackd.simulation.history import history, play
+from stackd.simulation.coverage import CoverageRecorder, format_table, missing_events, required_events
+from stackd.simulation.history import play, simulate
 from stackd.simulation.loop import run
 from stackd.simulation.stacks import a_service, a_stack
 
@@ -43,7 +43,7 @@ class Till:
 """
 
 
-class Watched:
+class CheckedStore:
     """A copy of a cluster's store with a checker attached, for applying invalid entries that the engine would never write."""
 
     def __init__(self, cluster: SimulatedCluster) -> None:
@@ -54,34 +54,34 @@ class Watched:
         """Apply the rows `seconds` after the last entry, and return all violations found so far."""
         now = Instant(self.store.view.now + seconds * SECOND)
         changes = self.store.apply(self.store.index + 1, encode_transaction(Transaction(now=now, puts=rows)))
-        self.checker.look(self.store.view, changes)
+        self.checker.check_entry(self.store.view, changes)
         return self.checker.findings
 
 
 async def settled(cluster: SimulatedCluster, replicas: int = 2) -> list[Task]:
     await cluster.deploy(a_stack("shop", a_service(replicas=replicas)))
-    await cluster.settle()
+    await cluster.wait_converged()
     return sorted(cluster.view.tasks.values(), key=lambda task: task.slot)
 
 
 def test_checker_detects_a_task_state_that_moves_backwards() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1).running() as cluster:
             task, _ = await settled(cluster)
-            watched = Watched(cluster)
+            watched = CheckedStore(cluster)
             status = cluster.view.status_of(task.id)
             assert watched.put(status) == []
             (finding,) = watched.put(msgspec.structs.replace(status, state=TaskState.READY))
             assert "went back from running to ready" in finding
 
-    run(story())
+    run(scenario())
 
 
 def test_checker_reports_a_task_on_a_drained_node_only_after_the_eviction_deadline() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1).running() as cluster:
             task, _ = await settled(cluster)
-            watched = Watched(cluster)
+            watched = CheckedStore(cluster)
             node = cluster.view.nodes.get(task.node_id)
             assert node is not None
             drained = msgspec.structs.replace(node, availability=Availability.DRAIN)
@@ -89,34 +89,34 @@ def test_checker_reports_a_task_on_a_drained_node_only_after_the_eviction_deadli
                 findings = watched.put(drained, seconds=seconds)
                 assert any("before the eviction deadline" in finding for finding in findings) == found
 
-    run(story())
+    run(scenario())
 
 
 def test_checker_detects_a_rollout_that_loses_its_recorded_failures() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1).running() as cluster:
             task, _ = await settled(cluster)
             await cluster.deploy(a_stack("shop", a_service(image="img:v2", replicas=2)))
             (rollout,) = cluster.view.rollouts.values()
             failed: Rollout = msgspec.structs.replace(rollout, failed=(task.id,))
-            watched = Watched(cluster)
+            watched = CheckedStore(cluster)
             watched.put(failed)
             assert any("has lost recorded failures" in finding for finding in watched.put(rollout))
 
-    run(story())
+    run(scenario())
 
 
 def test_checker_detects_work_that_the_engine_has_missed() -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with SimulatedCluster(1).running() as cluster:
             await settled(cluster)
-            assert left_undone(cluster.view) == []
-            watched = Watched(cluster)
+            assert find_missed_work(cluster.view) == []
+            watched = CheckedStore(cluster)
             (service,) = cluster.view.services.values()
             watched.put(msgspec.structs.replace(service, settings=msgspec.structs.replace(service.settings, replicas=3)))
-            assert left_undone(watched.store.view)[0].startswith("left undone: Task(")
+            assert find_missed_work(watched.store.view)[0].startswith("left undone: Task(")
 
-    run(story())
+    run(scenario())
 
 
 def test_checker_detects_managers_with_different_states() -> None:
@@ -125,7 +125,7 @@ def test_checker_detects_managers_with_different_states() -> None:
             task, _ = await settled(cluster)
             await asyncio.sleep(5)
             follower = next(manager for manager in cluster.managers if not manager.leads).writer.store
-            assert differing(follower.view, cluster.view) == []
+            assert differing_tables(follower.view, cluster.view) == []
             gone = Transaction(now=cluster.view.now, deletes=(("tasks", task.id), ("statuses", task.id)))
             follower.apply(follower.index, encode_transaction(gone))
 
@@ -135,26 +135,26 @@ def test_checker_detects_managers_with_different_states() -> None:
 
 
 def test_coverage_counts_observed_events_and_lists_missing_ones() -> None:
-    async def story() -> None:
-        recorder = Recorder()
+    async def scenario() -> None:
+        recorder = CoverageRecorder()
         cluster = SimulatedCluster(1)
         cluster.checker.observers.append(recorder.observe)
         async with cluster.running():
             await settled(cluster)
             node = cluster.nodes[0].id
             await cluster.submit(UpdateNode(id=node, availability=Availability.DRAIN, principal=SYSTEM))
-            await cluster.settle()
+            await cluster.wait_converged()
         for one in cluster.nodes:
-            recorder.add_moves(one.host.states.moves)
+            recorder.add_transitions(one.host.states.moves)
         counts = recorder.counts
         assert counts["task", "starting -> running"] >= 2
         assert counts["event", "node.availability"] == 1
-        lines = missing(counts, required())
+        lines = missing_events(counts, required_events())
         assert "task: starting -> running" not in lines
         assert "task: running -> failed (end)" in lines
-        assert any(" !task" in line for line in table(counts, required()))
+        assert any(" !task" in line for line in format_table(counts, required_events()))
 
-    run(story())
+    run(scenario())
 
 
 def loaded(path: Path) -> ModuleType:
@@ -171,8 +171,8 @@ def test_branch_coverage_counts_by_name_in_already_imported_functions(tmp_path: 
     path.write_text(SHOP)
     module = loaded(path)
     price, till = module.price, module.Till()
-    branches = Branches()
-    branches.follow(module)
+    branches = BranchCoverage()
+    branches.instrument(module)
     assert (price(3), price(30), till.open("a")) == (0, 10, True)
     assert branches.counts == {
         "shop.price: age < 7": 1,
@@ -184,7 +184,7 @@ def test_branch_coverage_counts_by_name_in_already_imported_functions(tmp_path: 
 
 
 def test_simulation_is_deterministic_for_a_seed() -> None:
-    once, again = (run(history(5, changes=60, faults=5)) for _ in range(2))
+    once, again = (run(simulate(5, changes=60, faults=5)) for _ in range(2))
     assert once.entries == again.entries
     assert once.counts == again.counts
     assert once.changes >= 60

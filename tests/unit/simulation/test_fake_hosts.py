@@ -11,8 +11,8 @@ import pytest
 from stackd.agent.executor.base import TaskContext, TaskExitedError
 from stackd.base.ids import ServiceId, TaskId
 from stackd.simulation.executor import FakeController, FakeExecutor
-from stackd.simulation.fences import EXCUSED_SECONDS, Fences
-from stackd.simulation.host import Behaviour, FakeHost, FencedSlot
+from stackd.simulation.fences import STOP_GRACE_SECONDS, FencingChecker
+from stackd.simulation.host import FakeHost, FencedSlot, ImageBehaviour
 from stackd.simulation.loop import VirtualClock, run
 from tests.support.builders.agent import a_host, a_spec, an_assignment
 
@@ -86,21 +86,21 @@ def test_fake_container_with_a_health_check_can_exit_before_it_is_healthy() -> N
     scenario(main)
 
 
-async def two_hosts() -> tuple[FakeHost, FakeHost, Fences]:
+async def two_hosts() -> tuple[FakeHost, FakeHost, FencingChecker]:
     """Return two hosts whose agents are past the grace period, and their checker. The fenced slot runs on the first."""
     one, other = (FakeHost(name, random.Random(name)) for name in ("one", "other"))
-    fences = Fences([one, other])
+    fences = FencingChecker([one, other])
     for host in (one, other):
-        host.attend(True)
-    await asyncio.sleep(EXCUSED_SECONDS)
-    one.start(one.create(TaskId("t1"), SLOT), Behaviour())
+        host.set_agent_running(True)
+    await asyncio.sleep(STOP_GRACE_SECONDS)
+    one.start(one.create(TaskId("t1"), SLOT), ImageBehaviour())
     return one, other, fences
 
 
 def test_fencing_checker_detects_a_slot_running_on_two_hosts() -> None:
     async def main() -> None:
         _, other, fences = await two_hosts()
-        other.start(other.create(TaskId("t2"), SLOT), Behaviour())
+        other.start(other.create(TaskId("t2"), SLOT), ImageBehaviour())
         (finding,) = fences.findings
         assert "t2 starts on other in slot 1 of s1, where t1 is running on one" in finding
 
@@ -111,7 +111,7 @@ def test_fencing_checker_allows_a_slot_to_move_after_its_task_exits() -> None:
     async def main() -> None:
         one, other, fences = await two_hosts()
         one.end(one.containers[TaskId("t1")], 143)
-        other.start(other.create(TaskId("t2"), SLOT), Behaviour())
+        other.start(other.create(TaskId("t2"), SLOT), ImageBehaviour())
         assert not fences.findings
         assert fences.handed_on == 1
 
@@ -121,17 +121,17 @@ def test_fencing_checker_allows_a_slot_to_move_after_its_task_exits() -> None:
 def test_fencing_checker_allows_a_grace_period_after_an_agent_or_docker_outage() -> None:
     async def main() -> None:
         one, other, fences = await two_hosts()
-        one.attend(False)
-        await asyncio.sleep(2 * EXCUSED_SECONDS)
-        other.start(other.create(TaskId("t2"), SLOT), Behaviour())
-        one.attend(True)
+        one.set_agent_running(False)
+        await asyncio.sleep(2 * STOP_GRACE_SECONDS)
+        other.start(other.create(TaskId("t2"), SLOT), ImageBehaviour())
+        one.set_agent_running(True)
         one.engine_up = False
-        await asyncio.sleep(2 * EXCUSED_SECONDS)
+        await asyncio.sleep(2 * STOP_GRACE_SECONDS)
         one.engine_up = True
-        other.start(other.create(TaskId("t3"), SLOT), Behaviour())
+        other.start(other.create(TaskId("t3"), SLOT), ImageBehaviour())
         assert not fences.findings
-        await asyncio.sleep(EXCUSED_SECONDS)
-        other.start(other.create(TaskId("t4"), SLOT), Behaviour())
+        await asyncio.sleep(STOP_GRACE_SECONDS)
+        other.start(other.create(TaskId("t4"), SLOT), ImageBehaviour())
         assert len(fences.findings) == 1
 
     scenario(main)

@@ -8,7 +8,7 @@ from stackd.engine.admit.inputs import DeployRevision, RemoveStack
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind
 from stackd.simulation.cluster import SimulatedCluster
 from stackd.simulation.loop import run
-from stackd.simulation.source import NAME, FollowedSource
+from stackd.simulation.source import NAME, SimulatedSource
 
 SOURCE = Principal(kind=PrincipalKind.SOURCE, name=NAME)
 PRUNE = DeployRevision(label="later", source=NAME, stacks=(), principal=SOURCE, prune=("infra",))
@@ -18,7 +18,7 @@ BY_HAND = RemoveStack(name="infra", principal=SYSTEM, override=True)
 async def findings_after(command: DeployRevision | RemoveStack) -> list[str]:
     """Deploy one stack from the source, submit `command` directly, and return the violations."""
     async with SimulatedCluster(1, nodes=1).running() as cluster:
-        source = FollowedSource(cluster)
+        source = SimulatedSource(cluster)
         await source.finish()
         await cluster.submit(command)
         await asyncio.sleep(1)

@@ -52,7 +52,7 @@ def message(path: str = "/hooks/main", secret: str = SECRET, body: bytes = b'{"r
 
 async def send_request(port: int, request: bytes, **options: Any) -> tuple[int, bytes]:
     async with connected(port, **options) as client:
-        await client.say(request)
+        await client.send(request)
         head, _, body = (await client.rest()).partition(b"\r\n\r\n")
         return int(head.split()[1]), body
 

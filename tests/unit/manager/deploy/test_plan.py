@@ -312,13 +312,13 @@ def test_plan_task_counts_match_the_simulated_rollout(seed: int) -> None:
         second += [random_service(chance, name) for name in names if name not in {service.name for service in first}]
         async with SimulatedCluster(seed).running() as cluster:
             await cluster.deploy(a_stack("shop", *first))
-            await cluster.settle()
+            await cluster.wait_converged()
             before, started = running_now(cluster), started_ever(cluster)
             plan = plan_of(cluster.leader.writer.store.fork(), a_stack("shop", *second))
             lowest = Counter({service.name: before[service.name] for service in plan.services})
             watching = asyncio.ensure_future(watch_lowest(cluster, lowest))
             await cluster.deploy(a_stack("shop", *second))
-            await cluster.settle()
+            await cluster.wait_converged()
             watching.cancel()
             after = running_now(cluster)
             created = started_ever(cluster) - started
