@@ -29,7 +29,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.transport.client import Client
 from stackd.base.errors import StackdError
 from stackd.web.compression import LEVEL
-from stackd.web.server import page_files
+from stackd.web.server import load_static_files
 from tests.support.clients.browser import Browser
 from tests.support.hosts.cluster import ClusterNode, cluster_of
 
@@ -163,7 +163,7 @@ def main(arguments: Sequence[str] = ()) -> int:
     parser = argparse.ArgumentParser(prog="web", description=__doc__)
     parser.add_argument("--picture", default="", metavar="FILE", help="save a screenshot of the nodes view")
     picture = parser.parse_args(arguments).picture
-    files = page_files()
+    files = load_static_files()
     figure("page_kb_gzip", sum(len(gzip.compress(text, LEVEL)) for text in files.values()) / 1024, "KiB", files=len(files))
     with cluster_of(1) as cluster:
         cluster.form(1)

@@ -29,13 +29,13 @@ import click
 from stackd.api.transport.paths import socket_path
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Duration
-from stackd.cli.core.errors import RolloutFailed, RolloutTimedOut, describe, exit_code
+from stackd.cli.core.errors import RolloutFailed, RolloutTimedOut, exit_code, format_error
 from stackd.cli.core.exit import run_and_exit
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.options import example
 from stackd.cli.wait.poll import poll_until
-from stackd.cli.wait.progress import NoLines, wait_for
-from stackd.cli.wait.verdict import Expectation
+from stackd.cli.wait.progress import NullProgress, wait_for
+from stackd.cli.wait.verdict import RolloutExpectation
 from stackd.daemon.executors import AUTO, DOCKER, PROCESS
 from stackd.daemon.state.identity import load_identity
 from stackd.util.threads import run_detached
@@ -48,10 +48,10 @@ EXAMPLE_PORT = 8080
 START_SECONDS = 30.0
 """Maximum time to wait for the demo's daemon to start."""
 
-CONVERGE = Duration(300 * SECOND)
+CONVERGE_TIMEOUT = Duration(300 * SECOND)
 """Maximum time to wait for convergence, including an image pull over a slow connection."""
 
-ANSWER_SECONDS = 20.0
+RESPONSE_SECONDS = 20.0
 """Maximum time from convergence to the first HTTP response, while Python starts and binds its port."""
 
 REQUEST_SECONDS = 1.0
@@ -61,9 +61,9 @@ STOP_SECONDS = 60.0
 
 _INTERRUPTIONS = (signal.SIGINT, signal.SIGTERM)
 
-_LOOK_AGAIN_SECONDS = 0.05
+_POLL_INTERVAL_SECONDS = 0.05
 
-_DIRECTLY = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+_NO_PROXY_OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 """URL opener that ignores proxy environment variables, because the demo connects to localhost."""
 
 
@@ -75,25 +75,25 @@ _DIRECTLY = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 def demo(once: bool, executor: str, docker_host: str, port: int) -> None:
     """Run the hello stack on a temporary node, and clean up afterwards."""
     _check_port(port)
-    with _workplace(port) as (source, place):
+    with _temporary_workspace(port) as (source, workspace):
         try:
-            _run_node(source, place / executor, executor, docker_host, port, once=once)
+            _run_node(source, workspace / executor, executor, docker_host, port, once=once)
         except RolloutFailed:
-            if executor != AUTO or not _ran_containers(place / executor):
+            if executor != AUTO or not _ran_containers(workspace / executor):
                 raise
             click.echo("\nDocker failed to run the stack (see above). Retrying with the process executor.\n", err=True)
-            _run_node(source, place / PROCESS, PROCESS, docker_host, port, once=once)
+            _run_node(source, workspace / PROCESS, PROCESS, docker_host, port, once=once)
 
 
 def _run_node(source: Path, data_dir: Path, executor: str, docker_host: str, port: int, *, once: bool) -> None:
     """Run a node with the hello stack until the service responds or, without `once`, until interrupted."""
     engine = ("--executor", executor, *(("--docker-host", docker_host) if docker_host else ()))
-    with _node(source, data_dir, engine) as node:
-        _show(data_dir, node, f"http://127.0.0.1:{port}/")
+    with _running_node(source, data_dir, engine) as node:
+        _report_response(data_dir, node, f"http://127.0.0.1:{port}/")
         if not once:
             click.echo(f"Edit {source / 'stack.yaml'} to see a rolling update. Press Ctrl-C to stop and clean up.")
             # Poll, because `wait` would miss a Ctrl-C that arrives just before it.
-            poll_until(lambda: node.poll() is not None, math.inf, _LOOK_AGAIN_SECONDS)
+            poll_until(lambda: node.poll() is not None, math.inf, _POLL_INTERVAL_SECONDS)
             raise StackdError("demo.node.ended", "the node exited unexpectedly")
 
 
@@ -115,21 +115,21 @@ def _check_port(port: int) -> None:
 
 
 @contextmanager
-def _workplace(port: int) -> Iterator[tuple[Path, Path]]:
+def _temporary_workspace(port: int) -> Iterator[tuple[Path, Path]]:
     """Yield a copy of the example that publishes `port`, and a parent for data directories. Both are removed afterwards."""
-    place = Path(tempfile.mkdtemp(prefix="stackd-demo-"))
+    workspace = Path(tempfile.mkdtemp(prefix="stackd-demo-"))
     try:
-        source = place / "hello"
+        source = workspace / "hello"
         source.mkdir()
         text = EXAMPLE.read_text(encoding="utf-8").replace(str(EXAMPLE_PORT), str(port))
         (source / "stack.yaml").write_text(text, encoding="utf-8")
-        yield source, place
+        yield source, workspace
     finally:
-        shutil.rmtree(place, ignore_errors=True)
+        shutil.rmtree(workspace, ignore_errors=True)
 
 
 @contextmanager
-def _node(source: Path, data_dir: Path, engine: Sequence[str]) -> Iterator[subprocess.Popen[bytes]]:
+def _running_node(source: Path, data_dir: Path, engine: Sequence[str]) -> Iterator[subprocess.Popen[bytes]]:
     """Start a node and yield its process. Afterwards, stop it and remove all its tasks.
 
     The node runs in its own session, so that Ctrl-C reaches only the demo, which then shuts it down cleanly.
@@ -179,17 +179,19 @@ def _down(data_dir: Path, engine: Sequence[str]) -> None:
         subprocess.run(_stackd("down", "--data-dir", str(data_dir), *docker_host), timeout=STOP_SECONDS, check=False)
 
 
-def _show(data_dir: Path, node: subprocess.Popen[bytes], url: str) -> None:
+def _report_response(data_dir: Path, node: subprocess.Popen[bytes], url: str) -> None:
     """Print the service's first response, and return once the service has converged. The node prints the progress.
 
     Raises StackdError if the service fails to respond or to converge.
     """
     _wait_for_daemon(data_dir, node)
     with Invocation(host=f"unix://{socket_path(data_dir)}").daemon() as daemon:
-        converged = run_detached(lambda: wait_for(daemon, NoLines(), Expectation(services=(SERVICE,)), CONVERGE), "converge")
+        converged = run_detached(
+            lambda: wait_for(daemon, NullProgress(), RolloutExpectation(services=(SERVICE,)), CONVERGE_TIMEOUT), "converge"
+        )
         try:
-            answer = _first_answer(url, converged)
-            click.echo(f"\n{url} responds: {answer}\n")
+            first_line = _wait_for_response(url, converged)
+            click.echo(f"\n{url} responds: {first_line}\n")
             converged.result()
         except (RolloutFailed, RolloutTimedOut) as error:
             error.hint = f"run `{Path(sys.executable).with_name('stackd')} doctor` to check this host"
@@ -205,11 +207,11 @@ def _wait_for_daemon(data_dir: Path, node: subprocess.Popen[bytes]) -> None:
             raise StackdError("demo.node.ended", f"the node exited with code {node.returncode}")
         return False
 
-    if not poll_until(has_started, START_SECONDS, _LOOK_AGAIN_SECONDS):
+    if not poll_until(has_started, START_SECONDS, _POLL_INTERVAL_SECONDS):
         raise StackdError("demo.timeout", f"the node did not start within {START_SECONDS:g} s")
 
 
-def _first_answer(url: str, converged: Future[None]) -> str:
+def _wait_for_response(url: str, converged: Future[None]) -> str:
     """Return the first line of the service's HTTP response. Raises StackdError if the service doesn't converge or doesn't
     respond.
     """
@@ -219,18 +221,18 @@ def _first_answer(url: str, converged: Future[None]) -> str:
     def responds() -> bool:
         nonlocal line, reason
         try:
-            with _DIRECTLY.open(url, timeout=REQUEST_SECONDS) as response:
+            with _NO_PROXY_OPENER.open(url, timeout=REQUEST_SECONDS) as response:
                 line = response.readline()
         except (OSError, HTTPException) as error:
             reason = error.reason if isinstance(error, urllib.error.URLError) else error
         return line is not None
 
-    poll_until(lambda: responds() or converged.done(), math.inf, _LOOK_AGAIN_SECONDS)
+    poll_until(lambda: responds() or converged.done(), math.inf, _POLL_INTERVAL_SECONDS)
     if line is None:
         converged.result()
-        poll_until(responds, ANSWER_SECONDS, _LOOK_AGAIN_SECONDS)
+        poll_until(responds, RESPONSE_SECONDS, _POLL_INTERVAL_SECONDS)
     if line is None:
-        raise StackdError("demo.timeout", f"{url} did not respond within {ANSWER_SECONDS:g} s ({reason})")
+        raise StackdError("demo.timeout", f"{url} did not respond within {RESPONSE_SECONDS:g} s ({reason})")
     return line.decode().strip()
 
 
@@ -247,7 +249,7 @@ def _run(arguments: Sequence[str]) -> int:
         with demo.make_context("stackd-demo", list(arguments)) as context:
             demo.invoke(context)
     except (click.exceptions.Exit, click.Abort, click.ClickException, StackdError, KeyboardInterrupt) as error:
-        if text := describe(error, as_json=False):
+        if text := format_error(error, as_json=False):
             click.echo(text, err=True)
         return 0 if isinstance(error, KeyboardInterrupt) else exit_code(error)
     return 0

@@ -11,7 +11,7 @@ from typing import NoReturn
 import click
 
 from stackd.base.errors import StackdError
-from stackd.cli.core.errors import describe, exit_code
+from stackd.cli.core.errors import exit_code, format_error
 from stackd.cli.core.exit import install_interrupt_handler, run_and_exit
 from stackd.cli.core.groups import CommandEntry, SectionedGroup
 from stackd.cli.core.invocation import Invocation
@@ -114,7 +114,7 @@ def run(arguments: Sequence[str], invocation: Invocation) -> int:
         _discard_stdout()
         return 0
     except (click.exceptions.Exit, click.Abort, click.ClickException, StackdError, KeyboardInterrupt) as error:
-        if text := describe(error, as_json=invocation.as_json or _asks_for_json(arguments)):
+        if text := format_error(error, as_json=invocation.as_json or _asks_for_json(arguments)):
             click.echo(text, err=True)
         return exit_code(error)
 

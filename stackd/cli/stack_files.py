@@ -41,7 +41,7 @@ class StackFile:
 
 
 @dataclass(frozen=True, slots=True)
-class Findings:
+class StackLoadResult:
     """The result of loading stack files: the stacks that loaded, and all errors and warnings."""
 
     files: int
@@ -57,7 +57,7 @@ class Findings:
         return tuple(problem for problem in self.problems if problem.severity != "error")
 
 
-def read_written(selection: StackSelection, environment: Mapping[str, str]) -> LoadedDocument:
+def read_merged_document(selection: StackSelection, environment: Mapping[str, str]) -> LoadedDocument:
     """Merge the selected files in order into one document. Warnings are printed to stderr.
 
     Raises SpecErrors if a file is malformed, and the same errors as `check_stacks`.
@@ -68,7 +68,7 @@ def read_written(selection: StackSelection, environment: Mapping[str, str]) -> L
     candidate = _merged(selection, candidates)
     loaded = load_document(
         candidate.files.text(candidate.file),
-        _surroundings(candidate, selection, environment),
+        _load_context(candidate, selection, environment),
         _overrides(candidate, selection),
     )
     loaded.problems.raise_form_errors()
@@ -91,7 +91,7 @@ def read_stacks(selection: StackSelection, environment: Mapping[str, str]) -> tu
     return findings.stacks
 
 
-def check_stacks(selection: StackSelection, environment: Mapping[str, str]) -> Findings:
+def check_stacks(selection: StackSelection, environment: Mapping[str, str]) -> StackLoadResult:
     """Load the selected stack files and collect all problems. If a stack name is given, merge the files in order into one
     stack.
 
@@ -105,15 +105,15 @@ def check_stacks(selection: StackSelection, environment: Mapping[str, str]) -> F
     for candidate in candidates:
         loaded = _load(candidate, selection, environment, problems)
         if loaded is not None:
-            stacks.append(StackFile(candidate.shown, loaded))
+            stacks.append(StackFile(candidate.display_path, loaded))
             problems += loaded.warnings
             problems += _unused_name(selection, loaded.spec.name, loaded.sources.position("name"))
-    problems += _named_twice(stacks)
+    problems += _duplicate_stack_problems(stacks)
     read = {posixpath.join(posixpath.dirname(stack.path), path) for stack in stacks for path in stack.loaded.side_files}
-    return Findings(len(candidates), tuple(stacks), _each_once(drop_used_override_warnings(problems, lambda: read)))
+    return StackLoadResult(len(candidates), tuple(stacks), _deduplicate(drop_used_override_warnings(problems, lambda: read)))
 
 
-def settings_problems(selection: StackSelection, findings: Findings) -> tuple[Problem, ...]:
+def settings_problems(selection: StackSelection, findings: StackLoadResult) -> tuple[Problem, ...]:
     """Validate the source settings (.stackd.yaml) of each selected directory, and return the problems."""
     roots = [path for path in map(Path, selection.paths) if path.is_dir()]
     if not roots:
@@ -129,7 +129,7 @@ def settings_problems(selection: StackSelection, findings: Findings) -> tuple[Pr
         if not findings.errors:
             files = {stack.spec.name: os.path.relpath(stack.path, root) for stack in findings.stacks}
             wrong = (*wrong, *warn_unknown_names(settings, files))
-        problems += [_shown_from(root, problem) for problem in wrong]
+        problems += [_relative_to_root(root, problem) for problem in wrong]
     return tuple(problems)
 
 
@@ -142,7 +142,7 @@ class _Candidate:
 
     files: DirectoryFiles
     file: str
-    shown: str
+    display_path: str
     name: str
     overrides: tuple[_Candidate, ...] = ()
     was_named: bool = False
@@ -156,7 +156,7 @@ def _candidates(selection: StackSelection) -> tuple[list[_Candidate], list[Probl
     candidates: list[_Candidate] = []
     problems: list[Problem] = []
     for path in map(Path, selection.paths):
-        found, ambiguous = _in_directory(path) if path.is_dir() else ([_single(path, selection.project_directory)], [])
+        found, ambiguous = _in_directory(path) if path.is_dir() else ([_explicit_file(path, selection.project_directory)], [])
         candidates += found
         problems += ambiguous
     if not candidates and not problems:
@@ -165,11 +165,11 @@ def _candidates(selection: StackSelection) -> tuple[list[_Candidate], list[Probl
     return candidates, problems
 
 
-def _surroundings(candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str]) -> LoadContext:
+def _load_context(candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str]) -> LoadContext:
     """Return the context for loading a stack. Paths are relative to `--project-directory`, or else to the file's directory."""
     folder = selection.project_directory
     return LoadContext(
-        candidate.shown,
+        candidate.display_path,
         selection.name or candidate.name,
         candidate.files if folder is None else DirectoryFiles(Path(folder), confined=False),
         environment,
@@ -206,7 +206,7 @@ def _overrides(candidate: _Candidate, selection: StackSelection) -> tuple[FileTe
     """Return the override files of a stack. `-p` becomes a last override that sets only the name, so it is validated like any
     file.
     """
-    texts = [FileText(other.files.text(other.file), other.shown) for other in candidate.overrides]
+    texts = [FileText(other.files.text(other.file), other.display_path) for other in candidate.overrides]
     if selection.project_name is not None:
         from stackd.spec.yamltext import yaml_text
 
@@ -229,24 +229,26 @@ def _in_directory(root: Path) -> tuple[list[_Candidate], list[Problem]]:
     tree = DirectoryTree(root, confined=False)
     found, problems = find_stack_files(tree.paths(), root.resolve().name)
     candidates = [
-        _Candidate(tree.files(file.folder), posixpath.basename(file.path), _shown(root / file.path), _shown(file.name))
+        _Candidate(
+            tree.files(file.folder), posixpath.basename(file.path), _display_path(root / file.path), _display_path(file.name)
+        )
         for file in found
     ]
-    return candidates, [_shown_from(root, problem) for problem in problems]
+    return candidates, [_relative_to_root(root, problem) for problem in problems]
 
 
-def _shown_from(root: Path, problem: Problem) -> Problem:
+def _relative_to_root(root: Path, problem: Problem) -> Problem:
     if problem.position is None:
         return problem
-    return replace(problem, position=replace(problem.position, file=_shown(root / problem.position.file)))
+    return replace(problem, position=replace(problem.position, file=_display_path(root / problem.position.file)))
 
 
-def _shown(path: str | Path) -> str:
+def _display_path(path: str | Path) -> str:
     """Return a path as printable text. Bytes that aren't valid UTF-8 are replaced."""
     return os.fsencode(path).decode(errors="replace")
 
 
-def _single(path: Path, project_directory: str | None) -> _Candidate:
+def _explicit_file(path: Path, project_directory: str | None) -> _Candidate:
     """Treat an explicitly given file as a stack file, whatever its name.
 
     A file with a standard name, such as stack.yaml, takes its default stack name from the project directory.
@@ -255,40 +257,42 @@ def _single(path: Path, project_directory: str | None) -> _Candidate:
     project = folder if project_directory is None else Path(project_directory).resolve()
     found, _ = find_stack_files([path.name], project.name)
     name = found[0].name if found else path.stem
-    return _Candidate(DirectoryFiles(folder, confined=False), path.name, _shown(path), _shown(name), was_named=True)
+    return _Candidate(
+        DirectoryFiles(folder, confined=False), path.name, _display_path(path), _display_path(name), was_named=True
+    )
 
 
 def _load(
     candidate: _Candidate, selection: StackSelection, environment: Mapping[str, str], problems: list[Problem]
 ) -> LoadedStack | None:
     """Load a stack. On failure, append the errors to `problems` and return None."""
-    around = _surroundings(candidate, selection, environment)
+    load_context = _load_context(candidate, selection, environment)
     try:
-        return load_stack(candidate.files.text(candidate.file), around, _overrides(candidate, selection))
+        return load_stack(candidate.files.text(candidate.file), load_context, _overrides(candidate, selection))
     except SpecErrors as error:
-        problems += _of_override(candidate, in_file_order((*error.problems, *error.warnings)))
+        problems += _explain_override(candidate, in_file_order((*error.problems, *error.warnings)))
     except StackdError as error:
         hint = "-f paths are relative to the current directory" if error.code == "spec.file.missing" else error.hint
-        problems.append(Problem(error.code, error.message, error.position or Position(candidate.shown), hint))
+        problems.append(Problem(error.code, error.message, error.position or Position(candidate.display_path), hint))
     return None
 
 
-def _of_override(candidate: _Candidate, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
+def _explain_override(candidate: _Candidate, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
     """Adjust the problems of a file that looks like an override. If the user named it explicitly, suggest merging with `-n`."""
     if not candidate.was_named:
-        return filter_load_problems(candidate.shown, problems)
-    if not is_override(candidate.shown, problems):
+        return filter_load_problems(candidate.display_path, problems)
+    if not is_override(candidate.display_path, problems):
         return problems
     hint = "use -n NAME to merge the files, in order, into one stack"
     return tuple(replace(problem, hint=hint) if problem.code == "spec.name.bad" else problem for problem in problems)
 
 
-def _each_once(problems: Iterable[Problem]) -> tuple[Problem, ...]:
+def _deduplicate(problems: Iterable[Problem]) -> tuple[Problem, ...]:
     """Remove duplicate problems, which occur when several stacks read the same file."""
     return tuple(dict.fromkeys(problems))
 
 
-def _named_twice(stacks: Iterable[StackFile]) -> list[Problem]:
+def _duplicate_stack_problems(stacks: Iterable[StackFile]) -> list[Problem]:
     first: dict[str, str] = {}
     problems = []
     for stack in stacks:

@@ -26,7 +26,7 @@ from stackd.api.rpc.method import Unary
 from stackd.engine.state.values import Availability
 
 
-class About(msgspec.Struct, frozen=True, kw_only=True):
+class ActionParams(msgspec.Struct, frozen=True, kw_only=True):
     """Parameters of a dashboard action: the target service, source, commit or node, and a numeric value."""
 
     service: str = ""
@@ -36,18 +36,18 @@ class About(msgspec.Struct, frozen=True, kw_only=True):
     value: int = 0
 
 
-DEEDS: Mapping[str, Callable[[About], tuple[Unary[Any, Any], Any]]] = {
-    "sync": lambda about: (SYNC, SyncRequest(source=about.source)),
-    "prune": lambda about: (SYNC, SyncRequest(source=about.source, approve_prune=True)),
-    "approve": lambda about: (APPROVE_SOURCE, ApproveSourceRequest(name=about.source, commit=about.commit)),
-    "follow": lambda about: (RESUME_SOURCE, ResumeSourceRequest(name=about.source)),
-    "revision": lambda about: (ROLLBACK_REVISION, RollbackRevisionRequest(revision=about.commit, source=about.source)),
-    "rollback": lambda about: (ROLLBACK, NameRequest(name=about.service, override=True)),
-    "restart": lambda about: (UPDATE, UpdateRequest(name=about.service, force=True, override=True)),
-    "scale": lambda about: (SCALE, ScaleRequest(name=about.service, replicas=about.value, override=True)),
-    "pause": lambda about: (PAUSE, PauseRequest(name=about.service)),
-    "resume": lambda about: (PAUSE, PauseRequest(name=about.service, resume=True)),
-    "drain": lambda about: (UPDATE_NODE, UpdateNodeRequest(name=about.node, availability=Availability.DRAIN)),
-    "activate": lambda about: (UPDATE_NODE, UpdateNodeRequest(name=about.node, availability=Availability.ACTIVE)),
+ACTIONS: Mapping[str, Callable[[ActionParams], tuple[Unary[Any, Any], Any]]] = {
+    "sync": lambda params: (SYNC, SyncRequest(source=params.source)),
+    "prune": lambda params: (SYNC, SyncRequest(source=params.source, approve_prune=True)),
+    "approve": lambda params: (APPROVE_SOURCE, ApproveSourceRequest(name=params.source, commit=params.commit)),
+    "follow": lambda params: (RESUME_SOURCE, ResumeSourceRequest(name=params.source)),
+    "revision": lambda params: (ROLLBACK_REVISION, RollbackRevisionRequest(revision=params.commit, source=params.source)),
+    "rollback": lambda params: (ROLLBACK, NameRequest(name=params.service, override=True)),
+    "restart": lambda params: (UPDATE, UpdateRequest(name=params.service, force=True, override=True)),
+    "scale": lambda params: (SCALE, ScaleRequest(name=params.service, replicas=params.value, override=True)),
+    "pause": lambda params: (PAUSE, PauseRequest(name=params.service)),
+    "resume": lambda params: (PAUSE, PauseRequest(name=params.service, resume=True)),
+    "drain": lambda params: (UPDATE_NODE, UpdateNodeRequest(name=params.node, availability=Availability.DRAIN)),
+    "activate": lambda params: (UPDATE_NODE, UpdateNodeRequest(name=params.node, availability=Availability.ACTIVE)),
 }
 """For each dashboard action name, a function that builds the RPC method and request."""

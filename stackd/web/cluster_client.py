@@ -12,11 +12,11 @@ from stackd.api.rpc.method import A, Q, Streaming, Unary
 from stackd.api.transport.client import ResponseStream
 from stackd.base.errors import StackdError
 
-ITEMS_WAITING = 50
+MAX_BUFFERED_ITEMS = 50
 """Maximum number of buffered stream items. A slow consumer applies backpressure, so no items are dropped."""
 
 
-class Cluster(Protocol):
+class ClusterClient(Protocol):
     async def call(self, method: Unary[Q, A], request: Q) -> A:
         """Make a unary call. Raises the StackdError returned by the cluster, or Unavailable."""
         ...
@@ -36,71 +36,71 @@ class Daemon(Protocol):
 Connect = Callable[[], AbstractContextManager[Daemon]]
 
 
-class FromHere:
+class ThreadedClusterClient:
     """Adapts the CLI's blocking client to the async Cluster interface, by running each call in a thread."""
 
     def __init__(self, connect: Connect) -> None:
         self._connect = connect
 
     async def call(self, method: Unary[Q, A], request: Q) -> A:
-        def ask() -> A:
+        def blocking_call() -> A:
             with self._connect() as daemon:
                 return daemon.call(method, request)
 
-        return await asyncio.to_thread(ask)
+        return await asyncio.to_thread(blocking_call)
 
     async def stream(self, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
-        reader = _Reader(self._connect, method, request)
+        reader = _StreamReader(self._connect, method, request)
         threading.Thread(target=reader.run, daemon=True).start()
         try:
-            while not isinstance(item := await reader.queue.get(), _End):
+            while not isinstance(item := await reader.queue.get(), _EndOfStream):
                 yield item
             if item.error is not None:
                 raise item.error
         finally:
-            reader.end()
+            reader.close()
 
 
-class _End:
+class _EndOfStream:
     """Queue sentinel that marks the end of a stream, with its error if it failed."""
 
     def __init__(self, error: StackdError | None = None) -> None:
         self.error = error
 
 
-class _Reader:
+class _StreamReader:
     """Reads a blocking stream in a thread and passes its items to the event loop through a queue."""
 
     def __init__(self, connect: Connect, method: Streaming[Any, Any], request: Any) -> None:
-        self.queue: asyncio.Queue[Any] = asyncio.Queue(ITEMS_WAITING)
+        self.queue: asyncio.Queue[Any] = asyncio.Queue(MAX_BUFFERED_ITEMS)
         self._loop = asyncio.get_running_loop()
-        self._asked = connect, method, request
+        self._call = connect, method, request
         self._stream: ResponseStream[Any] | None = None
-        self._has_ended = False
+        self._closed = False
 
     def run(self) -> None:
-        connect, method, request = self._asked
+        connect, method, request = self._call
         try:
             with connect() as daemon:
                 self._stream = daemon.stream(method, request)
-                if self._has_ended:  # closed before the stream was opened
+                if self._closed:  # closed before the stream was opened
                     self._stream.close()
                 for item in self._stream:
                     self._put(item)
-            self._put(_End())
+            self._put(_EndOfStream())
         except StackdError as error:
-            self._put(_End(error))
+            self._put(_EndOfStream(error))
 
     def _put(self, item: object) -> None:
-        if not self._has_ended:
+        if not self._closed:
             try:
                 asyncio.run_coroutine_threadsafe(self.queue.put(item), self._loop).result()
             except (RuntimeError, asyncio.CancelledError):
-                self._has_ended = True  # the event loop has stopped
+                self._closed = True  # the event loop has stopped
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Close the stream and drain the queue, which unblocks the reader thread if it is waiting for space."""
-        self._has_ended = True
+        self._closed = True
         if self._stream is not None:
             self._stream.close()
         while not self.queue.empty():

@@ -16,32 +16,32 @@ LEVEL = 7
 as long.
 """
 
-SMALL_BYTES = 512
+MIN_COMPRESS_BYTES = 512
 """Responses smaller than this aren't compressed, because it would save nothing."""
 
 _GZIP = 16 + zlib.MAX_WBITS
 
 
-def packed(head: RequestHead, response: Response) -> Response:
+def compress_response(head: RequestHead, response: Response) -> Response:
     """Compress a response if the request accepts gzip. A streaming body is flushed after every chunk."""
     if "gzip" not in head.headers.get("accept-encoding", ""):
         return response
     headers = {**response.headers, "Content-Encoding": "gzip", "Vary": "Accept-Encoding"}
     if not isinstance(response.body, bytes):
-        return replace(response, body=_flowing(response.body), headers=headers)
-    if len(response.body) < SMALL_BYTES:
+        return replace(response, body=_compress_stream(response.body), headers=headers)
+    if len(response.body) < MIN_COMPRESS_BYTES:
         return response
-    return replace(response, body=_squeezed(response.body), headers=headers)
+    return replace(response, body=_compress_bytes(response.body), headers=headers)
 
 
 @functools.lru_cache(maxsize=64)  # the static files are the same for every user
-def _squeezed(body: bytes) -> bytes:
+def _compress_bytes(body: bytes) -> bytes:
     return gzip.compress(body, LEVEL, mtime=0)
 
 
-async def _flowing(pieces: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
-    squeeze = zlib.compressobj(LEVEL, wbits=_GZIP)
-    async with aclosing(pieces):
-        async for piece in pieces:
-            yield squeeze.compress(piece) + squeeze.flush(zlib.Z_SYNC_FLUSH)
-    yield squeeze.flush()
+async def _compress_stream(chunks: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+    compressor = zlib.compressobj(LEVEL, wbits=_GZIP)
+    async with aclosing(chunks):
+        async for chunk in chunks:
+            yield compressor.compress(chunk) + compressor.flush(zlib.Z_SYNC_FLUSH)
+    yield compressor.flush()

@@ -9,20 +9,20 @@ from contextlib import aclosing, suppress
 from stackd.api.control.service import LOGS, LogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.errors import StackdError
-from stackd.web.cluster_client import Cluster
+from stackd.web.cluster_client import ClusterClient
 
 TAIL = 200
 """Number of past log lines to fetch per task."""
 
-ALIVE_SECONDS = 15.0
+KEEPALIVE_SECONDS = 15.0
 """Maximum interval between messages, so that the dashboard can detect a lost connection."""
 
-Block = Sequence[LogLineView]
+LogBatch = Sequence[LogLineView]
 
 
-async def follow_lines(cluster: Cluster, services: Sequence[str]) -> AsyncGenerator[Block]:
+async def follow_logs(cluster: ClusterClient, services: Sequence[str]) -> AsyncGenerator[LogBatch]:
     """Yield batches of log lines from the given services, and an empty batch as a keepalive when they are idle."""
-    queue: asyncio.Queue[Block] = asyncio.Queue(1)
+    queue: asyncio.Queue[LogBatch] = asyncio.Queue(1)
 
     async def read(name: str) -> None:
         """Queue the log lines of one service until its stream ends. Reopening the log view retries."""
@@ -35,7 +35,7 @@ async def follow_lines(cluster: Cluster, services: Sequence[str]) -> AsyncGenera
     try:
         while True:
             try:
-                async with asyncio.timeout(ALIVE_SECONDS):
+                async with asyncio.timeout(KEEPALIVE_SECONDS):
                     block = await queue.get()
             except TimeoutError:
                 block = ()

@@ -18,12 +18,12 @@ from stackd.base.errors import StackdError
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.http.routes import Route, Routes
 from stackd.http.server import serve_tcp
-from stackd.web.actions import DEEDS, About
-from stackd.web.cluster_client import Connect, FromHere
-from stackd.web.compression import packed
-from stackd.web.logs import follow_lines
-from stackd.web.sessions import Guest, Place, SignIn
-from stackd.web.updates import follow_picture
+from stackd.web.actions import ACTIONS, ActionParams
+from stackd.web.cluster_client import Connect, ThreadedClusterClient
+from stackd.web.compression import compress_response
+from stackd.web.logs import follow_logs
+from stackd.web.sessions import BrowserSession, DashboardAddress, SessionStore
+from stackd.web.updates import follow_updates
 
 LOOPBACK = "127.0.0.1"
 
@@ -44,7 +44,7 @@ BODY_BYTES = 4096
 SERVICES_MAX = 20
 """Maximum number of services in one log stream."""
 
-LIFE_SECONDS = 12 * 3600.0
+LIFETIME_SECONDS = 12 * 3600.0
 """Lifetime of a local dashboard, so that a forgotten one doesn't stay open indefinitely."""
 
 
@@ -52,126 +52,126 @@ _RETRY = b"retry: 500\n"
 """Server-Sent Events reconnection delay, in milliseconds. The browser default is three seconds."""
 
 
-class Site:
+class DashboardApp:
     """HTTP handler for the dashboard. The sign-in page is public; all other routes require a session."""
 
-    def __init__(self, signin: SignIn) -> None:
+    def __init__(self, signin: SessionStore) -> None:
         self._signin = signin
-        self._files = page_files()
+        self._files = load_static_files()
         self._routes = self.routes()
 
     async def __call__(self, request: Request) -> Response | Hijack:
         response = await self._routes(request)
-        return packed(request.head, response) if isinstance(response, Response) else response
+        return compress_response(request.head, response) if isinstance(response, Response) else response
 
     def routes(self) -> Routes:
         return Routes(
-            Route("GET", "/", self._door),
-            Route("GET", "/door.js", self._door_script),
-            Route("GET", "/favicon.ico", self._door_icon),
-            Route("POST", "/enter", self._enter),
+            Route("GET", "/", self._sign_in_page),
+            Route("GET", "/door.js", self._sign_in_script),
+            Route("GET", "/favicon.ico", self._favicon),
+            Route("POST", "/enter", self._sign_in),
             Route("GET", "/{home}/", self._file),
             Route("GET", "/{home}/watch", self._watch),
             Route("GET", "/{home}/logs", self._logs),
             Route("GET", "/{home}/why", self._why),
-            Route("POST", "/{home}/do/{deed}", self._do),
+            Route("POST", "/{home}/do/{deed}", self._run_action),
             Route("GET", "/{home}/{name}", self._file),
             Route("GET", "/{home}/{folder}/{name}", self._file),
         )
 
-    async def _door(self, request: Request) -> Response:
+    async def _sign_in_page(self, request: Request) -> Response:
         self._signin.check_host(request.head)
-        return _answer(self._files["signin.html"], "text/html; charset=utf-8")
+        return _response(self._files["signin.html"], "text/html; charset=utf-8")
 
-    async def _door_script(self, request: Request) -> Response:
+    async def _sign_in_script(self, request: Request) -> Response:
         self._signin.check_host(request.head)
-        return _answer(self._files["signin.js"], "text/javascript")
+        return _response(self._files["signin.js"], "text/javascript")
 
-    async def _door_icon(self, request: Request) -> Response:
+    async def _favicon(self, request: Request) -> Response:
         """Serve /favicon.ico, which browsers request automatically."""
-        return _answer(self._files["icons/idle.svg"], "image/svg+xml")
+        return _response(self._files["icons/idle.svg"], "image/svg+xml")
 
-    async def _enter(self, request: Request) -> Response:
+    async def _sign_in(self, request: Request) -> Response:
         code = (await request.body(BODY_BYTES)).decode(errors="replace")
-        headers = self._signin.enter(request.head, code)
-        return Response(200, f"/{self._signin.home}/".encode(), HEADERS | {"Content-Type": "text/plain"} | headers)
+        headers = self._signin.sign_in(request.head, code)
+        return Response(200, f"/{self._signin.base_path}/".encode(), HEADERS | {"Content-Type": "text/plain"} | headers)
 
     async def _file(self, request: Request, home: str, folder: str = "", name: str = "") -> Response:
-        self._signin.admit(request.head, home)
+        self._signin.authenticate(request.head, home)
         path = "/".join(filter(None, (folder, name))) or "index.html"
         if path not in self._files:
             raise HttpError(404, "file not found")
         kind = mimetypes.guess_type(path)[0] or "text/plain"
-        return _answer(self._files[path], f"{kind}; charset=utf-8" if kind.startswith("text/") else kind)
+        return _response(self._files[path], f"{kind}; charset=utf-8" if kind.startswith("text/") else kind)
 
     async def _watch(self, request: Request, home: str) -> Response:
-        guest = self._signin.admit(request.head, home)
-        return Response(200, self._news(guest), HEADERS | {"Content-Type": "text/event-stream"})
+        session = self._signin.authenticate(request.head, home)
+        return Response(200, self._update_events(session), HEADERS | {"Content-Type": "text/event-stream"})
 
-    async def _news(self, guest: Guest) -> AsyncGenerator[bytes, None]:
-        async with aclosing(follow_picture(guest.cluster)) as messages:
-            yield _RETRY + _event(msgspec.json.encode({"me": await _who(guest)}))
+    async def _update_events(self, session: BrowserSession) -> AsyncGenerator[bytes, None]:
+        async with aclosing(follow_updates(session.cluster)) as messages:
+            yield _RETRY + _event(msgspec.json.encode({"me": await _current_user(session)}))
             async for message in messages:
                 yield _event(message)
 
     async def _logs(self, request: Request, home: str) -> Response:
-        guest = self._signin.admit(request.head, home)
+        session = self._signin.authenticate(request.head, home)
         services = [name for name in request.head.parameters.get("services", "").split(",") if name][:SERVICES_MAX]
-        return Response(200, self._lines(guest, services), HEADERS | {"Content-Type": "text/event-stream"})
+        return Response(200, self._log_events(session, services), HEADERS | {"Content-Type": "text/event-stream"})
 
-    async def _lines(self, guest: Guest, services: list[str]) -> AsyncGenerator[bytes, None]:
-        async with aclosing(follow_lines(guest.cluster, services)) as blocks:
+    async def _log_events(self, session: BrowserSession, services: list[str]) -> AsyncGenerator[bytes, None]:
+        async with aclosing(follow_logs(session.cluster, services)) as blocks:
             async for block in blocks:
                 yield _event(msgspec.json.encode(block))
 
     async def _why(self, request: Request, home: str) -> Response:
         """Return the result of `stackd why` for a service or task, as JSON."""
-        guest = self._signin.admit(request.head, home)
-        return await _answered(guest, WHY, WhyRequest(name=request.head.parameters.get("name", "")))
+        session = self._signin.authenticate(request.head, home)
+        return await _call_as_json(session, WHY, WhyRequest(name=request.head.parameters.get("name", "")))
 
-    async def _do(self, request: Request, home: str, deed: str) -> Response:
-        guest = self._signin.admit_change(request.head, home)
-        if deed not in DEEDS:
+    async def _run_action(self, request: Request, home: str, deed: str) -> Response:
+        session = self._signin.authenticate_change(request.head, home)
+        if deed not in ACTIONS:
             raise HttpError(404, "unknown action")
         try:
-            about = msgspec.json.decode(await request.body(BODY_BYTES), type=About)
+            params = msgspec.json.decode(await request.body(BODY_BYTES), type=ActionParams)
         except msgspec.MsgspecError as exc:
             raise HttpError(400, f"invalid request body: {exc}") from None
-        return await _answered(guest, *DEEDS[deed](about))
+        return await _call_as_json(session, *ACTIONS[deed](params))
 
 
-async def _who(guest: Guest) -> dict[str, str]:
+async def _current_user(session: BrowserSession) -> dict[str, str]:
     try:
-        me = await guest.cluster.call(WHO, Empty())
+        me = await session.cluster.call(WHO, Empty())
     except StackdError:  # an older manager doesn't have this call, but still enforces permissions
-        return {"name": "", "role": "admin", "csrf": guest.csrf}
-    return {"name": me.name, "role": me.role, "csrf": guest.csrf}
+        return {"name": "", "role": "admin", "csrf": session.csrf}
+    return {"name": me.name, "role": me.role, "csrf": session.csrf}
 
 
-async def _answered(guest: Guest, method: Unary[Any, Any], request: object) -> Response:
+async def _call_as_json(session: BrowserSession, method: Unary[Any, Any], request: object) -> Response:
     """Call the cluster as the session's user. Return the JSON response, or the error with status 409."""
     try:
-        return _answer(msgspec.json.encode(await guest.cluster.call(method, request)), "application/json")
+        return _response(msgspec.json.encode(await session.cluster.call(method, request)), "application/json")
     except StackdError as error:
-        told = {"code": error.code, "message": error.message, "hint": error.hint}
-        return _answer(msgspec.json.encode(told), "application/json", status=409)
+        error_body = {"code": error.code, "message": error.message, "hint": error.hint}
+        return _response(msgspec.json.encode(error_body), "application/json", status=409)
 
 
 @asynccontextmanager
-async def serve_page(connect: Connect, port: int = 0, stay_seconds: float = LIFE_SECONDS) -> AsyncIterator[str]:
+async def serve_dashboard(connect: Connect, port: int = 0, stay_seconds: float = LIFETIME_SECONDS) -> AsyncIterator[str]:
     """Serve the dashboard on localhost inside the block, and yield its sign-in link. Requests use the credentials of `connect`.
 
     Raises Refused("api.listen.failed").
     """
     address = ""
-    place = Place(origins=lambda: (f"http://{address}",), ask="run `stackd ui` to get a new link")
-    signin = SignIn(place, time.monotonic)
-    async with serve_tcp(LOOPBACK, port, Site(signin)) as bound:
+    location = DashboardAddress(origins=lambda: (f"http://{address}",), sign_in_hint="run `stackd ui` to get a new link")
+    signin = SessionStore(location, time.monotonic)
+    async with serve_tcp(LOOPBACK, port, DashboardApp(signin)) as bound:
         address = f"{LOOPBACK}:{bound}"
-        yield signin.invite(FromHere(connect), stay_seconds)
+        yield signin.invite(ThreadedClusterClient(connect), stay_seconds)
 
 
-def page_files() -> dict[str, bytes]:
+def load_static_files() -> dict[str, bytes]:
     """Load the dashboard's static files, by relative path. Only these files can be served."""
     root = files("stackd.web") / "page"
     found: dict[str, bytes] = {}
@@ -183,7 +183,7 @@ def page_files() -> dict[str, bytes]:
     return found
 
 
-def _answer(body: bytes, kind: str, status: int = 200) -> Response:
+def _response(body: bytes, kind: str, status: int = 200) -> Response:
     return Response(status, body, HEADERS | {"Content-Type": kind})
 
 

@@ -15,12 +15,12 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
 from stackd.http.messages import HttpError, RequestHead
-from stackd.web.cluster_client import Cluster
+from stackd.web.cluster_client import ClusterClient
 
 CODE_SECONDS = 300.0
 """Validity period of the sign-in link from `stackd ui`."""
 
-GUESTS_MAX = 1000
+MAX_SESSIONS = 1000
 """Maximum number of sessions, and of unused sign-in links. The oldest are evicted first."""
 
 
@@ -29,91 +29,93 @@ def _secret() -> str:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Place:
+class DashboardAddress:
     """The address of a dashboard. `origins` returns its valid browser origins; the first is used in links.
 
     `base_path` is the URL path prefix, or "" for a random one. `sign_in_hint` tells the user how to get a link.
     """
 
     origins: Callable[[], Collection[str]]
-    ask: str
-    home: str = ""
+    sign_in_hint: str
+    base_path: str = ""
 
     @property
-    def first(self) -> str:
+    def primary_origin(self) -> str:
         return next(iter(self.origins()))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Guest:
+class BrowserSession:
     """A browser session, or an unused sign-in link. `seconds` is the session's lifetime."""
 
-    cluster: Cluster
+    cluster: ClusterClient
     seconds: float
     until: float
     csrf: str = field(default_factory=_secret)
 
 
-class SignIn:
+class SessionStore:
     """The in-memory sessions and sign-in links of one dashboard listener. `seconds` is the clock function."""
 
-    def __init__(self, place: Place, seconds: Callable[[], float]) -> None:
-        self.home = place.home or _secret()
-        self._place = place
+    def __init__(self, address: DashboardAddress, seconds: Callable[[], float]) -> None:
+        self.base_path = address.base_path or _secret()
+        self._address = address
         self._seconds = seconds
-        self._invited: dict[str, Guest] = {}
-        self._guests: dict[str, Guest] = {}
+        self._invitations: dict[str, BrowserSession] = {}
+        self._sessions: dict[str, BrowserSession] = {}
 
-    def invite(self, cluster: Cluster, stay_seconds: float, code_seconds: float = CODE_SECONDS) -> str:
+    def invite(self, cluster: ClusterClient, stay_seconds: float, code_seconds: float = CODE_SECONDS) -> str:
         """Return a one-time sign-in link for a session that uses `cluster`."""
         code = _secret()
-        self._keep(self._invited, code, Guest(cluster=cluster, seconds=stay_seconds, until=self._seconds() + code_seconds))
-        return f"{self._place.first}/#{code}"
+        self._store(
+            self._invitations, code, BrowserSession(cluster=cluster, seconds=stay_seconds, until=self._seconds() + code_seconds)
+        )
+        return f"{self._address.primary_origin}/#{code}"
 
     def check_host(self, head: RequestHead) -> None:
         """Raise HttpError if the request's Host header isn't one of the dashboard's addresses."""
-        names = {origin.partition("://")[2] for origin in self._place.origins()}
+        names = {origin.partition("://")[2] for origin in self._address.origins()}
         if head.headers.get("host") not in names:
-            raise HttpError(403, f"invalid Host header: the dashboard is only available at {self._place.first}/")
+            raise HttpError(403, f"invalid Host header: the dashboard is only available at {self._address.primary_origin}/")
 
-    def enter(self, head: RequestHead, code: str) -> dict[str, str]:
+    def sign_in(self, head: RequestHead, code: str) -> dict[str, str]:
         """Exchange a sign-in code for a session, and return the Set-Cookie header. Raises HttpError."""
         self.check_host(head)
         self._check_origin(head)
-        found = _entry(self._invited, code)
-        invited = self._invited.pop(found) if found else None
+        found = _find_key(self._invitations, code)
+        invited = self._invitations.pop(found) if found else None
         if invited is None or self._seconds() > invited.until:
-            raise HttpError(403, f"this link has expired or was already used: {self._place.ask}")
+            raise HttpError(403, f"this link has expired or was already used: {self._address.sign_in_hint}")
         key = _secret()
-        self._keep(
-            self._guests,
+        self._store(
+            self._sessions,
             key,
-            Guest(cluster=invited.cluster, seconds=invited.seconds, until=self._seconds() + invited.seconds),
+            BrowserSession(cluster=invited.cluster, seconds=invited.seconds, until=self._seconds() + invited.seconds),
         )
         rules = f"Path={self._path}; HttpOnly; SameSite=Strict; Max-Age={invited.seconds:.0f}"
         return {"Set-Cookie": f"{self._cookie}={key}; {rules}{'; Secure' if self._is_secure else ''}"}
 
-    def admit(self, head: RequestHead, home: str) -> Guest:
+    def authenticate(self, head: RequestHead, base_path: str) -> BrowserSession:
         """Return the session of a request. Raises HttpError if it has no valid session."""
         self.check_host(head)
         cookies = (one.strip().partition("=") for one in head.headers.get("cookie", "").split(";"))
         given = next((value for name, _, value in cookies if name == self._cookie), "")
-        key = _entry(self._guests, given)
-        if not _is(home, self.home) or not key or self._seconds() > self._guests[key].until:
-            raise HttpError(403, f"not signed in: {self._place.ask}")
-        return self._guests[key]
+        key = _find_key(self._sessions, given)
+        if not _constant_time_equal(base_path, self.base_path) or not key or self._seconds() > self._sessions[key].until:
+            raise HttpError(403, f"not signed in: {self._address.sign_in_hint}")
+        return self._sessions[key]
 
-    def admit_change(self, head: RequestHead, home: str) -> Guest:
+    def authenticate_change(self, head: RequestHead, base_path: str) -> BrowserSession:
         """Return the session of a state-changing request, after also checking its Origin and CSRF token. Raises HttpError."""
-        guest = self.admit(head, home)
+        session = self.authenticate(head, base_path)
         self._check_origin(head)
-        if not _is(head.headers.get("x-stackd-csrf", ""), guest.csrf):
+        if not _constant_time_equal(head.headers.get("x-stackd-csrf", ""), session.csrf):
             raise HttpError(403, "invalid CSRF token")
-        return guest
+        return session
 
     @property
     def _is_secure(self) -> bool:
-        return self._place.first.startswith("https://")
+        return self._address.primary_origin.startswith("https://")
 
     @property
     def _cookie(self) -> str:
@@ -122,24 +124,24 @@ class SignIn:
 
     @property
     def _path(self) -> str:
-        return "/" if self._is_secure else f"/{self.home}/"
+        return "/" if self._is_secure else f"/{self.base_path}/"
 
     def _check_origin(self, head: RequestHead) -> None:
-        if head.headers.get("origin") not in self._place.origins():
+        if head.headers.get("origin") not in self._address.origins():
             raise HttpError(403, "cross-origin request rejected")
 
-    def _keep(self, guests: dict[str, Guest], key: str, guest: Guest) -> None:
-        for old in [old for old, other in guests.items() if other.until < self._seconds()]:
-            del guests[old]
-        if len(guests) >= GUESTS_MAX:
-            del guests[next(iter(guests))]
-        guests[key] = guest
+    def _store(self, sessions: dict[str, BrowserSession], key: str, session: BrowserSession) -> None:
+        for old in [old for old, other in sessions.items() if other.until < self._seconds()]:
+            del sessions[old]
+        if len(sessions) >= MAX_SESSIONS:
+            del sessions[next(iter(sessions))]
+        sessions[key] = session
 
 
-def _entry(guests: dict[str, Guest], given: str) -> str:
+def _find_key(sessions: dict[str, BrowserSession], given: str) -> str:
     """Return the key that equals `given`, comparing in constant time, or "" if there is none."""
-    return next((key for key in guests if _is(given, key)), "")
+    return next((key for key in sessions if _constant_time_equal(given, key)), "")
 
 
-def _is(given: str, right: str) -> bool:
+def _constant_time_equal(given: str, right: str) -> bool:
     return hmac.compare_digest(given.encode(), right.encode())

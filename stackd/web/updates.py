@@ -29,54 +29,54 @@ from stackd.api.control.service import (
 )
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
-from stackd.web.cluster_client import Cluster
+from stackd.web.cluster_client import ClusterClient
 
-AGAIN_SECONDS = 1.0
+RETRY_SECONDS = 1.0
 """Delay between attempts to reconnect to the cluster."""
 
-EARLIER_SECONDS = 2.0
+POLL_INTERVAL_SECONDS = 2.0
 """Poll interval for an older manager that can't stream dashboard updates."""
 
 
-async def follow_picture(cluster: Cluster) -> AsyncGenerator[bytes]:
+async def follow_updates(cluster: ClusterClient) -> AsyncGenerator[bytes]:
     """Yield dashboard updates as JSON, in the format of `api.control.dashboard`, until the user loses access.
 
     A message with a "lost" field gives the reason why the cluster is unreachable.
     """
     while True:
         try:
-            async with aclosing(_told(cluster)) as told:
-                async for message in told:
+            async with aclosing(_stream_updates(cluster)) as updates:
+                async for message in updates:
                     yield message
         except Refused as error:
             yield msgspec.json.encode({"lost": error.message})
             return
         except StackdError as error:
             yield msgspec.json.encode({"lost": error.message})
-        await asyncio.sleep(AGAIN_SECONDS)
+        await asyncio.sleep(RETRY_SECONDS)
 
 
-async def _told(cluster: Cluster) -> AsyncGenerator[bytes]:
+async def _stream_updates(cluster: ClusterClient) -> AsyncGenerator[bytes]:
     try:
-        async with aclosing(cluster.stream(WATCH_DASHBOARD, Empty())) as pictures:
-            async for one in pictures:
+        async with aclosing(cluster.stream(WATCH_DASHBOARD, Empty())) as stream:
+            async for one in stream:
                 yield one.news
     except StackdError as error:
         if error.code != "api.method.unknown":
             raise
     else:
         return
-    async with aclosing(_asked_for(cluster)) as told:
-        async for message in told:
+    async with aclosing(_poll_updates(cluster)) as updates:
+        async for message in updates:
             yield message
 
 
-async def _asked_for(cluster: Cluster) -> AsyncGenerator[bytes]:
+async def _poll_updates(cluster: ClusterClient) -> AsyncGenerator[bytes]:
     """Yield dashboard updates by polling, for an older manager that doesn't have the `Control.DashboardSnapshot` call."""
     seen: DashboardSnapshot = {}
     while True:
         status = await cluster.call(STATUS, Empty())
-        asked = EventsRequest(limit=EVENTS_SHOWN)
+        request = EventsRequest(limit=EVENTS_SHOWN)
         found = {
             "clusters": (status,),
             "problems": status.problems or (),
@@ -86,9 +86,9 @@ async def _asked_for(cluster: Cluster) -> AsyncGenerator[bytes]:
             "tasks": (await cluster.call(TASKS, ListRequest())).items,
             "nodes": (await cluster.call(NODES, Empty())).items,
             "revisions": (await cluster.call(HISTORY, HistoryRequest(limit=REVISIONS_SHOWN))).items,
-            "events": [event async for event in cluster.stream(EVENTS, asked)],
+            "events": [event async for event in cluster.stream(EVENTS, request)],
         }
         shown = {name: build_table(name, views, seen) for name, views in found.items()}
         yield msgspec.json.encode(snapshot_delta(seen, shown) | ({} if seen else {"whole": True, "lost": ""}))
         seen = shown
-        await asyncio.sleep(EARLIER_SECONDS)
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)

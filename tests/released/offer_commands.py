@@ -9,7 +9,15 @@ from typing import Any
 
 import click
 
-from stackd.cli.core.errors import CHANGES, INTERRUPTED, USAGE, RolledBack, RolloutFailed, RolloutTimedOut, exit_code
+from stackd.cli.core.errors import (
+    EXIT_CHANGES,
+    EXIT_INTERRUPTED,
+    EXIT_USAGE,
+    RolledBack,
+    RolloutFailed,
+    RolloutTimedOut,
+    exit_code,
+)
 from stackd.cli.main import cli
 from tests.released.facts import REQUIRES, Fact
 
@@ -31,7 +39,7 @@ def exit_code_facts() -> Iterator[Fact]:
         yield f"exit code of {error.__name__}", str(exit_code(error("a.code", "")))
     yield "exit code of a usage error", str(exit_code(click.UsageError("")))
     yield "exit code of an interruption", str(exit_code(KeyboardInterrupt()))
-    yield "exit code constants", f"changes {CHANGES}, usage {USAGE}, interrupted {INTERRUPTED}"
+    yield "exit code constants", f"changes {EXIT_CHANGES}, usage {EXIT_USAGE}, interrupted {EXIT_INTERRUPTED}"
 
 
 def _command(command: click.Command, context: click.Context) -> Iterator[Fact]:

@@ -79,15 +79,15 @@ def load_context(name: str, environment: Mapping[str, str]) -> Context:
 
     Raises NotFound("cli.context.unknown"), or StackdError with "cli.context.open" or "cli.context.damaged".
     """
-    return _of_token(name) if is_token(name) else read_context(context_path(name, environment))
+    return _decode_token(name) if is_token(name) else read_context(context_path(name, environment))
 
 
-def _of_token(token: str) -> Context:
+def _decode_token(token: str) -> Context:
     body = token.strip().removeprefix(TOKEN_PREFIX)
     unpack = zlib.decompressobj()
     try:
         content = unpack.decompress(base64.urlsafe_b64decode(body + "=" * (-len(body) % 4)), TOKEN_MAX_BYTES)
-        return _whole(msgspec.json.decode(content, type=Context), "the user token")
+        return _validate_context(msgspec.json.decode(content, type=Context), "the user token")
     except (ValueError, zlib.error, msgspec.DecodeError) as error:
         hint = "use the complete line printed by `stackd cluster ca user NAME --role ROLE --token`"
         raise StackdError("cli.context.damaged", "the user token is truncated or corrupt", hint=hint) from error
@@ -104,12 +104,12 @@ def read_context(path: Path) -> Context:
         raise NotFound("cli.context.unknown", f"cannot read context file {path}: {error.strerror}", hint=hint) from error
     except msgspec.DecodeError as error:
         raise StackdError("cli.context.damaged", f"{path} is not a valid context: {error}") from error
-    return _whole(context, str(path))
+    return _validate_context(context, str(path))
 
 
-def _whole(context: Context, where: str) -> Context:
+def _validate_context(context: Context, origin: str) -> Context:
     if context.kind != KIND or not context.managers:
-        raise StackdError("cli.context.damaged", f"{where} is not a valid context: it lists no managers")
+        raise StackdError("cli.context.damaged", f"{origin} is not a valid context: it lists no managers")
     return context
 
 
@@ -118,8 +118,8 @@ def store_context(path: Path, context: Context) -> None:
     try:
         write_atomic(path, encode_context(context).encode(), mode=0o600)
     except OSError as error:
-        why = f"cannot write {path}: {error.strerror or error}"
-        raise StackdError("cli.context.not_written", why, hint="the file still contains the previous context") from error
+        message = f"cannot write {path}: {error.strerror or error}"
+        raise StackdError("cli.context.not_written", message, hint="the file still contains the previous context") from error
 
 
 def lifetime(certificate: bytes) -> Duration:
@@ -138,5 +138,5 @@ def context_path(name: str, environment: Mapping[str, str]) -> Path:
 
 def _check_mode(path: Path, mode: int) -> None:
     if mode & 0o077:
-        why = f"{path} contains a private key but is accessible by other users (mode {stat.S_IMODE(mode):04o})"
-        raise StackdError("cli.context.open", why, hint=f"chmod 600 {path}")
+        message = f"{path} contains a private key but is accessible by other users (mode {stat.S_IMODE(mode):04o})"
+        raise StackdError("cli.context.open", message, hint=f"chmod 600 {path}")

@@ -11,62 +11,68 @@ from itertools import pairwise
 from typing import NamedTuple
 
 
-class Instead(NamedTuple):
+class DockerHint(NamedTuple):
     """The reason why a Docker command doesn't exist in stackd, and a hint about what to use instead."""
 
     why: str
     hint: str
 
 
-_WRITTEN = "services are defined in stack files"
-_BY_NODES = "nodes pull images automatically when a task needs them"
-_READY_MADE = "stackd does not build images"
-_HAND = "tasks are managed through their services, which restart them when they exit"
+_USE_STACK_FILE = "services are defined in stack files"
+_NODES_PULL = "nodes pull images automatically when a task needs them"
+_NO_BUILD = "stackd does not build images"
+_TASKS_ARE_MANAGED = "tasks are managed through their services, which restart them when they exit"
 
-_INSTEAD = {
-    "run": Instead(_WRITTEN, "{stack_file}"),
-    "create": Instead(_WRITTEN, "{stack_file}"),
-    "compose": Instead(
+_HINTS = {
+    "run": DockerHint(_USE_STACK_FILE, "{stack_file}"),
+    "create": DockerHint(_USE_STACK_FILE, "{stack_file}"),
+    "compose": DockerHint(
         "stackd runs Compose files directly", "use `stackd apply -f {file}`, `stackd ps` and `stackd stack rm NAME`"
     ),
-    "container": Instead(_HAND, "run `stackd ps` to list tasks, or see `stackd service --help`"),
-    "stop": Instead(_HAND, "run `stackd service scale {name}=0` to stop all tasks of a service"),
-    "kill": Instead(_HAND, "run `stackd service scale {name}=0` to stop all tasks of a service"),
-    "rm": Instead(_HAND, "run `stackd service rm {name}` to remove a service, or `stackd stack rm` to remove a stack"),
-    "inspect": Instead(_HAND, "run `stackd service inspect {name}` for a service, or `stackd node inspect` for a node"),
-    "start": Instead(_HAND, "run `stackd service scale {name}=1` to start a service that was scaled to 0"),
-    "restart": Instead(_HAND, "run `stackd service update --force {name}` for a rolling restart of a service"),
-    "attach": Instead("tasks run without a terminal", "run `stackd service logs --follow {name}` to see their output"),
-    "pull": Instead(_BY_NODES, "add the image to a stack file and run `stackd apply -f FILE`"),
-    "images": Instead(_BY_NODES, "run `stackd image ls` on the node, or `docker image ls` for the images in its Docker Engine"),
-    "build": Instead(_READY_MADE, "run `docker build`, then `stackd image push` to distribute the image to all nodes"),
-    "push": Instead(
+    "container": DockerHint(_TASKS_ARE_MANAGED, "run `stackd ps` to list tasks, or see `stackd service --help`"),
+    "stop": DockerHint(_TASKS_ARE_MANAGED, "run `stackd service scale {name}=0` to stop all tasks of a service"),
+    "kill": DockerHint(_TASKS_ARE_MANAGED, "run `stackd service scale {name}=0` to stop all tasks of a service"),
+    "rm": DockerHint(
+        _TASKS_ARE_MANAGED, "run `stackd service rm {name}` to remove a service, or `stackd stack rm` to remove a stack"
+    ),
+    "inspect": DockerHint(
+        _TASKS_ARE_MANAGED, "run `stackd service inspect {name}` for a service, or `stackd node inspect` for a node"
+    ),
+    "start": DockerHint(_TASKS_ARE_MANAGED, "run `stackd service scale {name}=1` to start a service that was scaled to 0"),
+    "restart": DockerHint(_TASKS_ARE_MANAGED, "run `stackd service update --force {name}` for a rolling restart of a service"),
+    "attach": DockerHint("tasks run without a terminal", "run `stackd service logs --follow {name}` to see their output"),
+    "pull": DockerHint(_NODES_PULL, "add the image to a stack file and run `stackd apply -f FILE`"),
+    "images": DockerHint(
+        _NODES_PULL, "run `stackd image ls` on the node, or `docker image ls` for the images in its Docker Engine"
+    ),
+    "build": DockerHint(_NO_BUILD, "run `docker build`, then `stackd image push` to distribute the image to all nodes"),
+    "push": DockerHint(
         "images are pushed to the cluster or to a registry",
         "run `stackd image push {name}` to distribute an image to all nodes",
     ),
-    "login": Instead("registry logins apply to the whole cluster", "run `stackd registry login HOST`"),
-    "logout": Instead("registry logins apply to the whole cluster", "run `stackd registry logout HOST`"),
-    "volume create": Instead(
+    "login": DockerHint("registry logins apply to the whole cluster", "run `stackd registry login HOST`"),
+    "logout": DockerHint("registry logins apply to the whole cluster", "run `stackd registry logout HOST`"),
+    "volume create": DockerHint(
         "volumes are created on the node where a task first needs them", "declare the volume under `volumes:` in a stack file"
     ),
-    "context": Instead(
+    "context": DockerHint(
         "contexts are issued by a manager", "see `stackd cluster ca user --help`, then use --context or $STACKD_CONTEXT"
     ),
 }
 _FILE_OPTIONS = ("-f", "--file", "-c", "--compose-file")
 
 
-def instead_of(command: Sequence[str], arguments: Sequence[str]) -> Instead | None:
+def find_docker_hint(command: Sequence[str], arguments: Sequence[str]) -> DockerHint | None:
     """Return the hint for a Docker `command` such as ("volume", "create"), with names filled in from `arguments`, or None."""
-    found = _INSTEAD.get(" ".join(command))
+    found = _HINTS.get(" ".join(command))
     if found is None:
         return None
-    words = {"name": _first_name(arguments), "file": _value_of(arguments, _FILE_OPTIONS) or "compose.yaml"}
+    placeholders = {"name": _first_name(arguments), "file": _value_of(arguments, _FILE_OPTIONS) or "compose.yaml"}
     if "{stack_file}" in found.hint:
         from stackd.cli.core.docker_run_hint import stack_file_hint
 
-        return Instead(found.why, stack_file_hint(arguments))
-    return Instead(found.why, found.hint.format(**{key: shlex.quote(word) for key, word in words.items()}))
+        return DockerHint(found.why, stack_file_hint(arguments))
+    return DockerHint(found.why, found.hint.format(**{key: shlex.quote(word) for key, word in placeholders.items()}))
 
 
 def _first_name(arguments: Sequence[str]) -> str:

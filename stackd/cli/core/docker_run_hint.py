@@ -12,12 +12,12 @@ from typing import Any
 
 from stackd.spec.yamltext import yaml_text
 
-_BEGIN = "run `stackd new NAME` to create a starter stack file, then `stackd apply -f NAME` to deploy it"
+_FALLBACK_HINT = "run `stackd new NAME` to create a starter stack file, then `stackd apply -f NAME` to deploy it"
 
 _FLAGS = frozenset(("-d", "--detach", "--rm", "-i", "-t", "-it", "-ti", "--interactive", "--tty", "-q", "--quiet"))
 
 
-def _published(value: str) -> str:
+def _short_port_syntax(value: str) -> str:
     """Convert a port such as `published=8080,target=80` to the short syntax. Short syntax is returned unchanged."""
     parts = dict(part.partition("=")[::2] for part in value.split(",")) if "target=" in value else {}
     if not parts:
@@ -31,8 +31,8 @@ _KEYS: dict[str, tuple[str, Callable[[str], Any]]] = {
     "--env": ("environment+", str),
     "-l": ("labels+", str),
     "--label": ("deploy.labels+", str),
-    "-p": ("ports+", _published),
-    "--publish": ("ports+", _published),
+    "-p": ("ports+", _short_port_syntax),
+    "--publish": ("ports+", _short_port_syntax),
     "--network": ("networks+", str),
     "-v": ("volumes+", str),
     "--volume": ("volumes+", str),
@@ -59,7 +59,7 @@ def stack_file_hint(arguments: Sequence[str]) -> str:
     try:
         name, text = _stack_file(arguments)
     except (LookupError, ValueError):
-        return _BEGIN
+        return _FALLBACK_HINT
     return f"save this as {name}.yaml, then `stackd apply -f {name}.yaml`\n\n{textwrap.indent(text, '    ')}"
 
 
@@ -67,37 +67,37 @@ def _stack_file(arguments: Sequence[str]) -> tuple[str, str]:
     """Return the service name and stack file text for `docker run` arguments. Raises LookupError or ValueError if
     unsupported.
     """
-    words = iter(arguments)
+    args = iter(arguments)
     service: dict[str, Any] = {"image": ""}
     name = ""
-    for word in words:
-        if word in _FLAGS or word.startswith("--detach="):
+    for arg in args:
+        if arg in _FLAGS or arg.startswith("--detach="):
             continue
-        if not word.startswith("-"):
-            service["image"] = word
+        if not arg.startswith("-"):
+            service["image"] = arg
             break
-        option, value = _option(word, words)
+        option, value = _option(arg, args)
         if option == "--name":
             name = value
         else:
             key, convert = _KEYS[option]
-            _put(service, key, convert(_literal(value)))
+            _put(service, key, convert(_escape_dollars(value)))
     if not service["image"]:
         raise LookupError("no image")
-    if command := list(map(_literal, words)):
+    if command := list(map(_escape_dollars, args)):
         service["command"] = command
     name = name or service["image"].rpartition("/")[2].partition("@")[0].partition(":")[0]
-    return name, yaml_text({"services": {name: service}} | _shared(service))
+    return name, yaml_text({"services": {name: service}} | _top_level_sections(service))
 
 
-def _literal(text: str) -> str:
+def _escape_dollars(text: str) -> str:
     """Escape dollar signs for a stack file. The shell has already expanded any variables in the arguments."""
     return text.replace("$", "$$")
 
 
-def _option(word: str, words: Iterator[str]) -> tuple[str, str]:
-    option, given, value = word.partition("=")
-    return (option, value) if given and option.startswith("--") else (word, next(words, ""))
+def _option(arg: str, args: Iterator[str]) -> tuple[str, str]:
+    option, given, value = arg.partition("=")
+    return (option, value) if given and option.startswith("--") else (arg, next(args, ""))
 
 
 def _put(service: dict[str, Any], key: str, value: Any) -> None:
@@ -110,7 +110,7 @@ def _put(service: dict[str, Any], key: str, value: Any) -> None:
         service[last] = value
 
 
-def _shared(service: dict[str, Any]) -> dict[str, Any]:
+def _top_level_sections(service: dict[str, Any]) -> dict[str, Any]:
     """Return the top-level `networks` and `volumes` sections for a service. Networks are external; volumes are created."""
     volumes = [entry.partition(":")[0] for entry in service.get("volumes", ()) if ":" in entry and entry[0] not in "./~"]
     networks = service.get("networks", ())

@@ -13,9 +13,9 @@ import msgspec
 from stackd.api.views import API_VERSION
 from stackd.base.errors import Position, Refused, SpecErrors, StackdError
 
-CHANGES = 2
-USAGE = 64
-INTERRUPTED = 130
+EXIT_CHANGES = 2
+EXIT_USAGE = 64
+EXIT_INTERRUPTED = 130
 
 
 class NoSuchCommand(click.UsageError):
@@ -48,9 +48,9 @@ def exit_code(error: BaseException) -> int:
         case click.exceptions.Exit():
             return error.exit_code
         case click.UsageError():
-            return USAGE
+            return EXIT_USAGE
         case KeyboardInterrupt() | click.Abort():
-            return INTERRUPTED
+            return EXIT_INTERRUPTED
         case Refused():
             return 3
         case RolloutTimedOut():
@@ -65,7 +65,7 @@ def exit_code(error: BaseException) -> int:
             return 1
 
 
-def describe(error: BaseException, *, as_json: bool) -> str:
+def format_error(error: BaseException, *, as_json: bool) -> str:
     """Format an error for stderr. Return "" for a normal exit or an interruption, which need no message."""
     match error:
         case click.exceptions.Exit() | KeyboardInterrupt() | click.Abort():

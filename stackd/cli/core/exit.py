@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NoReturn
 
-from stackd.cli.core.errors import INTERRUPTED
+from stackd.cli.core.errors import EXIT_INTERRUPTED
 
 REPEAT_INTERRUPT_SECONDS = 2.0
 
@@ -43,7 +43,7 @@ def run_and_exit(work: Callable[[], int]) -> NoReturn:
     try:
         code = work()
     except KeyboardInterrupt:
-        code = INTERRUPTED  # a second Ctrl-C while the first was being handled
+        code = EXIT_INTERRUPTED  # a second Ctrl-C while the first was being handled
     except BaseException:
         traceback.print_exc()
     finally:

@@ -14,7 +14,7 @@ import click
 
 from stackd.cli.core.errors import NoSuchCommand
 
-_ALSO_CALLED = {"list": "ls", "remove": "rm"}
+_DEFAULT_ALIASES = {"list": "ls", "remove": "rm"}
 """Docker's command aliases, which apply to every group that has the target command."""
 
 
@@ -23,7 +23,7 @@ class Group(click.Group):
 
     def __init__(self, *args: Any, aliases: Mapping[str, str] | None = None, **attributes: Any) -> None:
         super().__init__(*args, **attributes)
-        self._aliases = _ALSO_CALLED | dict(aliases or {})
+        self._aliases = _DEFAULT_ALIASES | dict(aliases or {})
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         return super().get_command(ctx, cmd_name) or super().get_command(ctx, self._aliases.get(cmd_name, ""))
@@ -32,19 +32,19 @@ class Group(click.Group):
         word = args[0]
         if word.startswith("-") or self.get_command(ctx, word) is not None:
             return super().resolve_command(ctx, args)
-        raise self._unknown(ctx, word, args[1:])
+        raise self._unknown_command_error(ctx, word, args[1:])
 
-    def _unknown(self, ctx: click.Context, word: str, rest: list[str]) -> click.UsageError:
+    def _unknown_command_error(self, ctx: click.Context, word: str, rest: list[str]) -> click.UsageError:
         """Return the usage error for an unknown command, with a suggestion if there is one."""
-        from stackd.cli.core.docker_hints import instead_of
+        from stackd.cli.core.docker_hints import find_docker_hint
 
         path = ctx.command_path.split()[1:]
-        if (instead := instead_of((*path, word), rest)) is not None:
-            return NoSuchCommand(instead.why, instead.hint)
-        if elsewhere := list(_commands_called(word, ctx.find_root())):
-            commands = (f"`{shlex.join((*command, *rest))}`" for command in elsewhere)
+        if (docker_hint := find_docker_hint((*path, word), rest)) is not None:
+            return NoSuchCommand(docker_hint.why, docker_hint.hint)
+        if matches := list(_find_subcommands(word, ctx.find_root())):
+            commands = (f"`{shlex.join((*command, *rest))}`" for command in matches)
             return NoSuchCommand(f"No such command {word!r}.", f"did you mean {' or '.join(commands)}?")
-        close = _close_to(word, self.list_commands(ctx))
+        close = _closest_match(word, self.list_commands(ctx))
         return click.UsageError(f"No such command {word!r}.{f' Did you mean {close!r}?' if close else ''}", ctx)
 
 
@@ -65,10 +65,10 @@ class LazyGroup(Group):
         return list(self._commands_at)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        where = self._commands_at.get(cmd_name) or self._aliases_at.get(cmd_name)
-        if where is None:
+        location = self._commands_at.get(cmd_name) or self._aliases_at.get(cmd_name)
+        if location is None:
             return None
-        module, _, attribute = where.partition(":")
+        module, _, attribute = location.partition(":")
         command = getattr(importlib.import_module(module), attribute)
         assert isinstance(command, click.Command)
         return command
@@ -97,7 +97,7 @@ class SectionedGroup(LazyGroup):
                 formatter.write_dl([(entry.name.ljust(width), entry.summary) for entry in entries])
 
 
-def _commands_called(word: str, root: click.Context) -> Iterator[tuple[str, str, str]]:
+def _find_subcommands(word: str, root: click.Context) -> Iterator[tuple[str, str, str]]:
     """Yield the full command line of each subcommand called `word`; for example, `stackd service scale` for "scale"."""
     assert isinstance(root.command, click.Group)
     for name in root.command.list_commands(root):
@@ -106,7 +106,7 @@ def _commands_called(word: str, root: click.Context) -> Iterator[tuple[str, str,
             yield root.command_path, name, word
 
 
-def _close_to(word: str, known: list[str]) -> str | None:
+def _closest_match(word: str, known: list[str]) -> str | None:
     import difflib
 
     return next(iter(difflib.get_close_matches(word, known, n=1)), None)

@@ -80,7 +80,7 @@ class Invocation:
             client.close()
 
     @contextmanager
-    def own_daemon(self) -> Iterator[Daemon]:
+    def local_daemon(self) -> Iterator[Daemon]:
         """Yield a client of the local daemon. Raises click.UsageError if a remote daemon is selected."""
         if not self.is_local:
             raise click.UsageError(
@@ -96,17 +96,17 @@ class Invocation:
         return not context and not host.startswith(TCP)
 
     @property
-    def given_context(self) -> str:
+    def selected_context(self) -> str:
         """Return the name, path or token of the selected context, or "" if the local daemon is used."""
         return self._destination()[1]
 
-    def go_on_with(self, token: str) -> None:
+    def use_token(self, token: str) -> None:
         """Use this user token instead of the selected context for later connections."""
         self.host, self.context = self._destination()[0], token
 
     def context_file(self) -> Path | None:
         """Return the path of the selected context file, or None if a token or the local daemon is used."""
-        context = self.given_context
+        context = self.selected_context
         if not context:
             return None
         from stackd.cli.core.contexts import context_path, is_token

@@ -46,7 +46,7 @@ def example(*commands: str) -> str:
     return "\n".join(("\b", heading, *(f"  {command}" for command in commands)))
 
 
-def entries(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+def normalize_host_paths(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
     """Normalize the host paths given with `--allow` (a click callback)."""
     from stackd.engine.state.policy import normalize_entry  # lazy import: the spec types would slow down `stackd version`
 
@@ -70,15 +70,15 @@ def _remember_context(ctx: click.Context, param: click.Parameter, value: str | N
         ctx.find_object(Invocation).context = value  # type: ignore[union-attr]  # run() always sets an Invocation
 
 
-def output_option(*forms: str) -> Callable[[Decorated], Decorated]:
+def output_option(*formats: str) -> Callable[[Decorated], Decorated]:
     """Return an `-o` option with the given formats, the first being the default. It is parsed first, so that errors use the
     format too.
     """
     return click.option(
         "-o",
         "--output",
-        type=click.Choice(forms),
-        default=forms[0],
+        type=click.Choice(formats),
+        default=formats[0],
         show_default=True,
         is_eager=True,
         expose_value=False,
@@ -107,7 +107,7 @@ def host_option(command: Decorated) -> Decorated:
     return host(context(command))
 
 
-def own_host_option(command: Decorated) -> Decorated:
+def local_host_option(command: Decorated) -> Decorated:
     """Add `--host` to a command that only works with the local daemon."""
     return click.option(
         "--host",
@@ -205,13 +205,13 @@ def file_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add `-f`, `-n` and the other stack file options to a command, which receives them as `selection`."""
 
     @functools.wraps(command)
-    def selecting(*args: Any, **given: Any) -> Any:
+    def wrapper(*args: Any, **given: Any) -> Any:
         chosen = {name: given.pop(name) for name in StackSelection.__slots__}
         return command(*args, selection=StackSelection(**chosen), **given)
 
     for option in reversed(_FILE_OPTIONS):
-        selecting = option(selecting)
-    return selecting
+        wrapper = option(wrapper)
+    return wrapper
 
 
 def override_option(command: Decorated) -> Decorated:
@@ -232,7 +232,7 @@ def in_place_option(command: Decorated) -> Decorated:
     )(command)
 
 
-def not_here(why: str) -> Any:
+def reject_option(why: str) -> Any:
     """Return a click callback that rejects an unsupported Docker option with the given explanation."""
 
     def refuse(ctx: click.Context, param: click.Parameter, value: object) -> None:

@@ -15,7 +15,9 @@ RECONNECT_TIMEOUT_SECONDS = 20.0
 RETRY_SECONDS = 0.5
 
 
-def lasting(connect: Callable[[], Iterable[T]], *, deadline: float | None = None, known: bool = True) -> Generator[T]:
+def stream_with_reconnect(
+    connect: Callable[[], Iterable[T]], *, deadline: float | None = None, known: bool = True
+) -> Generator[T]:
     """Yield the items of the stream that `connect` opens, reconnecting whenever the connection is lost.
 
     Raises Unavailable after RECONNECT_TIMEOUT_SECONDS without a connection, or after `deadline` (time.monotonic). If `known` is

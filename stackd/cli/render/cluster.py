@@ -7,8 +7,8 @@ from stackd.api.node import LocalNodeView
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.views import ClusterInfoView, ClusterView
 from stackd.base.time import Instant
-from stackd.cli.render.formats import page
-from stackd.cli.render.humanize import about, ago, count, until
+from stackd.cli.render.formats import format_details
+from stackd.cli.render.humanize import ago, count, format_expiry, human_duration
 from stackd.engine.state.policy import HOST, format_allowlist
 
 _STATES = {
@@ -18,15 +18,15 @@ _STATES = {
     "worker": "worker",
     "manager": "manager",
 }
-_PORTS_BEFORE_JOINERS = 2
+_JOIN_PORT_OFFSET = 2
 
 
-def settings_page(info: ClusterInfoView) -> str:
+def format_settings(info: ClusterInfoView) -> str:
     """Format the cluster settings that `stackd cluster update` can change."""
-    return page(_settings(info.cluster) | {"Autolock": _autolock(info), "Certificates": _life(info)})
+    return format_details(_settings(info.cluster) | {"Autolock": _autolock(info), "Certificates": _certificate_lifetime(info)})
 
 
-def _proved(settings: ClusterView) -> str:
+def _acme_challenge(settings: ClusterView) -> str:
     """Format the ACME challenge type and DNS hook, or return "" if neither is configured."""
     how = [settings.acme_challenge, f"wildcards via {settings.acme_hook}" if settings.acme_hook else ""]
     return f" ({', '.join(filter(None, how))})" if any(how) else ""
@@ -40,31 +40,31 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "Rebalance": rebalance,
         "Subnets": f"/{settings.subnet_bits} of {', '.join(settings.address_pools)}",
         "Host access": format_allowlist(settings.allowed),
-        "Host names": f"certificates from {settings.acme_directory}{_proved(settings)}" if settings.acme_email else "",
+        "Host names": f"certificates from {settings.acme_directory}{_acme_challenge(settings)}" if settings.acme_email else "",
         "Backups": f"{settings.backup_schedule} to {settings.backup_to}" if settings.backup_to else "",
         "Secrets": "shared by all stacks" if HOST in settings.allowed else "isolated per source",
     }
 
 
-def info_page(here: LocalNodeView | None, cluster: ClusterInfoView | None, now: Instant) -> str:
+def format_cluster_info(local_node: LocalNodeView | None, cluster: ClusterInfoView | None, now: Instant) -> str:
     """Format the output of `stackd cluster info`: the local node and the cluster, each if available."""
-    place = _place(here, now) if here is not None else {}
-    return page(place | (_cluster(cluster, now) if cluster is not None else {}))
+    node_lines = _local_node_lines(local_node, now) if local_node is not None else {}
+    return format_details(node_lines | (_cluster_lines(cluster, now) if cluster is not None else {}))
 
 
-def _place(here: LocalNodeView, now: Instant) -> dict[str, str]:
+def _local_node_lines(local_node: LocalNodeView, now: Instant) -> dict[str, str]:
     return {
-        "This node": _STATES.get(here.state, here.state),
-        "Node ID": here.node_id,
-        "Waiting for": here.message if here.state != "idle" else "",
-        "Executor": here.executor,
-        "Advertises": here.advertise if here.state == "manager" else "",
-        "Known managers": ", ".join(here.managers) if here.state == "worker" else "",
-        "Certificate": until(here.certificate_until, now),
+        "This node": _STATES.get(local_node.state, local_node.state),
+        "Node ID": local_node.node_id,
+        "Waiting for": local_node.message if local_node.state != "idle" else "",
+        "Executor": local_node.executor,
+        "Advertises": local_node.advertise if local_node.state == "manager" else "",
+        "Known managers": ", ".join(local_node.managers) if local_node.state == "worker" else "",
+        "Certificate": format_expiry(local_node.certificate_until, now),
     }
 
 
-def _cluster(info: ClusterInfoView, now: Instant) -> dict[str, str]:
+def _cluster_lines(info: ClusterInfoView, now: Instant) -> dict[str, str]:
     settings = _settings(info.cluster)
     return {
         "Cluster": settings.pop("ID"),
@@ -73,44 +73,44 @@ def _cluster(info: ClusterInfoView, now: Instant) -> dict[str, str]:
         "Nodes": f"{info.nodes}, {info.nodes_ready} ready",
         "Autolock": _autolock(info),
         **settings,
-        **authority_lines(info, now),
+        **ca_lines(info, now),
     }
 
 
-def authority_lines(info: ClusterInfoView, now: Instant) -> dict[str, str]:
+def ca_lines(info: ClusterInfoView, now: Instant) -> dict[str, str]:
     """Return the detail lines for the cluster CA, or {} if the cluster has none."""
     if not info.root_digest:
         return {}
     rotation = info.rotation
     return {
         "Root digest": info.root_digest,
-        "Certificates": _life(info),
+        "Certificates": _certificate_lifetime(info),
         "New root": f"{rotation.digest}, since {ago(rotation.started_at, now)}" if rotation else "",
         "Pending": f"{count(len(rotation.behind), 'node')}: {', '.join(rotation.behind)}" if rotation else "",
     }
 
 
-def _life(info: ClusterInfoView) -> str:
-    return f"valid for {about(info.certificate_life_seconds)}" if info.root_digest else ""
+def _certificate_lifetime(info: ClusterInfoView) -> str:
+    return f"valid for {human_duration(info.certificate_life_seconds)}" if info.root_digest else ""
 
 
 def _autolock(info: ClusterInfoView) -> str:
     return "on" if info.autolock else "off"
 
 
-def join_page(role: str, answer: JoinTokenResponse) -> str:
+def format_join_instructions(role: str, response: JoinTokenResponse) -> str:
     """Format the instructions for joining a node, using Docker's wording."""
     return "\n".join(
         (
             f"To add a {role} to this cluster, run this on a host where `stackd daemon` runs:",
             "",
-            f"    stackd cluster join --token {answer.token} {join_address(answer)}",
+            f"    stackd cluster join --token {response.token} {join_address(response)}",
             "",
         )
     )
 
 
-def allowed_page(allowed: tuple[str, ...]) -> str:
+def format_host_access_notice(allowed: tuple[str, ...]) -> str:
     """Format a notice about the host access that a new cluster allows to deployers and git sources."""
     return "\n".join(
         (
@@ -120,17 +120,17 @@ def allowed_page(allowed: tuple[str, ...]) -> str:
     )
 
 
-def join_address(answer: JoinTokenResponse) -> str:
+def join_address(response: JoinTokenResponse) -> str:
     """Return a manager's address with its base port, which is the one that users specify, or "" if no manager is listening
     yet.
     """
-    if not answer.addresses:
+    if not response.addresses:
         return ""
-    joiners = ManagerAddress.parse(answer.addresses[0])
-    return str(ManagerAddress(joiners.host, joiners.port - _PORTS_BEFORE_JOINERS))
+    joiners = ManagerAddress.parse(response.addresses[0])
+    return str(ManagerAddress(joiners.host, joiners.port - _JOIN_PORT_OFFSET))
 
 
-def unlock_key_page(key: str) -> str:
+def format_unlock_key(key: str) -> str:
     return "\n".join(
         (
             "To unlock a manager after it restarts, run `stackd cluster unlock` on it and provide this key:",

@@ -22,13 +22,13 @@ def table(headers: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join(_GAP.join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip() for line in lines)
 
 
-def page(lines: Mapping[str, str]) -> str:
+def format_details(lines: Mapping[str, str]) -> str:
     """Format aligned `Name: value` lines, omitting empty values."""
     width = max(map(len, lines)) + 2
     return "\n".join(f"{f'{name}:':{width}} {value}" for name, value in lines.items() if value)
 
 
-def shortened(text: str, width: int) -> str:
+def truncate(text: str, width: int) -> str:
     """Collapse `text` to one line and truncate it to `width` characters with an ellipsis."""
     line = " ".join(text.split())
     return line if len(line) <= width else line[: width - 1] + "…"
@@ -39,7 +39,7 @@ def warning_lines(warnings: Iterable[WarningView]) -> list[str]:
     return [f"warning: {one.message}\n  hint: {one.hint}" for one in warnings]
 
 
-def both_ends(text: str, width: int) -> str:
+def truncate_middle(text: str, width: int) -> str:
     """Collapse `text` to one line and shorten it to `width` characters by cutting out the middle."""
     return texts.truncate_middle(" ".join(text.split()), width)
 

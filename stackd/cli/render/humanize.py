@@ -14,12 +14,12 @@ _HOUR = 60 * _MINUTE
 _DAY = 24 * _HOUR
 
 
-def instant(text: str | None) -> Instant:
+def parse_instant(text: str | None) -> Instant:
     """Parse an RFC 3339 timestamp. Return 0 for None."""
     return Instant(round(datetime.fromisoformat(text).timestamp() * SECOND)) if text else Instant(0)
 
 
-def about(seconds: float) -> str:
+def human_duration(seconds: float) -> str:
     """Format a duration like Docker's `units.HumanDuration` (docker/go-units): "About a minute", "5 minutes"."""
     whole = int(seconds)
     hours = int(seconds / _HOUR + 0.5)
@@ -50,16 +50,16 @@ def ago(at: str | None, now: Instant) -> str:
     """Format a timestamp as "5 minutes ago", or "" for None. A future timestamp is treated as now."""
     if at is None:
         return ""
-    text = about(max(0, now - instant(at)) / SECOND)
+    text = human_duration(max(0, now - parse_instant(at)) / SECOND)
     return f"{text[0].lower()}{text[1:]} ago"
 
 
-def until(at: str | None, now: Instant) -> str:
+def format_expiry(at: str | None, now: Instant) -> str:
     """Format an expiry time as "valid for 3 months" or "expired 2 days ago", or "" for None."""
     if at is None:
         return ""
-    left = (instant(at) - now) / SECOND
-    return f"valid for {about(left).lower()}" if left > 0 else f"expired {ago(at, now)}"
+    left = (parse_instant(at) - now) / SECOND
+    return f"valid for {human_duration(left).lower()}" if left > 0 else f"expired {ago(at, now)}"
 
 
 def count(number: int, noun: str) -> str:

@@ -11,17 +11,21 @@ from stackd.api.control.service import SERVICES, ListRequest
 from stackd.api.views import ServiceView, TaskView
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Daemon, Invocation
-from stackd.cli.render.formats import both_ends, list_document, table
+from stackd.cli.render.formats import list_document, table, truncate_middle
 from stackd.cli.render.humanize import SHORT_ID, ago, count, ports, replicas, yes_no
 
 _ERROR_WIDTH = 60
-_OVER_MARK = " \\_ "
-_OVER = ("shutdown", "remove")
+_PREVIOUS_TASK_MARK = " \\_ "
+_STOPPED_STATES = ("shutdown", "remove")
 _SERVICE_COLUMNS = ("ID", "NAME", "MODE", "REPLICAS", "IMAGE", "PORTS")
 
 
 def print_list(
-    invocation: Invocation, kind: str, items: Sequence[Any], page: Callable[[bool], str], names: Iterable[str] | None = None
+    invocation: Invocation,
+    kind: str,
+    items: Sequence[Any],
+    format_table: Callable[[bool], str],
+    names: Iterable[str] | None = None,
 ) -> None:
     """Print a list in the selected output format.
 
@@ -34,7 +38,7 @@ def print_list(
             for name in (item.name for item in items) if names is None else names:
                 click.echo(name)
         case form:
-            click.echo(page(form == "wide"))
+            click.echo(format_table(form == "wide"))
 
 
 def print_services(invocation: Invocation, services: Sequence[ServiceView]) -> None:
@@ -100,10 +104,10 @@ def task_table(
     if wide:
         headers = (*headers, "EXIT CODE", "CONTAINER", "PID", "MESSAGE", "REASON", "REVISION")
     rows: list[tuple[str, ...]] = []
-    above = ""
+    previous_name = ""
     for task in tasks:
-        name = f"{_OVER_MARK}{task.name}" if task.name == above else task.name
-        above = task.name
+        name = f"{_PREVIOUS_TASK_MARK}{task.name}" if task.name == previous_name else task.name
+        previous_name = task.name
         row = _task_row(task, name, by_name.get(task.service), now, no_trunc)
         rows.append((*row, *_task_details(task)) if wide else row)
     return table(headers, rows)
@@ -111,7 +115,9 @@ def task_table(
 
 def _task_row(task: TaskView, name: str, service: ServiceView | None, now: Instant, no_trunc: bool) -> tuple[str, ...]:
     error = task.error or (task.message if task.state == "pending" else "")
-    failures = f" ({count(task.failures, 'failure')} before)" if task.failures and task.desired_state not in _OVER else ""
+    failures = (
+        f" ({count(task.failures, 'failure')} before)" if task.failures and task.desired_state not in _STOPPED_STATES else ""
+    )
     return (
         task.id if no_trunc else task.id[:SHORT_ID],
         name,
@@ -127,7 +133,7 @@ def _task_row(task: TaskView, name: str, service: ServiceView | None, now: Insta
 def _quoted(error: str, no_trunc: bool) -> str:
     if not error:
         return ""
-    return f'"{" ".join(error.split()) if no_trunc else both_ends(error, _ERROR_WIDTH)}"'
+    return f'"{" ".join(error.split()) if no_trunc else truncate_middle(error, _ERROR_WIDTH)}"'
 
 
 def _host_ports(task: TaskView, service: ServiceView | None) -> str:
@@ -141,8 +147,8 @@ def _host_ports(task: TaskView, service: ServiceView | None) -> str:
 
 def _task_details(task: TaskView) -> tuple[str, ...]:
     exit_code = "" if task.exit_code is None else str(task.exit_code)
-    place = f"{task.file}:{task.line}" if task.file else ""
-    revision = " ".join(filter(None, (task.revision[:SHORT_ID], place)))
+    position = f"{task.file}:{task.line}" if task.file else ""
+    revision = " ".join(filter(None, (task.revision[:SHORT_ID], position)))
     return (exit_code, task.container_id[:SHORT_ID], str(task.pid or ""), task.message, _reason(task), revision)
 
 

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from stackd.api.views import NodeView
 from stackd.base.sizes import format_binary_size
 from stackd.base.time import Instant
-from stackd.cli.render.formats import page, table
-from stackd.cli.render.humanize import SHORT_ID, until
+from stackd.cli.render.formats import format_details, table
+from stackd.cli.render.humanize import SHORT_ID, format_expiry
 
 _COLUMNS = ("ID", "HOSTNAME", "STATUS", "AVAILABILITY", "MANAGER STATUS", "ENGINE VERSION")
 _MORE_COLUMNS = ("TASKS", "ADDRESS", "EXECUTORS", "CPUS", "MEMORY", "OS", "STACKD", "LABELS", "MESSAGE")
@@ -17,8 +17,8 @@ _MORE_COLUMNS = ("TASKS", "ADDRESS", "EXECUTORS", "CPUS", "MEMORY", "OS", "STACK
 def node_table(nodes: Sequence[NodeView], *, wide: bool) -> str:
     """Format the node table. An asterisk marks the connected node. Node problems are a column if `wide`, else listed below."""
     if not wide:
-        troubles = [f"{one.hostname}: {one.message}" for one in nodes if one.message]
-        return "\n".join((table(_COLUMNS, map(_row, nodes)), *([""] if troubles else []), *troubles))
+        problems = [f"{one.hostname}: {one.message}" for one in nodes if one.message]
+        return "\n".join((table(_COLUMNS, map(_row, nodes)), *([""] if problems else []), *problems))
     return table((*_COLUMNS, *_MORE_COLUMNS), ((*_row(one), *_details(one)) for one in nodes))
 
 
@@ -48,11 +48,11 @@ def _details(one: NodeView) -> tuple[str, ...]:
     )
 
 
-def node_page(one: NodeView, now: Instant) -> str:
+def format_node(one: NodeView, now: Instant) -> str:
     """Format the detail view of a node, omitting empty fields."""
     changing = f"{one.certificate_role}, becoming {one.role}"
     is_changing = one.certificate_role not in ("", one.role)
-    return page(
+    return format_details(
         {
             "ID": one.id,
             "Hostname": one.hostname,
@@ -71,7 +71,7 @@ def node_page(one: NodeView, now: Instant) -> str:
             "Platform": _platform(one),
             "CPUs": _cpus(one),
             "Memory": _memory(one),
-            "Certificate": until(one.certificate_until, now),
+            "Certificate": format_expiry(one.certificate_until, now),
         }
     )
 

@@ -8,7 +8,7 @@ from stackd.api.control.service import ConfigDetail
 from stackd.api.views import AttachmentView, ConfigView, NetworkNodeView, NetworkView, SecretView, VolumeView
 from stackd.base.sizes import format_binary_size
 from stackd.base.time import Instant
-from stackd.cli.render.formats import page, table
+from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import SHORT_ID, ago, yes_no
 
 _SERVICES_SHOWN = 3
@@ -58,9 +58,9 @@ def _last_backup(one: VolumeView, now: Instant) -> str:
     return (ago(one.backup.at, now) or "never") + (" (last attempt failed)" if one.backup.error else "")
 
 
-def volume_page(one: VolumeView, now: Instant) -> str:
+def format_volume(one: VolumeView, now: Instant) -> str:
     """Format the detail view of one copy of a volume."""
-    return page(
+    return format_details(
         {
             "Name": one.name,
             "Node": _node_of(one),
@@ -109,8 +109,8 @@ def _pairs(labels: Mapping[str, str]) -> str:
     return ",".join(f"{key}={value}" for key, value in sorted(labels.items()))
 
 
-def network_page(one: NetworkView, now: Instant) -> str:
-    return page(
+def format_network(one: NetworkView, now: Instant) -> str:
+    return format_details(
         {
             "Name": one.name,
             "ID": one.id,
@@ -136,8 +136,8 @@ def network_page(one: NetworkView, now: Instant) -> str:
 
 
 def _attached(one: AttachmentView) -> str:
-    words = [one.container, *(text.partition("/")[0] for text in one.addresses), f"on {one.node}"]
-    return " ".join([*words, *(["(stopped)"] if one.state == "stopped" else [])])
+    parts = [one.container, *(text.partition("/")[0] for text in one.addresses), f"on {one.node}"]
+    return " ".join([*parts, *(["(stopped)"] if one.state == "stopped" else [])])
 
 
 def network_node_table(nodes: Sequence[NetworkNodeView]) -> str:
@@ -149,10 +149,10 @@ def network_node_table(nodes: Sequence[NetworkNodeView]) -> str:
     return table(("NODE", "TASKS", "STATE"), rows)
 
 
-def config_page(detail: ConfigDetail, now: Instant) -> str:
+def format_config(detail: ConfigDetail, now: Instant) -> str:
     """Format the detail view of a config, including its content if it is text."""
     one = detail.config
-    head = page(
+    head = format_details(
         {
             "Name": one.name,
             "ID": one.id,
@@ -174,8 +174,8 @@ def config_page(detail: ConfigDetail, now: Instant) -> str:
     return f"{head}\nContent:\n{text}".rstrip("\n")
 
 
-def secret_page(one: SecretView, now: Instant) -> str:
-    return page(
+def format_secret(one: SecretView, now: Instant) -> str:
+    return format_details(
         {
             "Name": one.name,
             "ID": one.id,

@@ -13,7 +13,7 @@ import msgspec
 from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView, ViolationView
 from stackd.base.errors import Forbidden, Problem, Refused
 from stackd.base.sizes import format_short_duration
-from stackd.cli.render.formats import shortened, warning_lines
+from stackd.cli.render.formats import truncate, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.stack_files import StackFile
 from stackd.spec.changes import file_key, format_change
@@ -26,7 +26,7 @@ _VALUE_WIDTH = 60
 _SIGNS = {"create": "+", "update": "~", "scale": "~", "remove": "-"}
 
 
-def annotated(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
+def annotate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
     """Return `plan` with stack file key names, and with the file, line and column of each change and violation."""
     by_stack = {file.spec.name: file for file in files}
     services = tuple(
@@ -47,15 +47,15 @@ def _annotated_violation(violation: ViolationView, file: StackFile | None) -> Vi
     return msgspec.structs.replace(violation, file=position.file, line=position.line, column=position.column)
 
 
-def refusal(plan: PlanView, files: Iterable[StackFile], code: str) -> Refused | None:
+def refusal_error(plan: PlanView, files: Iterable[StackFile], code: str) -> Refused | None:
     """Return the error for a plan that the cluster rejects, or None. `code` is used for errors that have no position in a
     file.
     """
     by_stack = {file.spec.name: file for file in files}
     if plan.violations:
-        places = [by_stack[one.stack].position(one.key) for one in plan.violations]
-        found = zip(plan.violations, places, strict=True)
-        return Forbidden(in_file_order([Problem(one.code, one.message, place, one.hint) for one, place in found]))
+        positions = [by_stack[one.stack].position(one.key) for one in plan.violations]
+        found = zip(plan.violations, positions, strict=True)
+        return Forbidden(in_file_order([Problem(one.code, one.message, location, one.hint) for one, location in found]))
     return Refused(code, plan.refused, hint=plan.refused_hint or None) if plan.refused else None
 
 
@@ -90,11 +90,11 @@ def summary(plan: PlanView) -> str:
     if plan.refused:
         return f"Refused: {plan.refused}"
     counts = Counter("update" if service.action == "scale" else service.action for service in plan.services)
-    words = [f"{counts[action]} to {action}" for action in ("create", "update", "remove") if counts[action]]
-    words += [f"{counts['unchanged']} unchanged"] if counts["unchanged"] else []
+    parts = [f"{counts[action]} to {action}" for action in ("create", "update", "remove") if counts[action]]
+    parts += [f"{counts['unchanged']} unchanged"] if counts["unchanged"] else []
     blocked = sum(1 for service in plan.services if service.blocked)
     tail = f" {count(blocked, 'service')} would not converge." if blocked else ""
-    return f"{'Plan' if plan.changes else 'No changes'}: {', '.join(words) or 'nothing to do'}.{tail}"
+    return f"{'Plan' if plan.changes else 'No changes'}: {', '.join(parts) or 'nothing to do'}.{tail}"
 
 
 def heading(service: ServicePlanView) -> str:
@@ -121,7 +121,7 @@ def _service_details(service: ServicePlanView, every_step: bool) -> str:
             "its image"
         )
     lines += _step_lines(service.steps, every_step)
-    lines.append(_effect(service))
+    lines.append(_rollout_summary(service))
     if service.blocked:
         lines.append(f"blocked    {service.blocked}")
     return "\n".join(lines)
@@ -132,31 +132,31 @@ def _change_lines(changes: tuple[ChangeView, ...]) -> list[str]:
     rows = [
         (
             change.field,
-            f"{shortened(change.before, _VALUE_WIDTH)} -> {shortened(change.after, _VALUE_WIDTH)}",
+            f"{truncate(change.before, _VALUE_WIDTH)} -> {truncate(change.after, _VALUE_WIDTH)}",
             f"{change.file}:{change.line}" if change.file else "",
         )
         for change in changes
     ]
     keys = max((len(row[0]) for row in rows), default=0)
     values = max((len(row[1]) for row in rows), default=0)
-    return [f"{key.ljust(keys)}  {value.ljust(values)}  {place}".rstrip() for key, value, place in rows]
+    return [f"{key.ljust(keys)}  {value.ljust(values)}  {location}".rstrip() for key, value, location in rows]
 
 
 def _step_lines(steps: tuple[PlanStepView, ...], every_step: bool) -> list[str]:
     shown = steps if every_step else steps[:STEPS_SHOWN]
-    lines = [f"{format_short_duration(step.at_seconds).rjust(7)}  {_step_words(step)}" for step in shown]
+    lines = [f"{format_short_duration(step.at_seconds).rjust(7)}  {_format_step(step)}" for step in shown]
     if len(steps) > len(shown):
         lines.append(f"         and {count(len(steps) - len(shown), 'more step')}")
     return lines
 
 
-def _step_words(step: PlanStepView) -> str:
-    place = f" on {step.node}" if step.node else ""
+def _format_step(step: PlanStepView) -> str:
+    location = f" on {step.node}" if step.node else ""
     reason = f" ({step.reason})" if step.reason else ""
-    return f"{step.task} {step.action}{place}{reason}"
+    return f"{step.task} {step.action}{location}{reason}"
 
 
-def _effect(service: ServicePlanView) -> str:
+def _rollout_summary(service: ServicePlanView) -> str:
     """Summarize a service's rollout: the number of affected tasks, the minimum number running and the estimated duration."""
     new = max(0, service.created - service.replaced)
     gone = max(0, service.removed - service.replaced)

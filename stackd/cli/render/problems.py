@@ -8,30 +8,30 @@ from stackd.api.views import ProblemView, StatusView
 from stackd.base.time import Instant
 from stackd.cli.render.humanize import SHORT_ID, ago
 
-SHOWN = 10
+MAX_SHOWN = 10
 """Maximum number of problems, and separately of warnings, that `stackd status` prints."""
 
 
 def problem_blocks(status: StatusView, now: Instant) -> list[str]:
     """Format the problems that require action, followed by the warnings."""
-    problems = status.problems if status.problems is not None else _told_by_an_older_manager(status)
+    problems = status.problems if status.problems is not None else _derive_problems(status)
     blocks = []
     for mark in ("problem", "warning"):
-        found = [one for one in problems if _mark(one) == mark]
-        blocks += [problem_lines(one, now) for one in found[:SHOWN]]
-        if len(found) > SHOWN:
-            blocks.append(f"{mark}: {len(found) - SHOWN} more; run `stackd status -o json` to list all")
+        found = [one for one in problems if _severity(one) == mark]
+        blocks += [problem_lines(one, now) for one in found[:MAX_SHOWN]]
+        if len(found) > MAX_SHOWN:
+            blocks.append(f"{mark}: {len(found) - MAX_SHOWN} more; run `stackd status -o json` to list all")
     return blocks
 
 
-def _mark(problem: ProblemView) -> str:
+def _severity(problem: ProblemView) -> str:
     return "problem" if problem.level == "act" else "warning"
 
 
 def problem_lines(problem: ProblemView, now: Instant) -> str:
     since = f" ({ago(problem.since, now)})" if problem.since else ""
     code = f"[{problem.code}]" if problem.code else ""
-    lines = [f"{_mark(problem)}{code}: {sentence(problem)}{since}", *(f"  | {line}" for line in problem.evidence)]
+    lines = [f"{_severity(problem)}{code}: {sentence(problem)}{since}", *(f"  | {line}" for line in problem.evidence)]
     if problem.effect:
         lines.append(f"  now: {problem.effect}")
     if problem.file:
@@ -43,7 +43,7 @@ def sentence(problem: ProblemView) -> str:
     return f"{problem.what}: {problem.why}" if problem.why else problem.what
 
 
-def _told_by_an_older_manager(status: StatusView) -> Sequence[ProblemView]:
+def _derive_problems(status: StatusView) -> Sequence[ProblemView]:
     """Derive the problems from other status fields, for an older manager that doesn't send `problems`."""
     from stackd.manager.views.problems import source_problems, stack_problems
 

@@ -23,8 +23,8 @@ def sarif(problems: Iterable[Problem]) -> str:
     driver = {"name": "stackd", "version": __version__, "rules": [{"id": code} for code in codes]}
     results = [_result(problem, codes.index(problem.code), problem.position) for problem in found if problem.position]
     run = {"tool": {"driver": driver}, "columnKind": "unicodeCodePoints", "results": results}
-    if placeless := [_notification(problem) for problem in found if not problem.position]:
-        run["invocations"] = [{"executionSuccessful": False, "toolExecutionNotifications": placeless}]
+    if notifications := [_notification(problem) for problem in found if not problem.position]:
+        run["invocations"] = [{"executionSuccessful": False, "toolExecutionNotifications": notifications}]
     log = {"$schema": _SCHEMA, "version": "2.1.0", "runs": [run]}
     return msgspec.json.format(msgspec.json.encode(log), indent=2).decode()
 

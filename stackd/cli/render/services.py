@@ -8,12 +8,12 @@ import msgspec
 
 from stackd.api.control.service import ServiceDetail
 from stackd.base.time import Instant
-from stackd.cli.render.formats import page
+from stackd.cli.render.formats import format_details
 from stackd.cli.render.humanize import ago, ports, replicas, yes_no
 from stackd.cli.render.problems import problem_lines
 
 
-def service_page(detail: ServiceDetail, now: Instant) -> str:
+def format_service(detail: ServiceDetail, now: Instant) -> str:
     """Format a service's status and spec, omitting empty fields."""
     service = detail.service
     rollout = service.rollout
@@ -40,7 +40,7 @@ def service_page(detail: ServiceDetail, now: Instant) -> str:
         " Message": rollout.message if rollout else "",
     }
     problem = [problem_lines(service.problem, now)] if service.problem else []
-    return "\n".join((page(lines), *problem, "Spec:", *_tree(detail.spec, " ")))
+    return "\n".join((format_details(lines), *problem, "Spec:", *_tree(detail.spec, " ")))
 
 
 def _tree(value: Any, indent: str) -> list[str]:

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from stackd.api.views import SourceView
 from stackd.base.time import Instant
-from stackd.cli.render.formats import page, table
-from stackd.cli.render.humanize import ago, instant
+from stackd.cli.render.formats import format_details, table
+from stackd.cli.render.humanize import ago, parse_instant
 
 _REVISION = 12
 
@@ -24,7 +24,7 @@ def source_table(sources: Sequence[SourceView], now: Instant, *, wide: bool) -> 
 
 
 def source_row(one: SourceView, now: Instant) -> tuple[str, ...]:
-    return one.name, one.kind, location(one), one.label[:_REVISION], _standing(one), ago(one.seen_at, now)
+    return one.name, one.kind, location(one), one.label[:_REVISION], _state_label(one), ago(one.seen_at, now)
 
 
 def location(source: SourceView) -> str:
@@ -34,12 +34,12 @@ def location(source: SourceView) -> str:
     return f"{source.location}{ref}{path}"
 
 
-def _standing(source: SourceView) -> str:
+def _state_label(source: SourceView) -> str:
     return (source.standing or source.state).replace("_", " ").replace("-", " ")
 
 
-def source_page(one: SourceView, now: Instant) -> str:
-    return page(
+def format_source(one: SourceView, now: Instant) -> str:
+    return format_details(
         {
             "Name": one.name,
             "Location": f"{one.kind} {location(one)}",
@@ -47,7 +47,7 @@ def source_page(one: SourceView, now: Instant) -> str:
             "Interval": f"{one.interval_seconds:g}s" if one.interval_seconds else "",
             "Credentials": ", ".join(one.credentials),
             "Host access": "" if one.allowed is None else ", ".join(one.allowed) or "nothing",
-            "State": _standing(one),
+            "State": _state_label(one),
             "Approval": "required for each commit" if one.needs_approval else "",
             "Signatures": "required" if one.needs_signature else "",
             "Waiting": "; ".join(_waits(one, now)),
@@ -87,6 +87,6 @@ def _held(one: SourceView, now: Instant) -> str:
 def _suspended(one: SourceView, now: Instant) -> str:
     if (found := one.suspended) is None:
         return ""
-    until = f", until {found.until}" if found.until and instant(found.until) > now else ""
+    until = f", until {found.until}" if found.until and parse_instant(found.until) > now else ""
     reason = f": {found.reason}" if found.reason else ""
     return f"{ago(found.at, now)} by {found.principal}{until}{reason}"

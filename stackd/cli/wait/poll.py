@@ -18,7 +18,7 @@ from stackd.base.errors import Unavailable
 from stackd.base.time import SECOND, Duration
 from stackd.cli.core.errors import RolloutTimedOut
 from stackd.cli.core.invocation import Invocation
-from stackd.cli.wait.progress import display_of
+from stackd.cli.wait.progress import create_display
 
 T = TypeVar("T")
 
@@ -40,20 +40,20 @@ def poll_until(check: Callable[[], T | None], timeout_seconds: float, interval_s
 
 
 @dataclass(frozen=True, slots=True)
-class Sight:
+class PollResult:
     """The result of one poll: a progress line for each awaited object, by name, and whether the operation is complete."""
 
     lines: Mapping[str, str]
     done: bool
 
 
-def settle(invocation: Invocation, look: Callable[[], Sight], timeout: Duration, goes_on: str) -> None:
+def wait_with_progress(invocation: Invocation, poll: Callable[[], PollResult], timeout: Duration, hint: str) -> None:
     """Poll until the operation is done, showing its progress. Unavailable is retried, because a leader election may be in
     progress.
 
     Raises RolloutTimedOut after `timeout` (0 for no limit). `hint` is shown on a timeout or Ctrl-C, and says how to follow up.
     """
-    display = display_of(invocation)
+    display = create_display(invocation)
     seen: Mapping[str, str] = {}
 
     def show(lines: Mapping[str, str]) -> None:
@@ -62,20 +62,20 @@ def settle(invocation: Invocation, look: Callable[[], Sight], timeout: Duration,
         display.show(lines)
 
     try:
-        if not poll_until(lambda: _is_done(look, show), timeout / SECOND if timeout else math.inf, POLL_INTERVAL_SECONDS):
-            raise RolloutTimedOut("cli.wait.timeout", "; ".join(("timed out", *seen.values())), hint=goes_on)
+        if not poll_until(lambda: _is_done(poll, show), timeout / SECOND if timeout else math.inf, POLL_INTERVAL_SECONDS):
+            raise RolloutTimedOut("cli.wait.timeout", "; ".join(("timed out", *seen.values())), hint=hint)
     except KeyboardInterrupt:
         display.close()
-        click.echo(f"interrupted: {goes_on}", err=True)
+        click.echo(f"interrupted: {hint}", err=True)
         raise
     finally:
         display.close()
 
 
-def _is_done(look: Callable[[], Sight], show: Callable[[Mapping[str, str]], None]) -> bool:
+def _is_done(poll: Callable[[], PollResult], show: Callable[[Mapping[str, str]], None]) -> bool:
     try:
-        sight = look()
+        result = poll()
     except Unavailable:
         return False
-    show(sight.lines)
-    return sight.done
+    show(result.lines)
+    return result.done

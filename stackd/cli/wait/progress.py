@@ -20,29 +20,29 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import SECOND, Duration
 from stackd.cli.core.errors import RolledBack, RolloutFailed, RolloutTimedOut, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
-from stackd.cli.core.reconnect import lasting
-from stackd.cli.wait.verdict import Expectation, Standing, Verdict, latest_change, outcome, progress_lines, verdicts
+from stackd.cli.core.reconnect import stream_with_reconnect
+from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, Verdict, latest_change, outcome, progress_lines, verdicts
 
 READER_SECONDS = 2.0
 """Maximum time to wait for the reader thread after closing its stream. It normally exits within milliseconds."""
 
-HEED_SECONDS = 0.5
+MAX_BLOCK_SECONDS = 0.5
 """Maximum duration of one blocking wait. A Ctrl-C that arrives just before a wait is only handled after the wait ends."""
 
-EVENTS_LOOKED_AT = 1000
+AUDIT_EVENT_LIMIT = 1000
 """Number of recent events to search for the user who superseded a change."""
 
-_GOES_ON = "the rollout continues; run `stackd status` to check its progress"
+_FOLLOW_UP_HINT = "the rollout continues; run `stackd status` to check its progress"
 
 
-class Display(Protocol):
+class ProgressDisplay(Protocol):
     """A progress display. Each call to `show` passes the current lines of all services, by service name."""
 
     def show(self, lines: Mapping[str, str]) -> None: ...
     def close(self) -> None: ...
 
 
-class PlainLines:
+class PlainProgress:
     """Progress display for logs and pipes. It prints a service's line only when the line changes."""
 
     def __init__(self) -> None:
@@ -58,7 +58,7 @@ class PlainLines:
         pass
 
 
-class NoLines:
+class NullProgress:
     """Progress display that prints nothing, for quiet mode or when another process shows the progress."""
 
     def show(self, lines: Mapping[str, str]) -> None:
@@ -68,7 +68,7 @@ class NoLines:
         pass
 
 
-class LiveLines:
+class LiveProgress:
     """Progress display for terminals, which redraws its lines in place."""
 
     def __init__(self) -> None:
@@ -87,12 +87,12 @@ class LiveLines:
         self._live.stop()
 
 
-def display_of(invocation: Invocation) -> Display:
+def create_display(invocation: Invocation) -> ProgressDisplay:
     """Return a live progress display on a terminal, or a plain one otherwise."""
-    return LiveLines() if invocation.live else PlainLines()
+    return LiveProgress() if invocation.live else PlainProgress()
 
 
-def wait_for(client: Daemon, display: Display, expectation: Expectation, timeout: Duration) -> None:
+def wait_for(client: Daemon, display: ProgressDisplay, expectation: RolloutExpectation, timeout: Duration) -> None:
     """Wait until the expected services converge, showing their progress. `display` is always closed.
 
     Raises RolloutFailed, RolledBack, Superseded, RolloutTimedOut (a `timeout` of 0 means no limit), or Unavailable if the
@@ -100,53 +100,53 @@ def wait_for(client: Daemon, display: Display, expectation: Expectation, timeout
     """
     try:
         with closing(_snapshots(client, (*expectation.services, *expectation.gone), timeout)) as snapshots:
-            judged = _follow(snapshots, expectation, display)
+            results = _follow(snapshots, expectation, display)
     except KeyboardInterrupt:
         display.close()
-        click.echo(f"interrupted: {_GOES_ON}", err=True)
+        click.echo(f"interrupted: {_FOLLOW_UP_HINT}", err=True)
         raise
     finally:
         display.close()
-    _raise_unless_converged(judged)
-    if superseded := [verdict for verdict in judged if verdict.standing is Standing.SUPERSEDED]:
+    _raise_unless_converged(results)
+    if superseded := [verdict for verdict in results if verdict.result is RolloutResult.SUPERSEDED]:
         raise Superseded(
             "rollout.superseded",
-            _who_changed(client, superseded),
+            _describe_superseding_changes(client, superseded),
             hint="run `stackd events --audit` to see who made the change",
         )
 
 
-def _follow(snapshots: Iterable[Services], expectation: Expectation, display: Display) -> tuple[Verdict, ...]:
-    judged: tuple[Verdict, ...] = ()
+def _follow(snapshots: Iterable[Services], expectation: RolloutExpectation, display: ProgressDisplay) -> tuple[Verdict, ...]:
+    results: tuple[Verdict, ...] = ()
     try:
         for snapshot in snapshots:
-            judged = verdicts(snapshot.items, expectation)
-            display.show(progress_lines(judged, snapshot.items))
-            if outcome(judged) is not Standing.WAITING:
-                return judged
+            results = verdicts(snapshot.items, expectation)
+            display.show(progress_lines(results, snapshot.items))
+            if outcome(results) is not RolloutResult.WAITING:
+                return results
     except RolloutTimedOut as error:
-        error.message += "".join(f"; {_sentence(one)}" for one in judged if one.standing is Standing.WAITING)
+        error.message += "".join(f"; {_format_reason(one)}" for one in results if one.result is RolloutResult.WAITING)
         raise
-    raise Unavailable("cli.watch.ended", "the daemon closed the connection", hint=_GOES_ON)
+    raise Unavailable("cli.watch.ended", "the daemon closed the connection", hint=_FOLLOW_UP_HINT)
 
 
-def _raise_unless_converged(judged: tuple[Verdict, ...]) -> None:
+def _raise_unless_converged(results: tuple[Verdict, ...]) -> None:
     for standing, kind, code in (
-        (Standing.FAILED, RolloutFailed, "rollout.failed"),
-        (Standing.ROLLED_BACK, RolledBack, "rollout.rolled_back"),
+        (RolloutResult.FAILED, RolloutFailed, "rollout.failed"),
+        (RolloutResult.ROLLED_BACK, RolledBack, "rollout.rolled_back"),
     ):
-        ended = [verdict for verdict in judged if verdict.standing is standing]
+        ended = [verdict for verdict in results if verdict.result is standing]
         if ended:
-            sentences = "; ".join(f"{_sentence(one)}{_last_words(one)}" for one in ended)
+            sentences = "; ".join(f"{_format_reason(one)}{_last_log_line(one)}" for one in ended)
             raise kind(code, sentences, hint=_next_step(ended[0]))
 
 
-def _who_changed(client: Daemon, superseded: list[Verdict]) -> str:
-    events = tuple(client.stream(EVENTS, EventsRequest(limit=EVENTS_LOOKED_AT, audit=True)))
-    return "; ".join(f"{_sentence(one)} {latest_change(one.name, events)}".rstrip() for one in superseded)
+def _describe_superseding_changes(client: Daemon, superseded: list[Verdict]) -> str:
+    events = tuple(client.stream(EVENTS, EventsRequest(limit=AUDIT_EVENT_LIMIT, audit=True)))
+    return "; ".join(f"{_format_reason(one)} {latest_change(one.name, events)}".rstrip() for one in superseded)
 
 
-def _sentence(verdict: Verdict) -> str:
+def _format_reason(verdict: Verdict) -> str:
     """Return the verdict's reason prefixed with the service name, unless it already starts with one of the service's task
     names.
     """
@@ -158,7 +158,7 @@ def _next_step(verdict: Verdict) -> str:
     return verdict.problem.next if verdict.problem and verdict.problem.next else shown
 
 
-def _last_words(verdict: Verdict) -> str:
+def _last_log_line(verdict: Verdict) -> str:
     """Format the last log line of the failed task, or return "" if there is none."""
     lines = verdict.problem.evidence if verdict.problem else ()
     return f' (its log ends with "{lines[-1]}")' if lines else ""
@@ -170,46 +170,46 @@ def _snapshots(client: Daemon, names: tuple[str, ...], timeout: Duration) -> Gen
     A rollout survives daemon restarts and leader changes, and each snapshot is complete, so a reconnect loses nothing.
     """
     deadline = time.monotonic() + timeout / SECOND if timeout else None
-    return lasting(lambda: _connected(client, names, deadline), deadline=deadline)
+    return stream_with_reconnect(lambda: _watch_once(client, names, deadline), deadline=deadline)
 
 
-def _connected(client: Daemon, names: tuple[str, ...], deadline: float | None) -> Generator[Services]:
+def _watch_once(client: Daemon, names: tuple[str, ...], deadline: float | None) -> Generator[Services]:
     """Stream service snapshots over one connection.
 
     A separate thread reads the stream, so that the timeout works while the daemon is silent and Ctrl-C never interrupts gRPC's
     own code. The thread is joined when the generator finishes.
     """
     stream = client.stream(WATCH, ListRequest(names=names))
-    arrived: queue.SimpleQueue[Services | StackdError | None] = queue.SimpleQueue()
+    inbox: queue.SimpleQueue[Services | StackdError | None] = queue.SimpleQueue()
 
     def read() -> None:
         try:
             for services in stream:
-                arrived.put(services)
-            arrived.put(None)
+                inbox.put(services)
+            inbox.put(None)
         except StackdError as error:
-            arrived.put(error)
+            inbox.put(error)
 
     reader = threading.Thread(target=read, name="watch", daemon=True)
     reader.start()
     try:
-        yield from _read_until_deadline(arrived, deadline)
+        yield from _read_until_deadline(inbox, deadline)
     finally:
         stream.close()
         reader.join(READER_SECONDS)
 
 
 def _read_until_deadline(
-    arrived: queue.SimpleQueue[Services | StackdError | None], deadline: float | None
+    inbox: queue.SimpleQueue[Services | StackdError | None], deadline: float | None
 ) -> Generator[Services]:
     while True:
-        left = HEED_SECONDS if deadline is None else deadline - time.monotonic()
+        left = MAX_BLOCK_SECONDS if deadline is None else deadline - time.monotonic()
         try:
-            item = arrived.get(timeout=min(max(0.0, left), HEED_SECONDS))
+            item = inbox.get(timeout=min(max(0.0, left), MAX_BLOCK_SECONDS))
         except queue.Empty:
-            if left > HEED_SECONDS or deadline is None:
+            if left > MAX_BLOCK_SECONDS or deadline is None:
                 continue
-            raise RolloutTimedOut("cli.wait.timeout", "timed out waiting for convergence", hint=_GOES_ON) from None
+            raise RolloutTimedOut("cli.wait.timeout", "timed out waiting for convergence", hint=_FOLLOW_UP_HINT) from None
         if isinstance(item, StackdError):
             raise item
         if item is None:

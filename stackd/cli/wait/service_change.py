@@ -10,13 +10,13 @@ from stackd.api.control.service import SERVICES, ListRequest
 from stackd.api.views import ServiceView
 from stackd.base.time import Duration
 from stackd.cli.core.invocation import Daemon, Invocation
-from stackd.cli.wait.progress import NoLines, display_of, wait_for
-from stackd.cli.wait.verdict import Expectation, refusals_of, rollouts_of
+from stackd.cli.wait.progress import NullProgress, create_display, wait_for
+from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
 
 def change_services(
     invocation: Invocation,
-    asked: tuple[str, ...],
+    requested: tuple[str, ...],
     change: Callable[[Daemon], Iterable[ServiceView]],
     *,
     detach: bool,
@@ -28,17 +28,17 @@ def change_services(
     output.
     """
     with invocation.daemon() as daemon:
-        earlier = daemon.call(SERVICES, ListRequest(names=asked)).items
+        earlier = daemon.call(SERVICES, ListRequest(names=requested)).items
         changed = tuple(change(daemon))
         names = tuple(one.name for one in changed)
         if not detach:
-            expectation = Expectation(
+            expectation = RolloutExpectation(
                 services=names,
                 earlier_rollouts=rollouts_of(earlier),
                 earlier_refusals=refusals_of(earlier),
                 rollback=is_rollback,
                 submissions={one.name: one.spec_version for one in changed},
             )
-            wait_for(daemon, NoLines() if quiet else display_of(invocation), expectation, timeout)
+            wait_for(daemon, NullProgress() if quiet else create_display(invocation), expectation, timeout)
     for name in names:
         click.echo(name if detach else f"{name} converged")

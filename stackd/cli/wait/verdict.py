@@ -14,7 +14,7 @@ from stackd.api.views import EventView, ProblemView, ServiceView
 _BAR_WIDTH = 10
 
 
-class Standing(enum.Enum):
+class RolloutResult(enum.Enum):
     """The result of a rollout, for one service or for all of them."""
 
     WAITING = "waiting"
@@ -25,7 +25,7 @@ class Standing(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Expectation:
+class RolloutExpectation:
     """The outcome that a command waits for: `services` must converge and `gone` must be removed. Both hold scoped service
     names.
 
@@ -48,51 +48,54 @@ class Verdict:
     """The rollout result of one service, with its reason. `problem` is the manager's diagnosis, if any."""
 
     name: str
-    standing: Standing
+    result: RolloutResult
     reason: str = ""
     problem: ProblemView | None = None
 
 
 def rollouts_of(services: Iterable[ServiceView]) -> dict[str, str | None]:
-    """Return the start time of each service's current rollout, for `Expectation.earlier_rollouts`."""
+    """Return the start time of each service's current rollout, for `RolloutExpectation.earlier_rollouts`."""
     return {service.name: service.rollout.started_at for service in services if service.rollout}
 
 
 def refusals_of(services: Iterable[ServiceView]) -> dict[str, str | None]:
-    """Return the time of each service's last rejected task, for `Expectation.earlier_refusals`."""
+    """Return the time of each service's last rejected task, for `RolloutExpectation.earlier_refusals`."""
     return {service.name: service.refused.at for service in services if service.refused}
 
 
-def verdicts(services: Iterable[ServiceView], expectation: Expectation) -> tuple[Verdict, ...]:
+def verdicts(services: Iterable[ServiceView], expectation: RolloutExpectation) -> tuple[Verdict, ...]:
     """Return a verdict for each awaited service, in the order of `expectation`."""
     present = {service.name: service for service in services}
-    waited = [_with_problem(_judge(name, present.get(name), expectation), present.get(name)) for name in expectation.services]
-    leaving = [_judge_leaving(name, present.get(name)) for name in expectation.gone]
+    waited = [
+        _with_problem(_evaluate_service(name, present.get(name), expectation), present.get(name))
+        for name in expectation.services
+    ]
+    leaving = [_evaluate_removal(name, present.get(name)) for name in expectation.gone]
     return (*waited, *leaving)
 
 
-def outcome(judged: Iterable[Verdict]) -> Standing:
+def outcome(evaluated: Iterable[Verdict]) -> RolloutResult:
     """Combine verdicts into an overall result: WAITING while any service is waiting, otherwise the worst result."""
-    standings = {verdict.standing for verdict in judged}
-    for standing in (Standing.WAITING, Standing.FAILED, Standing.ROLLED_BACK, Standing.SUPERSEDED):
-        if standing in standings:
+    results = {verdict.result for verdict in evaluated}
+    for standing in (RolloutResult.WAITING, RolloutResult.FAILED, RolloutResult.ROLLED_BACK, RolloutResult.SUPERSEDED):
+        if standing in results:
             return standing
-    return Standing.CONVERGED
+    return RolloutResult.CONVERGED
 
 
 def _with_problem(verdict: Verdict, service: ServiceView | None) -> Verdict:
     return replace(verdict, problem=service.problem if service else None)
 
 
-def _judge_leaving(name: str, service: ServiceView | None) -> Verdict:
+def _evaluate_removal(name: str, service: ServiceView | None) -> Verdict:
     if service is None:
-        return Verdict(name, Standing.CONVERGED, "removed")
-    return Verdict(name, Standing.WAITING, "being removed")
+        return Verdict(name, RolloutResult.CONVERGED, "removed")
+    return Verdict(name, RolloutResult.WAITING, "being removed")
 
 
-_NOT_YET = Standing.WAITING, "not created yet"
-_REMOVED = Standing.SUPERSEDED, "removed during the rollout"
-_CHANGED = Standing.SUPERSEDED, "changed again before it converged"
+_NOT_YET = RolloutResult.WAITING, "not created yet"
+_REMOVED = RolloutResult.SUPERSEDED, "removed during the rollout"
+_CHANGED = RolloutResult.SUPERSEDED, "changed again before it converged"
 
 
 def latest_change(name: str, events: Iterable[EventView]) -> str:
@@ -103,26 +106,26 @@ def latest_change(name: str, events: Iterable[EventView]) -> str:
     return f"by {ours[-1].principal}: {ours[-1].message}" if ours else ""
 
 
-def _judge(name: str, service: ServiceView | None, expectation: Expectation) -> Verdict:
+def _evaluate_service(name: str, service: ServiceView | None, expectation: RolloutExpectation) -> Verdict:
     submission = expectation.submissions.get(name)
     if service is None:
         return Verdict(name, *(_NOT_YET if submission is None else _REMOVED))
     if submission is not None and service.spec_version > submission:
         return Verdict(name, *_CHANGED)
     if service.frozen:
-        return Verdict(name, Standing.FAILED, f"frozen: {service.frozen}")
-    if (ended := _judge_rollout(service, expectation)) is not None:
+        return Verdict(name, RolloutResult.FAILED, f"frozen: {service.frozen}")
+    if (ended := _evaluate_rollout(service, expectation)) is not None:
         return ended
     if service.converged:
-        return Verdict(name, Standing.CONVERGED)
+        return Verdict(name, RolloutResult.CONVERGED)
     if service.health == "failed":
-        return Verdict(name, Standing.FAILED, service.message or "failed")
+        return Verdict(name, RolloutResult.FAILED, service.message or "failed")
     if service.refused and service.refused.at != expectation.earlier_refusals.get(name):
-        return Verdict(name, Standing.FAILED, service.refused.reason)
-    return Verdict(name, Standing.WAITING, service.message)
+        return Verdict(name, RolloutResult.FAILED, service.refused.reason)
+    return Verdict(name, RolloutResult.WAITING, service.message)
 
 
-def _judge_rollout(service: ServiceView, expectation: Expectation) -> Verdict | None:
+def _evaluate_rollout(service: ServiceView, expectation: RolloutExpectation) -> Verdict | None:
     """Return a verdict if the rollout is paused or was rolled back. Return None if it is in progress, succeeded or predates the
     change.
     """
@@ -130,18 +133,18 @@ def _judge_rollout(service: ServiceView, expectation: Expectation) -> Verdict | 
     if rollout is None:
         return None
     if rollout.state in ("paused", "rollback_paused"):
-        return Verdict(service.name, Standing.FAILED, rollout.message or "the rollout is paused")
+        return Verdict(service.name, RolloutResult.FAILED, rollout.message or "the rollout is paused")
     if rollout.state != "rollback_completed" or expectation.rollback:
         return None
     if expectation.earlier_rollouts.get(service.name) == rollout.started_at:
         return None
     # The result is final whether or not the previous spec is healthy, so there is no reason to keep waiting.
-    return Verdict(service.name, Standing.ROLLED_BACK, rollout.message or "rolled back to the previous spec")
+    return Verdict(service.name, RolloutResult.ROLLED_BACK, rollout.message or "rolled back to the previous spec")
 
 
-def progress_lines(judged: Iterable[Verdict], services: Iterable[ServiceView]) -> dict[str, str]:
+def progress_lines(evaluated: Iterable[Verdict], services: Iterable[ServiceView]) -> dict[str, str]:
     """Return an aligned progress line for each service, with its name, progress bar, counts and state."""
-    listed = tuple(judged)
+    listed = tuple(evaluated)
     present = {service.name: service for service in services}
     width = max((len(verdict.name) for verdict in listed), default=0)
     return {verdict.name: f"{verdict.name.ljust(width)}  {_progress(verdict, present.get(verdict.name))}" for verdict in listed}
@@ -152,7 +155,7 @@ def _progress(verdict: Verdict, service: ServiceView | None) -> str:
         return verdict.reason
     word = "completed" if service.iteration else "up to date"
     counts = f"{_bar(service)} {_reached(service)}/{service.replicas} {word}, {service.running} running"
-    state = _state_words(verdict, service)
+    state = _state_text(verdict, service)
     return f"{counts}  {state}" if state else counts
 
 
@@ -167,9 +170,9 @@ def _bar(service: ServiceView) -> str:
     return f"[{'#' * filled}{'-' * (_BAR_WIDTH - filled)}]"
 
 
-def _state_words(verdict: Verdict, service: ServiceView) -> str:
-    if verdict.standing is Standing.WAITING:
+def _state_text(verdict: Verdict, service: ServiceView) -> str:
+    if verdict.result is RolloutResult.WAITING:
         state = service.rollout.state.replace("_", " ") if service.rollout and not service.rollout.completed_at else ""
         return "  ".join(filter(None, (state, verdict.reason)))
-    word = verdict.standing.value.replace("-", " ")
+    word = verdict.result.value.replace("-", " ")
     return f"{word}: {verdict.reason}" if verdict.reason else word

@@ -30,8 +30,8 @@ from stackd.engine.state.view import View
 from stackd.http.server import Limits, serve_tcp
 from stackd.manager.auth.issuer import Issuer
 from stackd.security.tls import server_context
-from stackd.web.server import Site
-from stackd.web.sessions import Place, SignIn
+from stackd.web.server import DashboardApp
+from stackd.web.sessions import DashboardAddress, SessionStore
 
 DASHBOARD_PATH = "page"
 """URL path of the dashboard. It doesn't have to be secret, because the session cookie applies to the whole host."""
@@ -89,7 +89,9 @@ class DashboardListener:
         self._address = address
         self._url = url.rstrip("/")
         self._port = 0
-        self._signin = SignIn(Place(origins=self.origins, ask=_INVITE_HINT, home=DASHBOARD_PATH), time.monotonic)
+        self._signin = SessionStore(
+            DashboardAddress(origins=self.origins, sign_in_hint=_INVITE_HINT, base_path=DASHBOARD_PATH), time.monotonic
+        )
 
     @handles(INVITE)
     async def invite(self, request: InviteRequest, caller: Caller) -> Invitation:
@@ -133,7 +135,7 @@ class DashboardListener:
         )
         tls = None if self._is_behind_proxy else own.context
         async with serve_tcp(
-            listen_address.host, listen_address.port, Site(self._signin), tls=tls, limits=_LIMITS
+            listen_address.host, listen_address.port, DashboardApp(self._signin), tls=tls, limits=_LIMITS
         ) as self._port:
             yield self._port
         self._port = 0

@@ -39,7 +39,7 @@ def run(node: ClusterNode, *arguments: str | Path) -> str:
     return done.out
 
 
-def found(node: ClusterNode) -> None:
+def init_cluster(node: ClusterNode) -> None:
     run(node, "cluster", "init", "--listen-addr", node.address, "--advertise-addr", node.address)
 
 
@@ -49,14 +49,14 @@ def join(node: ClusterNode, first: ClusterNode, role: str) -> str:
     return run(node, "cluster", "join", "--token", token, *here, first.address)
 
 
-def from_afar(node: ClusterNode, context: Path | str, *arguments: str) -> subprocess.CompletedProcess[str]:
+def run_remote(node: ClusterNode, context: Path | str, *arguments: str) -> subprocess.CompletedProcess[str]:
     """Run a CLI command on the node's host with only a context, and no STACKD_* environment variables."""
     command = [*node.host_of.enter, *STACKD, *arguments, "--context", str(context)]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("STACKD_")}
     return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False, env=environment)
 
 
-def until_spoken(node: ClusterNode) -> None:
+def wait_for_logs(node: ClusterNode) -> None:
     """Wait until the tasks on both nodes have logged a line."""
 
     def said() -> set[str]:
@@ -68,7 +68,7 @@ def until_spoken(node: ClusterNode) -> None:
 def test_cluster_lifecycle_init_join_remote_access_ca_rotation_and_leave(cluster: Cluster, tmp_path: Path) -> None:
     one, two = cluster.nodes
     assert one.cli("node", "ls").err.startswith("error[daemon.no_cluster]")
-    found(one)
+    init_cluster(one)
     assert "joined the cluster as a worker." in join(two, one, "worker")
     formed = [["*", "node1", "Ready", "Active", "Leader"], ["node2", "Ready", "Active"]]
     cluster.eventually(lambda: [row.split()[1:] for row in run(one, "node", "ls").splitlines()[1:]] == formed, "both are ready")
@@ -77,34 +77,34 @@ def test_cluster_lifecycle_init_join_remote_access_ca_rotation_and_leave(cluster
     stack = tmp_path / "talk.yaml"
     stack.write_text(SPEAKERS)
     run(one, "apply", "-f", stack)
-    until_spoken(one)
+    wait_for_logs(one)
 
     run(two, "cluster", "info")
     viewer, admin = tmp_path / "viewer.json", tmp_path / "admin.json"
     run(one, "cluster", "ca", "user", "ann", "--role", "viewer", "--out", viewer)
     run(one, "cluster", "ca", "user", "bob", "--role", "admin", "--out", admin)
-    assert from_afar(two, viewer, "service", "ls", "-o", "name").stdout == "talk_speaker\n"
+    assert run_remote(two, viewer, "service", "ls", "-o", "name").stdout == "talk_speaker\n"
     token = run(one, "cluster", "ca", "user", "ci", "--role", "viewer", "--token").strip()
-    assert from_afar(two, token, "service", "ls", "-o", "name").stdout == "talk_speaker\n"
-    refused = from_afar(two, viewer, "node", "update", "--availability", "drain", "node2")
+    assert run_remote(two, token, "service", "ls", "-o", "name").stdout == "talk_speaker\n"
+    refused = run_remote(two, viewer, "node", "update", "--availability", "drain", "node2")
     assert (refused.returncode, refused.stderr.splitlines()[0]) == (
         3,
         "error[api.access.denied]: ann has the role viewer, and UpdateNode needs admin",
     )
-    assert from_afar(two, admin, "node", "promote", "node2").stdout == "node2 is a manager\n"
+    assert run_remote(two, admin, "node", "promote", "node2").stdout == "node2 is a manager\n"
     audit = json.loads(run(one, "events", "--audit", "-o", "json"))["items"]
     assert audit[-1]["principal"] == "certificate:bob"
     run(one, "cluster", "ca", "user", "ann", "--rm")
-    assert from_afar(two, viewer, "service", "ls").returncode == 3
-    rotated = from_afar(two, admin, "cluster", "ca", "rotate")
+    assert run_remote(two, viewer, "service", "ls").returncode == 3
+    rotated = run_remote(two, admin, "cluster", "ca", "rotate")
     assert rotated.stdout.startswith("Every node uses the new root certificate"), rotated.stderr
     assert f"updated context {admin}\n" in rotated.stderr
-    assert from_afar(two, admin, "node", "ls", "-o", "name").stdout == "node1\nnode2\n"
-    token = from_afar(two, admin, "cluster", "ca", "user", "ci", "--role", "admin", "--token").stdout.strip()
-    rotated = from_afar(two, token, "cluster", "ca", "rotate")
+    assert run_remote(two, admin, "node", "ls", "-o", "name").stdout == "node1\nnode2\n"
+    token = run_remote(two, admin, "cluster", "ca", "user", "ci", "--role", "admin", "--token").stdout.strip()
+    rotated = run_remote(two, token, "cluster", "ca", "rotate")
     assert rotated.stderr.splitlines()[-1].startswith("Every node uses the new root certificate"), rotated.stderr
-    assert from_afar(two, rotated.stdout.strip(), "node", "ls", "-o", "name").stdout == "node1\nnode2\n"
-    assert from_afar(two, token, "node", "ls").returncode == 1
+    assert run_remote(two, rotated.stdout.strip(), "node", "ls", "-o", "name").stdout == "node1\nnode2\n"
+    assert run_remote(two, token, "node", "ls").returncode == 1
 
     run(two, "node", "demote", "self")
     assert run(two, "cluster", "leave") == "Node left the cluster.\n"
@@ -113,12 +113,12 @@ def test_cluster_lifecycle_init_join_remote_access_ca_rotation_and_leave(cluster
 
 def test_service_logs_warns_about_tasks_on_a_node_that_is_down(cluster: Cluster, tmp_path: Path) -> None:
     one, two = cluster.nodes
-    found(one)
+    init_cluster(one)
     join(two, one, "worker")
     stack = tmp_path / "talk.yaml"
     stack.write_text(SPEAKERS)
     run(one, "apply", "-f", stack)
-    until_spoken(one)
+    wait_for_logs(one)
     two.kill()
     logs = one.cli("service", "logs", "talk_speaker")
     assert logs.code == 0
@@ -130,7 +130,7 @@ def test_service_logs_warns_about_tasks_on_a_node_that_is_down(cluster: Cluster,
 
 def test_cluster_restore_recovers_the_state_and_workers_reconnect(cluster: Cluster, tmp_path: Path) -> None:
     one, two = cluster.nodes
-    found(one)
+    init_cluster(one)
     join(two, one, "worker")
     run(one, "node", "update", "--label-add", "disk=ssd", "node2")
     backup = tmp_path / "cluster.backup"
@@ -154,7 +154,7 @@ def worker(one: ClusterNode, two: ClusterNode) -> NodeView:
 
 def test_cluster_force_new_recovers_a_manager_that_lost_quorum(cluster: Cluster, tmp_path: Path) -> None:
     one, two = cluster.nodes
-    found(one)
+    init_cluster(one)
     join(two, one, "manager")
     run(one, "cluster", "update", "--history", "7")
     two.kill()

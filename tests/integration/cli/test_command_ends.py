@@ -105,13 +105,13 @@ def stackd(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([STACKD, *arguments], capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
 
 
-def interrupted(*arguments: str, once_said: str, stream: str) -> tuple[int, str]:
-    """Run a command, send it SIGINT once it prints `once_said`, and return its exit code and stderr."""
+def interrupted(*arguments: str, wait_for_text: str, stream: str) -> tuple[int, str]:
+    """Run a command, send it SIGINT once it prints `wait_for_text`, and return its exit code and stderr."""
     command = subprocess.Popen([STACKD, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     try:
         said = getattr(command, stream)
-        while once_said not in (line := said.readline()):
-            assert line, f"{arguments} never said {once_said!r}"
+        while wait_for_text not in (line := said.readline()):
+            assert line, f"{arguments} never said {wait_for_text!r}"
         command.send_signal(signal.SIGINT)
         _, err = command.communicate(timeout=PROMPTLY_SECONDS)
         return command.returncode, err
@@ -149,13 +149,13 @@ def test_apply_exits_with_4_on_timeout(host: str, handler: Handler, shop: str) -
 @pytest.mark.parametrize("attempt", range(5))
 def test_apply_exits_promptly_with_130_on_sigint(host: str, handler: Handler, shop: str, attempt: int) -> None:
     handler.pushed = a_service(converged=False, running=0)
-    code, err = interrupted("apply", "-f", shop, "--host", host, once_said="shop_web", stream="stderr")
+    code, err = interrupted("apply", "-f", shop, "--host", host, wait_for_text="shop_web", stream="stderr")
     assert code == 130
     assert err == "interrupted: the rollout continues; run `stackd status` to check its progress\n"
 
 
 def test_events_follow_exits_promptly_with_130_on_sigint(host: str) -> None:
-    assert interrupted("events", "--follow", "--host", host, once_said="shop_web", stream="stdout") == (130, "")
+    assert interrupted("events", "--follow", "--host", host, wait_for_text="shop_web", stream="stdout") == (130, "")
 
 
 @pytest.mark.parametrize(

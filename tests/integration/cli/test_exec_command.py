@@ -54,18 +54,18 @@ async def host(root: Path | None) -> AsyncIterator[Host]:
                 yield Host(manager, tasks, socket)
 
 
-def beside(story: Callable[[Host], Awaitable[None]], root: Path | None = None) -> None:
+def run_scenario(scenario: Callable[[Host], Awaitable[None]], root: Path | None = None) -> None:
     """Run an async scenario against a fresh manager. `root` is the tasks' root file system."""
 
     async def main() -> None:
         async with host(root) as present:
-            await story(present)
+            await scenario(present)
 
     asyncio.run(main())
 
 
 def test_exec_forwards_stdin_stdout_stderr_and_the_exit_code() -> None:
-    async def story(host: Host) -> None:
+    async def scenario(host: Host) -> None:
         said = await host.run("-e", "A=1", "shop_web", "sh", "-c", "echo $TASK$A; echo wrong >&2; exit 7")
         assert said == CommandResult(7, "11\n", "wrong\n")
         large = await host.run("-i", "shop_web.1", "wc", "-c", given=b"x" * 1_000_000)
@@ -76,11 +76,11 @@ def test_exec_forwards_stdin_stdout_stderr_and_the_exit_code() -> None:
         told = [event for event in host.manager.view.events.values() if event.kind == "task.command"]
         assert (told[0].subject, told[0].message, told[0].principal) == ("shop_web.1", "exec of sh", ANN.principal)
 
-    beside(story)
+    run_scenario(scenario)
 
 
 def test_exec_with_a_tty_forwards_ctrl_c_to_the_command() -> None:
-    async def story(host: Host) -> None:
+    async def scenario(host: Host) -> None:
         ours, theirs = os.openpty()
         os.set_blocking(ours, False)
         script = "stty size; trap 'echo caught; exit 3' INT; echo ready; while :; do sleep 0.1; done"
@@ -98,11 +98,11 @@ def test_exec_with_a_tty_forwards_ctrl_c_to_the_command() -> None:
             assert await process.wait() == 3
         os.close(ours)
 
-    beside(story)
+    run_scenario(scenario)
 
 
 def test_exec_command_is_stopped_when_the_cli_is_killed() -> None:
-    async def story(host: Host) -> None:
+    async def scenario(host: Host) -> None:
         process = await host.start("shop_web", "sleep", "1000", stdout=asyncio.subprocess.DEVNULL)
         async with asyncio.timeout(SECONDS):
             while not host.tasks.running:
@@ -112,7 +112,7 @@ def test_exec_command_is_stopped_when_the_cli_is_killed() -> None:
             while exec_helper_pids():
                 await asyncio.sleep(0.02)
 
-    beside(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.needs("root")
@@ -123,7 +123,7 @@ def test_cp_copies_files_from_and_to_a_task(tmp_path: Path) -> None:
     (root / "data/now").symlink_to("deep")
     mine.mkdir()
 
-    async def story(host: Host) -> None:
+    async def scenario(host: Host) -> None:
         async def copied(*arguments: str, given: bytes | None = None) -> CommandResult:
             ended = await host.run(*arguments, command="cp", given=given)
             assert ended.code == 0, ended.err
@@ -156,11 +156,11 @@ def test_cp_copies_files_from_and_to_a_task(tmp_path: Path) -> None:
             refused = await host.run(source, target, command="cp")
             assert (refused.code != 0, words in refused.err) == (True, True), refused
 
-    beside(story, root)
+    run_scenario(scenario, root)
 
 
 def test_detached_exec_keeps_running_after_the_cli_exits(tmp_path: Path) -> None:
-    async def story(host: Host) -> None:
+    async def scenario(host: Host) -> None:
         wait = f"until test -e {tmp_path}/go; do sleep 0.05; done"
         script = f"echo lost; {wait}; test -t 1 && echo terminal > {tmp_path}/done || echo none > {tmp_path}/done"
         for options, word in ((("-d",), "none"), (("-dt",), "terminal")):
@@ -176,7 +176,7 @@ def test_detached_exec_keeps_running_after_the_cli_exits(tmp_path: Path) -> None
         missing = await host.run("-d", "shop_web", "no-such-program")
         assert (missing.code, "not found in $PATH" in missing.err) == (127, True)
 
-    beside(story)
+    run_scenario(scenario)
 
 
 def _read(descriptor: int) -> bytes:

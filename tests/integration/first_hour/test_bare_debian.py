@@ -38,13 +38,15 @@ def test_demo_works_on_bare_debian(machine: BareDebian, user: int) -> None:
 @pytest.mark.parametrize("user", [ROOT, USER])
 def test_readme_deploy_commands_work_on_bare_debian(machine: BareDebian, user: int) -> None:
     text = (CHECKOUT / "README.md").read_text().partition("\n## Deploy a stack\n")[2].partition("\n## ")[0]
-    output = all_typed(machine, user, text)
+    output = run_documented_commands(machine, user, text)
     assert "hello_web.1" in output["stackd service ps hello_web"]
 
 
 @pytest.mark.parametrize("user", [ROOT, USER])
 def test_tour_commands_work_on_bare_debian(machine: BareDebian, user: int) -> None:
-    output = all_typed(machine, user, "```\n. .venv/bin/activate\n```\n" + (CHECKOUT / "docs" / "tour.md").read_text())
+    output = run_documented_commands(
+        machine, user, "```\n. .venv/bin/activate\n```\n" + (CHECKOUT / "docs" / "tour.md").read_text()
+    )
     assert "work_worker" in output["stackd service ls"]
     assert output["stackd apply -f /tmp/bad.yaml; echo $?"].splitlines()[-1] == "6"
 
@@ -65,19 +67,19 @@ class Step(NamedTuple):
     output: str
 
 
-def all_typed(machine: BareDebian, user: int, text: str) -> dict[str, str]:
+def run_documented_commands(machine: BareDebian, user: int, text: str) -> dict[str, str]:
     """Run every command in a Markdown page in order, assert that all succeed, and return the output by command."""
     blocks = re.findall(r"^```\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
     steps = [line for block in blocks for line in block.splitlines() if line]
-    ended = machine.run("\n".join(map(typed, steps)), user=user, seconds=600)
-    seen = answers(ended.stdout)
+    ended = machine.run("\n".join(map(to_script_line, steps)), user=user, seconds=600)
+    seen = parse_steps(ended.stdout)
     said = "\n".join(map(str, seen)) + ended.stderr
     assert [step.line for step in seen] == steps, said
     assert [step for step in seen if step.code] == [], said
     return {step.line.split("#")[0].strip(): step.output for step in seen}
 
 
-def typed(line: str) -> str:
+def to_script_line(line: str) -> str:
     """Convert a documented command line to shell script. Long-running commands are backgrounded, or interrupted after a few
     seconds.
     """
@@ -93,6 +95,6 @@ def quoted(text: str) -> str:
     return "'" + text.replace("'", "'\\''") + "'"
 
 
-def answers(output: str) -> list[Step]:
+def parse_steps(output: str) -> list[Step]:
     parts = output.split("\001")
     return [Step(line, int(code), said.strip()) for said, code, line in zip(parts[::3], parts[1::3], parts[2::3], strict=False)]

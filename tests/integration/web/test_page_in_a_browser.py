@@ -13,7 +13,7 @@ from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
 from stackd.spec.stack import FailureAction, Placement, UpdateConfig
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.clients.browser import Browser
-from tests.support.fakes.dashboard_cluster import a_cluster_of_today, on_stage
+from tests.support.fakes.dashboard_cluster import a_recent_cluster, running_dashboard
 
 pytestmark = pytest.mark.needs("chromium")
 
@@ -29,7 +29,7 @@ CARDS = """[...document.querySelectorAll('article.problem')].map(card => ({
     what: card.querySelector('h3').textContent, buttons: [...card.querySelectorAll('button')].map(one => one.textContent)}))"""
 
 
-def a_day(cluster: ToyCluster) -> None:
+def populate(cluster: ToyCluster) -> None:
     """Populate the cluster with healthy, failing, pending, rolled-back and manually scaled services, and an invalid commit."""
     safe = settings(2, update=UpdateConfig(monitor_ns=SECOND, failure_action=FailureAction.ROLLBACK))
     cluster.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x", ref="main"), principal=SYSTEM))
@@ -59,17 +59,17 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
         yield browser
 
 
-def said(browser: Browser) -> list[str]:
+def console_messages(browser: Browser) -> list[str]:
     """Return the browser's console messages, except network-change errors caused by other tests on this host."""
     return [one for one in browser.console if "ERR_NETWORK_CHANGED" not in one]
 
 
 def test_dashboard_views_render_without_errors_at_all_widths_in_light_and_dark_mode(browser: Browser) -> None:
-    cluster = a_cluster_of_today(3)
-    a_day(cluster)
-    with on_stage(cluster, lines=[f"line with {MARKUP}"]) as stage:
+    cluster = a_recent_cluster(3)
+    populate(cluster)
+    with running_dashboard(cluster, lines=[f"line with {MARKUP}"]) as server:
         browser.console.clear()
-        shown = browser.open(stage.link(), "Needs attention")
+        shown = browser.open(server.link(), "Needs attention")
         assert f'unknown key "{MARKUP}"' in shown
         buttons = {one["what"]: one["buttons"] for one in browser.run(CARDS)}  # type: ignore[attr-defined]
         (new,) = (names for what, names in buttons.items() if what.startswith("bad_loop.1 failed"))
@@ -90,15 +90,15 @@ def test_dashboard_views_render_without_errors_at_all_widths_in_light_and_dark_m
                 assert unnamed == []
         browser.wait_for(f"line with {MARKUP}")
         assert str(browser.run("document.title")).endswith("stackd")
-        assert said(browser) == []
-        assert {url.partition("/")[0] for url in browser.requested_urls} == {f"127.0.0.1:{stage.port}"}
+        assert console_messages(browser) == []
+        assert {url.partition("/")[0] for url in browser.requested_urls} == {f"127.0.0.1:{server.port}"}
 
 
 def test_dashboard_search_works_by_keyboard_and_updates_keep_the_focus(browser: Browser) -> None:
-    cluster = a_cluster_of_today(3)
-    a_day(cluster)
-    with on_stage(cluster) as stage:
-        browser.open(stage.link(), "Needs attention")
+    cluster = a_recent_cluster(3)
+    populate(cluster)
+    with running_dashboard(cluster) as server:
+        browser.open(server.link(), "Needs attention")
         browser.press("k", control=True)
         browser.write("blog_a")
         browser.press("Enter")
@@ -106,10 +106,10 @@ def test_dashboard_search_works_by_keyboard_and_updates_keep_the_focus(browser: 
         assert browser.run("document.activeElement.id") == "main"
 
         browser.run("document.querySelector('header .home').focus()")
-        stage.play(
+        server.apply_change(
             lambda cluster: cluster.submit(ScaleService(name="blog_app", replicas=4, principal=TEST_USER, override=True))
         )
-        stage.play(lambda cluster: cluster.rounds(10))
+        server.apply_change(lambda cluster: cluster.rounds(10))
         browser.wait_for("4 running")
         assert browser.run("document.activeElement.className") == "home"
 
@@ -119,25 +119,25 @@ def test_dashboard_search_works_by_keyboard_and_updates_keep_the_focus(browser: 
 
 
 def test_dashboard_shows_a_lost_connection_and_recovers_when_the_server_returns(browser: Browser) -> None:
-    cluster = a_cluster_of_today(3)
-    a_day(cluster)
-    with on_stage(cluster) as stage:
-        browser.open(stage.link(), "Needs attention")
-        stage.stop()
+    cluster = a_recent_cluster(3)
+    populate(cluster)
+    with running_dashboard(cluster) as server:
+        browser.open(server.link(), "Needs attention")
+        server.stop()
         browser.wait_for("No connection")
         cluster.deploy(("new", a_spec("v1"), settings()), stack="late")
         cluster.rounds(10)
-        stage.start()
+        server.start()
         browser.wait_for("late")
         browser.wait_for("live")
 
 
 def test_dashboard_disables_actions_for_a_viewer(browser: Browser) -> None:
-    cluster = a_cluster_of_today(3)
+    cluster = a_recent_cluster(3)
     cluster.run(wanted=settings(2))
     cluster.rounds(10)
-    with on_stage(cluster, role=UserRole.VIEWER) as stage:
-        browser.open(stage.link(), "Stacks")
+    with running_dashboard(cluster, role=UserRole.VIEWER) as server:
+        browser.open(server.link(), "Stacks")
         browser.run("location.hash = '#/stack/shop/shop_web'")
         browser.wait_for("Placement")
         title = browser.run("[...document.querySelectorAll('button')].find(one => one.textContent == 'Scale…').title")
@@ -145,4 +145,4 @@ def test_dashboard_disables_actions_for_a_viewer(browser: Browser) -> None:
         scale = "fetch('do/scale', {method: 'POST', headers: %s, body: '{\"service\": \"shop_web\", \"value\": 5}'})"
         asked = f"{scale}.then(async answer => [answer.status, await answer.text()])"
         assert browser.run(asked % "{}")[0] == 403  # type: ignore[index]  # no CSRF header
-        assert stage.cluster.service().settings.replicas == 2
+        assert server.cluster.service().settings.replicas == 2

@@ -27,7 +27,7 @@ SECONDS = 20
 HERE = "127.0.0.1"
 
 
-class Phone:
+class BrowserClient:
     """An HTTP client that acts as a browser, either trusting the cluster CA or connecting through a proxy."""
 
     def __init__(self, port: int, roots: bytes, host: str = "") -> None:
@@ -38,10 +38,10 @@ class Phone:
         self.cookie = ""
         self.home = ""
 
-    async def ask(self, method: str, path: str, body: str = "", **headers: str) -> tuple[int, str]:
-        return await asyncio.to_thread(self._ask, method, path, body, headers)
+    async def request(self, method: str, path: str, body: str = "", **headers: str) -> tuple[int, str]:
+        return await asyncio.to_thread(self._request, method, path, body, headers)
 
-    def _ask(self, method: str, path: str, body: str, headers: dict[str, str]) -> tuple[int, str]:
+    def _request(self, method: str, path: str, body: str, headers: dict[str, str]) -> tuple[int, str]:
         given = {"Host": self.host, "Origin": self.origin, "Cookie": self.cookie} | headers
         connection = (
             http.client.HTTPSConnection(HERE, self._port, timeout=SECONDS, context=self._context)
@@ -49,26 +49,26 @@ class Phone:
             else http.client.HTTPConnection(HERE, self._port, timeout=SECONDS)
         )
         connection.request(method, path, body, given)
-        answer = connection.getresponse()
-        if cookie := answer.getheader("Set-Cookie"):
+        response = connection.getresponse()
+        if cookie := response.getheader("Set-Cookie"):
             assert "; Secure" in cookie
             self.cookie = cookie.partition(";")[0]
-        if answer.getheader("Content-Type") == "text/event-stream":
-            text = answer.readline().decode() + answer.readline().decode() + answer.readline().decode()
+        if response.getheader("Content-Type") == "text/event-stream":
+            text = response.readline().decode() + response.readline().decode() + response.readline().decode()
         else:
-            text = answer.read().decode()
+            text = response.read().decode()
         connection.close()
-        return answer.status, text
+        return response.status, text
 
-    async def enter(self, invitation: Invitation) -> int:
+    async def sign_in(self, invitation: Invitation) -> int:
         link, _, code = invitation.url.partition("/#")
         assert link == self.origin
-        status, self.home = await self.ask("POST", "/enter", code)
+        status, self.home = await self.request("POST", "/enter", code)
         return status
 
 
-def on_a_manager(
-    address: str, story: Callable[[LiveManager, DashboardListener, int, Issuer], Awaitable[None]], url: str = ""
+def run_scenario(
+    address: str, scenario: Callable[[LiveManager, DashboardListener, int, Issuer], Awaitable[None]], url: str = ""
 ) -> None:
     async def main() -> None:
         async with LiveManager().running() as manager:
@@ -89,7 +89,7 @@ def on_a_manager(
             await manager.apply(a_stack("shop", a_service(replicas=2)))
             page = DashboardListener(node, address, url)
             async with page.serving() as port:
-                await story(manager, page, port, issuer)
+                await scenario(manager, page, port, issuer)
 
     asyncio.run(main())
 
@@ -99,51 +99,51 @@ async def invited(page: DashboardListener, user: str) -> Invitation:
 
 
 def test_dashboard_invitation_signs_in_one_browser_with_the_role_of_its_user() -> None:
-    async def story(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
-        phone, other = Phone(port, issuer.roots), Phone(port, issuer.roots)
-        assert (await phone.ask("GET", "/page/"))[0] == 403
+    async def scenario(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
+        phone, other = BrowserClient(port, issuer.roots), BrowserClient(port, issuer.roots)
+        assert (await phone.request("GET", "/page/"))[0] == 403
         invitation = await invited(page, "ann")
         assert invitation.role == "viewer"
-        assert await phone.enter(invitation) == 200
-        assert await other.enter(invitation) == 403
-        assert (await phone.ask("GET", phone.home))[0] == 200
+        assert await phone.sign_in(invitation) == 200
+        assert await other.sign_in(invitation) == 403
+        assert (await phone.request("GET", phone.home))[0] == 200
 
-        _, event = await phone.ask("GET", f"{phone.home}watch")
+        _, event = await phone.request("GET", f"{phone.home}watch")
         me = json.loads(event.splitlines()[1].removeprefix("data: "))["me"]
         assert (me["name"], me["role"]) == ("ann", "viewer")
         scale: dict[str, Any] = {"body": '{"service": "shop_web", "value": 3}', "X-Stackd-Csrf": me["csrf"]}
-        status, text = await phone.ask("POST", f"{phone.home}do/scale", **scale)
+        status, text = await phone.request("POST", f"{phone.home}do/scale", **scale)
         assert status == 409
         assert "ann has the role viewer" in text
-        assert (await phone.ask("POST", f"{phone.home}do/scale", scale["body"]))[0] == 403
+        assert (await phone.request("POST", f"{phone.home}do/scale", scale["body"]))[0] == 403
 
-        assert await other.enter(await invited(page, "ben")) == 200
-        _, event = await other.ask("GET", f"{other.home}watch")
+        assert await other.sign_in(await invited(page, "ben")) == 200
+        _, event = await other.request("GET", f"{other.home}watch")
         scale["X-Stackd-Csrf"] = json.loads(event.splitlines()[1].removeprefix("data: "))["me"]["csrf"]
-        assert (await other.ask("POST", f"{other.home}do/scale", **scale))[0] == 200
+        assert (await other.request("POST", f"{other.home}do/scale", **scale))[0] == 200
         assert manager.service().settings.replicas == 3
         assert {str(one.principal) for one in manager.view.events_after(0)} >= {"certificate:ben"}
 
         await manager.submit(RemoveUser(name="ben", principal=SYSTEM))
-        status, text = await other.ask("GET", f"{other.home}why?name=shop_web")
+        status, text = await other.request("GET", f"{other.home}why?name=shop_web")
         assert (status, "user ben does not exist" in text) == (409, True)
 
-    on_a_manager(f"0.0.0.0:{free_port()}", story)
+    run_scenario(f"0.0.0.0:{free_port()}", scenario)
 
 
 def test_dashboard_behind_a_proxy_accepts_only_its_public_host_name() -> None:
-    async def story(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
-        phone = Phone(port, b"", host="stackd.example.com")
-        assert await phone.enter(await invited(page, "ann")) == 200
-        assert (await phone.ask("GET", phone.home))[0] == 200
+    async def scenario(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
+        phone = BrowserClient(port, b"", host="stackd.example.com")
+        assert await phone.sign_in(await invited(page, "ann")) == 200
+        assert (await phone.request("GET", phone.home))[0] == 200
         phone.host = f"{HERE}:{port}"
-        assert (await phone.ask("GET", phone.home))[0] == 403
+        assert (await phone.request("GET", phone.home))[0] == 403
 
-    on_a_manager(f"{HERE}:{free_port()}", story, url="https://stackd.example.com/")
+    run_scenario(f"{HERE}:{free_port()}", scenario, url="https://stackd.example.com/")
 
 
 def test_dashboard_invite_fails_for_an_unknown_user_or_without_ui_addr() -> None:
-    async def story(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
+    async def scenario(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
         if port:
             with pytest.raises(NotFound, match='user "eve" not found'):
                 await invited(page, "eve")
@@ -151,5 +151,5 @@ def test_dashboard_invite_fails_for_an_unknown_user_or_without_ui_addr() -> None
             with pytest.raises(Refused, match="does not serve the dashboard"):
                 await invited(page, "ann")
 
-    on_a_manager(f"{HERE}:{free_port()}", story)
-    on_a_manager("", story)
+    run_scenario(f"{HERE}:{free_port()}", scenario)
+    run_scenario("", scenario)

@@ -15,7 +15,7 @@ NOW = Instant(round(datetime.fromisoformat("2026-05-01T12:00:00+00:00").timestam
 
 
 @dataclass(frozen=True)
-class Ended:
+class CommandResult:
     """The exit code, stdout and stderr of a CLI command."""
 
     code: int
@@ -23,7 +23,7 @@ class Ended:
     err: str
 
 
-class Stackd:
+class CliRunner:
     """A callable CLI runner: `stackd("service", "ls")`. `control` is the fake daemon; `read` returns the newly captured
     output.
     """
@@ -34,7 +34,7 @@ class Stackd:
         self.environment: dict[str, str] = {"STACKD_HOST": "unix:///run/stackd.sock"}
         self._read = read
 
-    def __call__(self, *arguments: str) -> Ended:
+    def __call__(self, *arguments: str) -> CommandResult:
         invocation = Invocation(
             connect=self.control.connect,
             now=lambda: NOW,
@@ -43,4 +43,4 @@ class Stackd:
         )
         code = run(arguments, invocation)
         out, err = self._read()
-        return Ended(code, out, err)
+        return CommandResult(code, out, err)

@@ -332,7 +332,7 @@ def a_rotation(*behind: str) -> RootRotationView:
 
 def a_local_node(state: str = "manager", **fields: Any) -> LocalNodeView:
     """Build the local node's view in the given state. `fields` override the defaults."""
-    here = LocalNodeView(
+    local_node = LocalNodeView(
         node_id="n0de5m1q0x8c2z7b4n6a9s1d3",
         cluster="c1uster",
         state=state,
@@ -341,7 +341,7 @@ def a_local_node(state: str = "manager", **fields: Any) -> LocalNodeView:
         managers=("10.0.0.1:2377",),
         certificate_until="2026-07-30T12:00:00.000Z",
     )
-    return msgspec.structs.replace(here, **fields)
+    return msgspec.structs.replace(local_node, **fields)
 
 
 def a_network(name: str = "shop_front", **fields: Any) -> NetworkView:
@@ -451,7 +451,7 @@ class MemoryDaemon:
     """
 
     def __init__(self) -> None:
-        self.asked: list[tuple[AnyMethod, Any]] = []
+        self.calls: list[tuple[AnyMethod, Any]] = []
         self.hosts: list[str] = []
         self.material: TlsMaterial | None = None
         self.failure: StackdError | None = None
@@ -459,21 +459,21 @@ class MemoryDaemon:
         self.silent = False
         self._ended = threading.Event()
 
-        self.answering = ""
+        self.connected_node_id = ""
         self.apply_response = ApplyResponse(revision="r2", changed=True, services=())
         self.config_data = b"listen 80;\n"
         self.config_list: Sequence[ConfigView] = ()
         self.down_progress: Sequence[DownProgress] = ()
         self.event_list: Sequence[EventView] = ()
-        self.here = a_local_node()
+        self.local_node = a_local_node()
         self.info = a_cluster()
         self.issued = IssuedUser(certificate=b"certificate", roots=b"roots", managers=("10.0.0.1:2377",))
         self.key = ""
         self.log_lines: Sequence[LogLineView] = ()
-        self.looks: list[Sequence[NodeView]] = []
+        self.node_polls: list[Sequence[NodeView]] = []
         self.network_list: Sequence[NetworkView] = ()
         self.node_list: Sequence[NodeView] = ()
-        self.pieces: Sequence[bytes] = ()
+        self.backup_chunks: Sequence[bytes] = ()
         self.planned = a_plan()
         self.pushed: Sequence[Sequence[ServiceView]] = ()
         self.revision_list: Sequence[RevisionView] = ()
@@ -486,8 +486,10 @@ class MemoryDaemon:
         self.user_list: Sequence[UserView] = ()
         self.volume_list: Sequence[VolumeView] = ()
 
-        self.answers: dict[AnyMethod, Callable[[Any], Any]] = {
-            VERSION: lambda _: VersionResponse(version="0.1.0", data_dir="/var/lib/stackd", pid=77, node_id=self.answering),
+        self.handlers: dict[AnyMethod, Callable[[Any], Any]] = {
+            VERSION: lambda _: VersionResponse(
+                version="0.1.0", data_dir="/var/lib/stackd", pid=77, node_id=self.connected_node_id
+            ),
             STATUS: lambda _: self.state,
             APPLY: lambda _: self.apply_response,
             PLAN: lambda _: self.planned,
@@ -504,7 +506,7 @@ class MemoryDaemon:
             ROLLBACK: self._service,
             PAUSE: self._service,
             REMOVE_SERVICE: lambda asked: self._service(asked) and Empty(),
-            NODES: lambda _: Nodes(items=tuple(self.looks.pop(0) if self.looks else self.node_list)),
+            NODES: lambda _: Nodes(items=tuple(self.node_polls.pop(0) if self.node_polls else self.node_list)),
             UPDATE_CLUSTER: lambda asked: some_settings(rebalance_tasks=asked.rebalance or 0),
             NETWORKS: lambda _: Networks(items=tuple(self.network_list)),
             VOLUMES: lambda _: Volumes(items=tuple(self.volume_list)),
@@ -526,13 +528,13 @@ class MemoryDaemon:
             UNLOCK_KEY: lambda _: UnlockKeyResponse(key=self.key),
             ISSUE_USER: lambda _: self.issued,
             USERS: lambda _: Users(items=tuple(self.user_list)),
-            BACKUP: lambda _: [BackupPiece(data=piece) for piece in self.pieces],
+            BACKUP: lambda _: [BackupPiece(data=piece) for piece in self.backup_chunks],
         }
 
     @property
     def requests(self) -> list[Any]:
         """Return the recorded requests in order. A call with an empty request is represented by its method."""
-        return [method if request == Empty() else request for method, request in self.asked]
+        return [method if request == Empty() else request for method, request in self.calls]
 
     def connect(self, *hosts: str, material: TlsMaterial | None = None) -> MemoryDaemon:
         self.hosts += hosts
@@ -540,13 +542,13 @@ class MemoryDaemon:
         return self
 
     def call(self, method: Unary[Q, A], request: Q) -> A:
-        self.asked.append((method, request))
-        return self._carried(method, self._answer(method, request))
+        self.calls.append((method, request))
+        return self._round_trip(method, self._respond(method, request))
 
     def stream(self, method: Streaming[Q, A], request: Q) -> MemoryStream:
-        self.asked.append((method, request))
+        self.calls.append((method, request))
         return MemoryStream(
-            lambda: (self._carried(method, item) for item in self._answer(method, request)),
+            lambda: (self._round_trip(method, item) for item in self._respond(method, request)),
             self._ended,
             silent=self.silent and method is WATCH,
         )
@@ -554,17 +556,17 @@ class MemoryDaemon:
     def close(self) -> None:
         self._ended.set()
 
-    def _answer(self, method: AnyMethod, request: Any) -> Any:
+    def _respond(self, method: AnyMethod, request: Any) -> Any:
         assert isinstance(request, method.request)
         if self.failure is not None:
             raise self.failure
-        if method in self.answers:
-            return self.answers[method](request)
-        return self.here if method.response is LocalNodeView else Empty()
+        if method in self.handlers:
+            return self.handlers[method](request)
+        return self.local_node if method.response is LocalNodeView else Empty()
 
     @staticmethod
-    def _carried(method: AnyMethod, answer: Any) -> Any:
-        return codec.decode(codec.encode(answer), method.response)
+    def _round_trip(method: AnyMethod, response: Any) -> Any:
+        return codec.decode(codec.encode(response), method.response)
 
     def _services(self, asked: ListRequest) -> Services:
         found = [one for one in self.service_list if asked.stack in ("", one.stack)]

@@ -24,15 +24,15 @@ from stackd.manager import views as present
 from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.watermark import Watermark
-from stackd.web.server import LOOPBACK, Site
-from stackd.web.sessions import Place, SignIn
+from stackd.web.server import LOOPBACK, DashboardApp
+from stackd.web.sessions import DashboardAddress, SessionStore
 from tests.support.builders.engine import TEST_USER, ToyCluster
 from tests.support.fakes.control_server import local
 
-STAY = 3600.0
+SESSION_SECONDS = 3600.0
 
 
-def a_cluster_of_today(nodes: int) -> ToyCluster:
+def a_recent_cluster(nodes: int) -> ToyCluster:
     """Build a simulated cluster whose clock starts ten minutes ago, so that relative times look realistic."""
     cluster = ToyCluster(nodes=0, checked=False)
     cluster.now = Instant(time.time_ns() - 600 * SECOND)
@@ -41,7 +41,7 @@ def a_cluster_of_today(nodes: int) -> ToyCluster:
     return cluster
 
 
-class Stage:
+class DashboardServer:
     """Serves a simulated cluster's dashboard from a separate thread. `lines` are the log lines of its tasks."""
 
     def __init__(self, cluster: ToyCluster, role: UserRole = UserRole.ADMIN, lines: Sequence[str] = ()) -> None:
@@ -55,8 +55,8 @@ class Stage:
         self._stop: asyncio.Event | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
-        place = Place(origins=lambda: (f"http://{LOOPBACK}:{self.port}",), ask="ask the test")
-        self._signin = SignIn(place, time.monotonic)
+        place = DashboardAddress(origins=lambda: (f"http://{LOOPBACK}:{self.port}",), sign_in_hint="ask the test")
+        self._signin = SessionStore(place, time.monotonic)
 
     # The parts of the manager's writer interface that watchers use.
 
@@ -118,15 +118,15 @@ class Stage:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         pictures = DashboardHandlers(self, NodeId("node1"), self._status)  # type: ignore[arg-type]  # only needs a changing view
         calls = RpcRouter(handlers_of(self, pictures, WhyHandlers(lambda: self.view)))
-        self._reach = _AsSomebody(calls)
-        async with serve_tcp(LOOPBACK, self.port, Site(self._signin)) as self.port:
+        self._client = _DirectClient(calls)
+        async with serve_tcp(LOOPBACK, self.port, DashboardApp(self._signin)) as self.port:
             self._ready.set()
             await self._stop.wait()
 
     def link(self) -> str:
-        return self._signin.invite(self._reach, STAY)
+        return self._signin.invite(self._client, SESSION_SECONDS)
 
-    def play(self, change: Callable[[ToyCluster], object]) -> None:
+    def apply_change(self, change: Callable[[ToyCluster], object]) -> None:
         """Apply a change to the cluster on the server's event loop, so that no request sees it half done."""
         assert self._loop is not None
 
@@ -137,7 +137,7 @@ class Stage:
         asyncio.run_coroutine_threadsafe(happen(), self._loop).result(60)
 
 
-class _AsSomebody:
+class _DirectClient:
     """A cluster client that calls the handlers directly, as the local root user."""
 
     def __init__(self, calls: RpcRouter) -> None:
@@ -151,10 +151,10 @@ class _AsSomebody:
 
 
 @contextmanager
-def on_stage(cluster: ToyCluster, **fields: Any):  # type: ignore[no-untyped-def]  # yields the server
-    stage = Stage(cluster, **fields)
-    stage.start()
+def running_dashboard(cluster: ToyCluster, **fields: Any):  # type: ignore[no-untyped-def]  # yields the server
+    server = DashboardServer(cluster, **fields)
+    server.start()
     try:
-        yield stage
+        yield server
     finally:
-        stage.stop()
+        server.stop()

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 
 
 @pytest.fixture
-def stackd(capsys: pytest.CaptureFixture[str]) -> Stackd:
+def stackd(capsys: pytest.CaptureFixture[str]) -> CliRunner:
     def read() -> tuple[str, str]:
         captured = capsys.readouterr()
         return captured.out, captured.err
 
-    return Stackd(read)
+    return CliRunner(read)

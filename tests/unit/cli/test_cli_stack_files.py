@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.fakes.cli_runner import Ended, Stackd
+from tests.support.fakes.cli_runner import CliRunner, CommandResult
 
 WEB = "services:\n  web:\n    image: nginx:${TAG:-none}\n"
 
@@ -25,16 +25,16 @@ def write(folder: Path, contents: dict[str, str]) -> None:
         (folder / path).write_text(text)
 
 
-def long_form(ended: Ended) -> Any:
+def long_form(ended: CommandResult) -> Any:
     assert ended.code == 0, ended.err
     return json.loads(ended.out)
 
 
-def image(ended: Ended) -> str:
+def image(ended: CommandResult) -> str:
     return str(long_form(ended)["services"]["web"]["image"])
 
 
-def test_variables_are_read_from_the_dotenv_next_to_the_stack_file(stackd: Stackd, files: Path) -> None:
+def test_variables_are_read_from_the_dotenv_next_to_the_stack_file(stackd: CliRunner, files: Path) -> None:
     write(files, {"shop/stack.yaml": WEB, "shop/.env": "TAG=1.27", ".env": "TAG=wrong"})
     command = ("config", "-f", "shop/stack.yaml", "-o", "json")
     assert image(stackd(*command)) == "nginx:1.27"
@@ -42,7 +42,7 @@ def test_variables_are_read_from_the_dotenv_next_to_the_stack_file(stackd: Stack
     assert image(stackd(*command)) == "nginx:outside"
 
 
-def test_env_file_option_replaces_the_default_dotenv(stackd: Stackd, files: Path) -> None:
+def test_env_file_option_replaces_the_default_dotenv(stackd: CliRunner, files: Path) -> None:
     write(files, {"shop/stack.yaml": WEB, "shop/.env": "TAG=no", "one.env": "TAG=1\nMINOR=5", "two.env": "TAG=2.$MINOR"})
     assert image(stackd("config", "-f", "shop", "--env-file", "one.env", "--env-file", "two.env", "-o", "json")) == "nginx:2.5"
     missing = stackd("validate", "-f", "shop", "--env-file", "three.env")
@@ -53,7 +53,7 @@ def test_env_file_option_replaces_the_default_dotenv(stackd: Stackd, files: Path
     )
 
 
-def test_dotenv_error_is_reported_once_with_its_position(stackd: Stackd, files: Path) -> None:
+def test_dotenv_error_is_reported_once_with_its_position(stackd: CliRunner, files: Path) -> None:
     write(files, {"a.yaml": WEB, "b.yaml": WEB, ".env": "TAG 1"})
     ended = stackd("validate", "-f", ".")
     assert ended.out == (
@@ -63,26 +63,26 @@ def test_dotenv_error_is_reported_once_with_its_position(stackd: Stackd, files: 
 
 
 @pytest.mark.parametrize("profiles", [("--profile", "debug"), ("--profile", "x", "--profile", "debug"), ("--profile", "*")])
-def test_profile_option_enables_services(stackd: Stackd, files: Path, profiles: tuple[str, ...]) -> None:
+def test_profile_option_enables_services(stackd: CliRunner, files: Path, profiles: tuple[str, ...]) -> None:
     write(files, {"shop.yaml": WEB + "  shell: {image: busybox, profiles: [debug]}\n"})
     assert list(long_form(stackd("config", "-f", "shop.yaml", "-o", "json"))["services"]) == ["web"]
     assert list(long_form(stackd("config", "-f", "shop.yaml", "-o", "json", *profiles))["services"]) == ["shell", "web"]
 
 
-def test_compose_profiles_variable_enables_services(stackd: Stackd, files: Path) -> None:
+def test_compose_profiles_variable_enables_services(stackd: CliRunner, files: Path) -> None:
     write(files, {"shop.yaml": WEB + "  shell: {image: busybox, profiles: [debug]}\n"})
     stackd.environment["COMPOSE_PROFILES"] = "x,debug"
     assert "shell" in long_form(stackd("config", "-f", "shop.yaml", "-o", "json"))["services"]
 
 
-def test_paths_in_merged_files_are_relative_to_the_first_file(stackd: Stackd, files: Path) -> None:
+def test_paths_in_merged_files_are_relative_to_the_first_file(stackd: CliRunner, files: Path) -> None:
     mounts = "services:\n  web:\n    volumes: ['./{0}:/{0}']\n"
     write(files, {"a/one.yaml": WEB + "    volumes: ['./a:/a']\n", "b/two.yaml": mounts.format("b")})
     web = long_form(stackd("config", "-f", "a/one.yaml", "-f", "b/two.yaml", "-o", "json"))["services"]["web"]
     assert [mount["source"] for mount in web["volumes"]] == [f"{files}/a/a", f"{files}/a/b"]
 
 
-def test_project_directory_sets_the_base_for_relative_paths(stackd: Stackd, files: Path) -> None:
+def test_project_directory_sets_the_base_for_relative_paths(stackd: CliRunner, files: Path) -> None:
     text = WEB + "    env_file: web.env\n    volumes: ['./html:/srv']\n    extends: {file: base.yml, service: app}\n"
     write(files, {"a/stack.yaml": text, "b/.env": "TAG=3", "b/web.env": "A=1", "b/base.yml": "services: {app: {user: u}}"})
     command = ("config", "-f", "a/stack.yaml", "--project-directory", "b")
@@ -98,7 +98,7 @@ def test_project_directory_sets_the_base_for_relative_paths(stackd: Stackd, file
     assert bodies["services"][0]["Name"] == "b_web"
 
 
-def test_error_in_an_extended_file_is_reported_at_its_real_path(stackd: Stackd, files: Path) -> None:
+def test_error_in_an_extended_file_is_reported_at_its_real_path(stackd: CliRunner, files: Path) -> None:
     text = "services: {web: {extends: {file: base.yml, service: app}}}"
     write(files, {"a/stack.yaml": text, "b/base.yml": "services: {app: {image: x, stop_signal: SIGFOO}}"})
     ended = stackd("validate", "-f", "a/stack.yaml", "--project-directory", "b")
@@ -108,7 +108,7 @@ def test_error_in_an_extended_file_is_reported_at_its_real_path(stackd: Stackd, 
     assert ended.out.startswith("b/base.yml:1:41: error[spec.signal.bad]")
 
 
-def test_each_stack_in_a_directory_uses_its_own_dotenv(stackd: Stackd, files: Path) -> None:
+def test_each_stack_in_a_directory_uses_its_own_dotenv(stackd: CliRunner, files: Path) -> None:
     needs = WEB.replace(":-none", ":?say which")
     write(files, {"a/stack.yaml": needs, "b/compose.yaml": needs, "a/.env": "TAG=1"})
     ended = stackd("validate", "-f", ".")
@@ -116,7 +116,7 @@ def test_each_stack_in_a_directory_uses_its_own_dotenv(stackd: Stackd, files: Pa
     assert ended.out.endswith("2 files, 1 error\n")
 
 
-def test_plan_and_apply_load_stack_files_the_same_way(stackd: Stackd, files: Path) -> None:
+def test_plan_and_apply_load_stack_files_the_same_way(stackd: CliRunner, files: Path) -> None:
     write(files, {"shop.yaml": WEB + "  shell: {image: busybox, profiles: [debug]}\n", "x.env": "TAG=4"})
     for command in (("plan",), ("apply", "--detach")):
         ended = stackd(*command, "-f", "shop.yaml", "--env-file", "x.env", "--profile", "debug", "-o", "json")
@@ -125,7 +125,7 @@ def test_plan_and_apply_load_stack_files_the_same_way(stackd: Stackd, files: Pat
         assert [(each.name, each.task.container.image) for each in stack.services] == [("shell", "busybox"), ("web", "nginx:4")]
 
 
-def test_project_name_option_overrides_the_name_in_the_files(stackd: Stackd, files: Path) -> None:
+def test_project_name_option_overrides_the_name_in_the_files(stackd: CliRunner, files: Path) -> None:
     write(files, {"shop.yaml": "name: shop\n" + WEB, "more.yaml": "name: more\n"})
     assert long_form(stackd("config", "-f", "shop.yaml", "-p", "staging", "-o", "json"))["name"] == "staging"
     ended = stackd("apply", "--detach", "-f", "shop.yaml", "-f", "more.yaml", "--project-name", "staging")
@@ -135,7 +135,7 @@ def test_project_name_option_overrides_the_name_in_the_files(stackd: Stackd, fil
 
 
 @pytest.mark.parametrize("command", [("config",), ("apply", "--detach"), ("plan",)])
-def test_name_option_warns_if_the_file_sets_another_name(stackd: Stackd, files: Path, command: tuple[str, ...]) -> None:
+def test_name_option_warns_if_the_file_sets_another_name(stackd: CliRunner, files: Path, command: tuple[str, ...]) -> None:
     write(files, {"shop.yaml": "name: shop\n" + WEB})
     ended = stackd(*command, "-f", "shop.yaml", "-n", "staging")
     assert ended.code == 0
@@ -147,7 +147,7 @@ def test_name_option_warns_if_the_file_sets_another_name(stackd: Stackd, files: 
         assert "cli.name.unused" not in stackd(*command, "-f", "shop.yaml", *same).err
 
 
-def test_override_file_gives_a_warning_in_a_directory_and_a_merge_hint_when_named(stackd: Stackd, files: Path) -> None:
+def test_override_file_gives_a_warning_in_a_directory_and_a_merge_hint_when_named(stackd: CliRunner, files: Path) -> None:
     write(files, {"compose.yaml": WEB, "compose.override.yaml": "services: {web: {user: u}}\n"})
     found = stackd("validate", "-f", ".")
     assert found.code == 0

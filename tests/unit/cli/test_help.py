@@ -8,10 +8,10 @@ import sys
 import click
 
 from stackd.cli.main import SECTIONS, cli
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 
 
-def test_help_lists_every_command_under_exactly_one_heading(stackd: Stackd) -> None:
+def test_help_lists_every_command_under_exactly_one_heading(stackd: CliRunner) -> None:
     blocks = [block.splitlines() for block in stackd("--help").out.split("\n\n")]
     sections = {lines[0].removesuffix(":"): lines[1:] for lines in blocks if lines[0].removesuffix(":") in SECTIONS}
     assert list(sections) == list(SECTIONS)

@@ -17,12 +17,12 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.transport.client import Client
 from stackd.api.views import CallerView, StatusView
-from stackd.web.server import serve_page
+from stackd.web.server import serve_dashboard
 from tests.support.fakes.control_server import Daemon
 from tests.support.fakes.control_service import a_status
 
 
-class Answers:
+class FakeHandlers:
     @handles(WHO)
     async def who(self, request: Empty, caller: Caller) -> CallerView:
         return CallerView(name="ann", role="admin")
@@ -37,7 +37,7 @@ class Answers:
         return a_status(leader=request.source)
 
 
-def ask(url: str, data: bytes | None = None, events: int = 0, **headers: str) -> tuple[int, list[str], str]:
+def http_request(url: str, data: bytes | None = None, events: int = 0, **headers: str) -> tuple[int, list[str], str]:
     """Send an HTTP request, and return the status, body lines and cookie. For a stream, read only the first `events` events."""
     request = urllib.request.Request(url, data, {name.replace("_", "-"): value for name, value in headers.items()})
     try:
@@ -54,24 +54,24 @@ def test_dashboard_sign_in_link_gives_access_to_updates_and_actions(tmp_path: Pa
     path = tmp_path / "stackd.sock"
 
     async def browse() -> None:
-        async with serve_page(lambda: Client(f"unix://{path}")) as link:
-            await asyncio.to_thread(look, link)
+        async with serve_dashboard(lambda: Client(f"unix://{path}")) as link:
+            await asyncio.to_thread(visit, link)
 
-    def look(link: str) -> None:
+    def visit(link: str) -> None:
         address, _, code = link.partition("/#")
-        assert ask(f"{address}/")[0] == 200
-        assert ask(f"{address}/elsewhere/watch")[0] == 403
-        status, (home,), cookie = ask(f"{address}/enter", code.encode(), Origin=address)
+        assert http_request(f"{address}/")[0] == 200
+        assert http_request(f"{address}/elsewhere/watch")[0] == 403
+        status, (home,), cookie = http_request(f"{address}/enter", code.encode(), Origin=address)
         assert status == 200
-        status, lines, _ = ask(f"{address}{home}watch", events=2, Cookie=cookie)
+        status, lines, _ = http_request(f"{address}{home}watch", events=2, Cookie=cookie)
         me, whole = (json.loads(line.removeprefix("data: ")) for line in lines[1::2])
         assert me["me"]["name"] == "ann"
         assert whole == {"whole": True}
-        deed = {"Cookie": cookie, "Origin": address, "X_Stackd_Csrf": me["me"]["csrf"]}
-        status, (answer,), _ = ask(f"{address}{home}do/sync", b'{"source": "main"}', **deed)
+        action_headers = {"Cookie": cookie, "Origin": address, "X_Stackd_Csrf": me["me"]["csrf"]}
+        status, (answer,), _ = http_request(f"{address}{home}do/sync", b'{"source": "main"}', **action_headers)
         assert (status, json.loads(answer)["leader"]) == (200, "main")
-        assert ask(f"{address}{home}do/dance", b"{}", **deed)[0] == 404
-        assert ask(f"{address}{home}do/sync", b"{}", Cookie=cookie, Origin=address)[0] == 403
+        assert http_request(f"{address}{home}do/dance", b"{}", **action_headers)[0] == 404
+        assert http_request(f"{address}{home}do/sync", b"{}", Cookie=cookie, Origin=address)[0] == 403
 
-    with Daemon(path, Answers()):
+    with Daemon(path, FakeHandlers()):
         asyncio.run(browse())

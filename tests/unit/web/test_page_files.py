@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 import stackd.web
-from stackd.web.actions import DEEDS
+from stackd.web.actions import ACTIONS
 
 PAGE = Path(stackd.web.__file__).parent / "page"
 SCRIPTS = {path.name: path.read_text() for path in (PAGE / "js").glob("*.js")}
@@ -15,7 +15,7 @@ SCRIPTS = {path.name: path.read_text() for path in (PAGE / "js").glob("*.js")}
 
 def test_dashboard_buttons_match_the_server_actions() -> None:
     table = SCRIPTS["actions.js"].partition("const ACTIONS = {")[2].partition("\n};")[0]
-    assert set(re.findall(r"^  (\w+): \{", table, re.MULTILINE)) == set(DEEDS)
+    assert set(re.findall(r"^  (\w+): \{", table, re.MULTILINE)) == set(ACTIONS)
 
 
 def test_dashboard_scripts_import_only_existing_files() -> None:

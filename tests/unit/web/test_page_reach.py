@@ -18,13 +18,13 @@ from stackd.api.rpc.router import handles
 from stackd.api.transport.client import Client
 from stackd.api.views import CallerView, EventView
 from stackd.base.errors import Refused, StackdError
-from stackd.web.cluster_client import FromHere
-from stackd.web.updates import follow_picture
+from stackd.web.cluster_client import ThreadedClusterClient
+from stackd.web.updates import follow_updates
 from tests.support.fakes.control_server import Daemon
 from tests.support.fakes.control_service import MemoryDaemon, a_service, an_event
 
 
-class Answers:
+class FakeHandlers:
     def __init__(self) -> None:
         self.streams = 0
 
@@ -51,40 +51,40 @@ class Answers:
         raise Refused("api.access.denied", "ann may not call Picture any more")
 
 
-def asked(tmp_path: Path, story: Any, handler: Any = None) -> Any:
+def run_scenario(tmp_path: Path, scenario: Any, handler: Any = None) -> Any:
     path = tmp_path / "stackd.sock"
-    with Daemon(path, handler or Answers()):
-        return asyncio.run(asyncio.wait_for(story(FromHere(lambda: Client(f"unix://{path}"))), 30))
+    with Daemon(path, handler or FakeHandlers()):
+        return asyncio.run(asyncio.wait_for(scenario(ThreadedClusterClient(lambda: Client(f"unix://{path}"))), 30))
 
 
 def test_threaded_cluster_client_returns_responses_and_stream_errors(tmp_path: Path) -> None:
-    async def story(cluster: FromHere) -> None:
+    async def scenario(cluster: ThreadedClusterClient) -> None:
         assert (await cluster.call(WHO, Empty())).name == "ann"
         events = cluster.stream(EVENTS, EventsRequest(stack="shop"))
         assert [(await anext(events)).seq for _ in range(1000)] == list(range(1000))
         with pytest.raises(Refused, match="no such stack"):
             await anext(events)
 
-    asked(tmp_path, story)
+    run_scenario(tmp_path, scenario)
 
 
 def test_closing_a_dashboard_stream_cancels_it_on_the_daemon(tmp_path: Path) -> None:
-    handler = Answers()
+    handler = FakeHandlers()
 
-    async def story(cluster: FromHere) -> None:
+    async def scenario(cluster: ThreadedClusterClient) -> None:
         async with aclosing(cluster.stream(EVENTS, EventsRequest())) as events:
             assert (await anext(events)).seq == 0
         while handler.streams:
             await asyncio.sleep(0.01)
 
-    asked(tmp_path, story, handler)
+    run_scenario(tmp_path, scenario, handler)
 
 
 def test_dashboard_updates_end_with_a_message_when_access_is_revoked(tmp_path: Path) -> None:
-    async def story(cluster: FromHere) -> list[Any]:
-        return [json.loads(message) async for message in follow_picture(cluster)]
+    async def scenario(cluster: ThreadedClusterClient) -> list[Any]:
+        return [json.loads(message) async for message in follow_updates(cluster)]
 
-    assert asked(tmp_path, story) == [{"whole": True}, {"lost": "ann may not call Picture any more"}]
+    assert run_scenario(tmp_path, scenario) == [{"whole": True}, {"lost": "ann may not call Picture any more"}]
 
 
 def test_dashboard_updates_fall_back_to_polling_for_an_older_manager() -> None:
@@ -94,13 +94,13 @@ def test_dashboard_updates_fall_back_to_polling_for_an_older_manager() -> None:
     def unknown(_: Empty) -> None:
         raise StackdError("api.method.unknown", "the daemon does not know this call")
 
-    daemon.answers[WATCH_DASHBOARD] = unknown
+    daemon.handlers[WATCH_DASHBOARD] = unknown
 
     async def first() -> Any:
-        async with aclosing(follow_picture(FromHere(lambda: nullcontext(daemon)))) as messages:
+        async with aclosing(follow_updates(ThreadedClusterClient(lambda: nullcontext(daemon)))) as messages:
             return json.loads(await anext(messages))
 
-    told = asyncio.run(first())
-    assert told["whole"]
-    assert [service["name"] for service in told["services"]] == ["shop_web"]
-    assert [stack["name"] for stack in told["stacks"]] == ["shop"]
+    snapshot = asyncio.run(first())
+    assert snapshot["whole"]
+    assert [service["name"] for service in snapshot["services"]] == ["shop_web"]
+    assert [stack["name"] for stack in snapshot["stacks"]] == ["shop"]

@@ -23,19 +23,19 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ClusterInfoView
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Duration, Instant
-from stackd.cli.commands.objects.arguments import content_of
+from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.core.contexts import Context, encode_context, encode_token, lifetime, load_context, store_context
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, example, host_option, output_option, wait_options
-from stackd.cli.render.cluster import authority_lines
-from stackd.cli.render.formats import document, list_document, page, table
+from stackd.cli.render.cluster import ca_lines
+from stackd.cli.render.formats import document, format_details, list_document, table
 from stackd.cli.render.humanize import ago, count
-from stackd.cli.wait.poll import Sight, settle
+from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.values import UserRole
 from stackd.security.identity import NodeKey
 
-_ISSUE = "`stackd cluster ca user NAME --role ROLE`"
+_ISSUE_COMMAND = "`stackd cluster ca user NAME --role ROLE`"
 
 
 @click.group(
@@ -57,9 +57,9 @@ def info(invocation: Invocation) -> None:
     with invocation.daemon() as daemon:
         found = daemon.call(CLUSTER_INFO, Empty())
     if invocation.as_json:
-        click.echo(document("Authority", _facts(found)))
+        click.echo(document("Authority", _ca_fields(found)))
     else:
-        click.echo(page(authority_lines(found, invocation.now())) if found.root_digest else "The cluster has no CA.")
+        click.echo(format_details(ca_lines(found, invocation.now())) if found.root_digest else "The cluster has no CA.")
 
 
 @ca.command(
@@ -84,46 +84,52 @@ def rotate(invocation: Invocation, ca_cert: str | None, ca_key: str | None, deta
     """
     if bool(ca_cert) != bool(ca_key):
         raise click.UsageError("--ca-cert and --ca-key must be used together")
-    request = RotateRootRequest(root=content_of(ca_cert) if ca_cert else b"", key=content_of(ca_key) if ca_key else b"")
+    request = RotateRootRequest(
+        root=read_file_or_stdin(ca_cert) if ca_cert else b"", key=read_file_or_stdin(ca_key) if ca_key else b""
+    )
     with invocation.daemon() as daemon:
         found = daemon.call(ROTATE_ROOT, request)
-        own = _issue_own_anew(invocation, daemon)
+        own = _reissue_own_context(invocation, daemon)
         others = [
             f"{one.name} ({one.role})" for one in daemon.call(USERS, Empty()).items if own is None or one.name != own.name
         ]
-    token = _put_in_place(invocation, own) if own is not None else ""
+    token = _replace_context(invocation, own) if own is not None else ""
     if others:
-        click.echo(f"contexts stop working when the rotation ends; reissue them for {', '.join(others)}: {_ISSUE}", err=True)
+        click.echo(
+            f"contexts stop working when the rotation ends; reissue them for {', '.join(others)}: {_ISSUE_COMMAND}", err=True
+        )
     try:
         if not detach:
             with invocation.daemon() as daemon:  # use the new context: managers will soon reject the old one
-                settle(
+                wait_with_progress(
                     invocation,
-                    lambda: _sight(daemon),
+                    lambda: _poll_rotation(daemon),
                     timeout,
                     "the rotation continues; run `stackd cluster ca info` to check its progress",
                 )
                 found = daemon.call(CLUSTER_INFO, Empty())
     finally:
         if invocation.as_json:
-            click.echo(document("Authority", _facts(found) | ({"token": token} if token else {})))
+            click.echo(document("Authority", _ca_fields(found) | ({"token": token} if token else {})))
     if not invocation.as_json:
-        how_far = "Root certificate rotation started; run `stackd cluster ca info` to check its progress."
+        started = "Root certificate rotation started; run `stackd cluster ca info` to check its progress."
         done = f"Every node uses the new root certificate ({found.root_digest})."
-        click.echo(how_far if detach else done, err=bool(token))
+        click.echo(started if detach else done, err=bool(token))
 
 
-def _issue_own_anew(invocation: Invocation, daemon: Daemon) -> Context | None:
+def _reissue_own_context(invocation: Invocation, daemon: Daemon) -> Context | None:
     """Reissue the caller's context under the new root certificate. Return None if the command was run without a context."""
-    if not invocation.given_context:
+    if not invocation.selected_context:
         return None
-    present, key = load_context(invocation.given_context, invocation.environment), NodeKey.create()
-    life = lifetime(present.certificate.encode()) // SECOND
-    request = IssueUserRequest(name=present.name, role=UserRole(present.role), request=key.request(), life_seconds=life)
-    return _context(present.name, present.role, key, daemon.call(ISSUE_USER, request))
+    current, key = load_context(invocation.selected_context, invocation.environment), NodeKey.create()
+    lifetime_seconds = lifetime(current.certificate.encode()) // SECOND
+    request = IssueUserRequest(
+        name=current.name, role=UserRole(current.role), request=key.request(), life_seconds=lifetime_seconds
+    )
+    return _build_context(current.name, current.role, key, daemon.call(ISSUE_USER, request))
 
 
-def _put_in_place(invocation: Invocation, context: Context) -> str:
+def _replace_context(invocation: Invocation, context: Context) -> str:
     """Replace the caller's context with `context` and use it for later calls. Return the new user token, or "" for a context
     file.
 
@@ -134,7 +140,7 @@ def _put_in_place(invocation: Invocation, context: Context) -> str:
         click.echo(f"updated context {path}", err=True)
         return ""
     token = encode_token(context)
-    invocation.go_on_with(token)
+    invocation.use_token(token)
     click.echo(
         f"the user token of {context.name} stops working when the rotation ends; replace it with this new token", err=True
     )
@@ -143,7 +149,7 @@ def _put_in_place(invocation: Invocation, context: Context) -> str:
     return token
 
 
-def _facts(found: ClusterInfoView) -> dict[str, object]:
+def _ca_fields(found: ClusterInfoView) -> dict[str, object]:
     return {
         "root_digest": found.root_digest,
         "certificate_life_seconds": found.certificate_life_seconds,
@@ -151,13 +157,15 @@ def _facts(found: ClusterInfoView) -> dict[str, object]:
     }
 
 
-def _sight(daemon: Daemon) -> Sight:
+def _poll_rotation(daemon: Daemon) -> PollResult:
     rotation = daemon.call(CLUSTER_INFO, Empty()).rotation
     if rotation is None:
-        return Sight({"root": "all nodes use the new root"}, True)
+        return PollResult({"root": "all nodes use the new root"}, True)
     names = {one.id: one.hostname for one in daemon.call(NODES, Empty()).items}
     behind = ", ".join(names.get(one, one) for one in rotation.behind)
-    return Sight({"root": f"waiting for {count(len(rotation.behind), 'node')}: {behind}" if behind else "finishing"}, False)
+    return PollResult(
+        {"root": f"waiting for {count(len(rotation.behind), 'node')}: {behind}" if behind else "finishing"}, False
+    )
 
 
 @ca.command(
@@ -206,7 +214,7 @@ def user(
     if remove and (as_token or out is not None or docker_certs is not None or expiry):
         raise click.UsageError("--rm cannot be combined with other options")
     if out is not None and out.exists():
-        raise _not_written(out, "file already exists")
+        raise _write_error(out, "file already exists")
     with invocation.daemon() as daemon:
         if role is None:
             daemon.call(REMOVE_USER, UserRequest(name=name))
@@ -217,15 +225,15 @@ def user(
             name=name, role=UserRole(role), request=key.request(), life_seconds=expiry // SECOND if expiry else 0
         )
         issued = daemon.call(ISSUE_USER, request)
-    context = _context(name, role, key, issued)
+    context = _build_context(name, role, key, issued)
     if docker_certs is not None:
         for file, text in (("ca.pem", context.roots), ("cert.pem", context.certificate), ("key.pem", context.key)):
-            _hand_over(text, docker_certs / file)
+            _print_or_write(text, docker_certs / file)
         return
-    _hand_over(f"{encode_token(context)}\n" if as_token else encode_context(context), out)
+    _print_or_write(f"{encode_token(context)}\n" if as_token else encode_context(context), out)
 
 
-def _context(name: str, role: str, key: NodeKey, issued: IssuedUser) -> Context:
+def _build_context(name: str, role: str, key: NodeKey, issued: IssuedUser) -> Context:
     return Context(
         name=name,
         role=role,
@@ -236,7 +244,7 @@ def _context(name: str, role: str, key: NodeKey, issued: IssuedUser) -> Context:
     )
 
 
-def _hand_over(text: str, out: Path | None) -> None:
+def _print_or_write(text: str, out: Path | None) -> None:
     """Print `text`, or write it to the new file `out` with mode 0600."""
     if out is None:
         click.echo(text, nl=False)
@@ -246,12 +254,12 @@ def _hand_over(text: str, out: Path | None) -> None:
         with os.fdopen(os.open(out, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "w") as file:
             file.write(text)
     except OSError as error:
-        raise _not_written(out, error.strerror or str(error)) from error
+        raise _write_error(out, error.strerror or str(error)) from error
     click.echo(out)
 
 
-def _not_written(out: Path, why: str) -> StackdError:
-    return StackdError("cli.context.not_written", f"cannot write {out}: {why}", hint="choose another file with --out")
+def _write_error(out: Path, reason: str) -> StackdError:
+    return StackdError("cli.context.not_written", f"cannot write {out}: {reason}", hint="choose another file with --out")
 
 
 @ca.command(epilog=example("stackd cluster ca users"))

@@ -16,16 +16,16 @@ from stackd.base.time import SECOND, Duration
 from stackd.cli.core.groups import LazyGroup
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, example, host_option, output_option
-from stackd.cli.render.cluster import info_page, settings_page, unlock_key_page
+from stackd.cli.render.cluster import format_cluster_info, format_settings, format_unlock_key
 from stackd.cli.render.formats import document
 
 _NO_LEADER = "manager.no_leader"
-_LOST_QUORUM = (
+_LOST_QUORUM_HINT = (
     "if this persists, restore the unreachable managers; only if they are permanently lost, see `stackd cluster "
     "force-new --help`"
 )
 _REMOVED = "daemon.removed"
-_NO_CLUSTER_HERE = ("daemon.no_cluster", "daemon.not_a_manager", "daemon.locked", _REMOVED)
+_NO_CLUSTER_INFO_CODES = ("daemon.no_cluster", "daemon.not_a_manager", "daemon.locked", _REMOVED)
 
 
 @click.group(
@@ -61,23 +61,23 @@ def info(invocation: Invocation) -> None:
     and the command then fails with that error.
     """
     with invocation.daemon() as daemon:
-        here = daemon.call(LOCAL_NODE, Empty()) if invocation.is_local else None
+        local_node = daemon.call(LOCAL_NODE, Empty()) if invocation.is_local else None
         found: ClusterInfoView | None = None
-        trouble: StackdError | None = None
+        failure: StackdError | None = None
         try:
             found = daemon.call(CLUSTER_INFO, Empty())
         except (Refused, Unavailable) as error:
-            if here is None or error.code not in (*_NO_CLUSTER_HERE, _NO_LEADER):
+            if local_node is None or error.code not in (*_NO_CLUSTER_INFO_CODES, _NO_LEADER):
                 raise
-            trouble = error
+            failure = error
     if invocation.as_json:
-        click.echo(document("ClusterInfo", {"node": here, "cluster": found}))
+        click.echo(document("ClusterInfo", {"node": local_node, "cluster": found}))
     else:
-        click.echo(info_page(here, found, invocation.now()))
-    if trouble is not None and trouble.code == _REMOVED:
-        raise trouble
-    if trouble is not None and trouble.code == _NO_LEADER:
-        raise Unavailable(_NO_LEADER, trouble.message, hint=_LOST_QUORUM)
+        click.echo(format_cluster_info(local_node, found, invocation.now()))
+    if failure is not None and failure.code == _REMOVED:
+        raise failure
+    if failure is not None and failure.code == _NO_LEADER:
+        raise Unavailable(_NO_LEADER, failure.message, hint=_LOST_QUORUM_HINT)
 
 
 @click.command(
@@ -178,9 +178,9 @@ def update(
         if cert_expiry is not None:
             daemon.call(CHANGE_CERTIFICATES, ChangeCertificatesRequest(life_seconds=cert_expiry // SECOND))
         key = _set_autolock(daemon, autolock)
-        click.echo(document("Cluster", settings) if invocation.as_json else settings_page(daemon.call(CLUSTER_INFO, Empty())))
+        click.echo(document("Cluster", settings) if invocation.as_json else format_settings(daemon.call(CLUSTER_INFO, Empty())))
     if key:
-        click.echo(unlock_key_page(key), err=True)
+        click.echo(format_unlock_key(key), err=True)
 
 
 def _set_autolock(daemon: Daemon, on: bool | None) -> str:

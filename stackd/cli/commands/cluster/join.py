@@ -22,19 +22,19 @@ from stackd.api.node import (
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused
 from stackd.base.time import Duration
-from stackd.cli.commands.objects.arguments import content_of
-from stackd.cli.commands.sources.git_options import check_repository, repository_options, typed_url
+from stackd.cli.commands.objects.arguments import read_file_or_stdin
+from stackd.cli.commands.sources.git_options import absolute_location, check_repository, repository_options
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
-from stackd.cli.core.options import DEFAULT_WAIT, DURATION, example, host_option, output_option, own_host_option
-from stackd.cli.render.cluster import allowed_page, join_page
+from stackd.cli.core.options import DEFAULT_WAIT, DURATION, example, host_option, local_host_option, output_option
+from stackd.cli.render.cluster import format_host_access_notice, format_join_instructions
 from stackd.cli.render.formats import document
-from stackd.cli.wait.poll import Sight, settle
+from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.policy import HOST
 from stackd.engine.state.values import Availability, Role
 from stackd.util.threads import run_detached
 
 _IDLE, _ALONE = "idle", "alone"
-_GOES_ON = "the operation continues; run `stackd cluster info` to check its progress"
+_FOLLOW_UP_HINT = "the operation continues; run `stackd cluster info` to check its progress"
 
 _LISTEN = click.option(
     "--listen-addr",
@@ -64,7 +64,7 @@ _ADVERTISE = click.option(
 @click.option("--git", metavar="URL", help="Git repository to deploy from, added as the source main.")
 @repository_options
 @output_option("table", "json")
-@own_host_option
+@local_host_option
 @pass_invocation
 def init(
     invocation: Invocation,
@@ -84,34 +84,36 @@ def init(
     if source_options and not git:
         raise click.UsageError("--ref, --path, --interval and the other repository options require --git")
     if git:
-        git = typed_url(git)
+        git = absolute_location(git)
         check_repository(git, source_options)
     request = InitRequest(
         listen=listen_addr,
         advertise=advertise_addr,
-        root=content_of(ca_cert) if ca_cert else b"",
-        key=content_of(ca_key) if ca_key else b"",
+        root=read_file_or_stdin(ca_cert) if ca_cert else b"",
+        key=read_file_or_stdin(ca_key) if ca_key else b"",
     )
-    with invocation.own_daemon() as daemon:
+    with invocation.local_daemon() as daemon:
         if git:
-            _check_follows_nothing(daemon)
-        here = daemon.call(INIT_CLUSTER, request)
+            _check_no_main_source(daemon)
+        local_node = daemon.call(INIT_CLUSTER, request)
         token = daemon.call(JOIN_TOKEN, JoinTokenRequest(role=Role.WORKER))
         allowed = daemon.call(CLUSTER_INFO, Empty()).cluster.allowed
         if git:
             daemon.call(PUT_SOURCE, PutSourceRequest(name=MAIN, new=True, git=git, **source_options))
     if invocation.as_json:
-        click.echo(document("Node", here))
+        click.echo(document("Node", local_node))
         return
-    click.echo(f"Cluster initialized: this node ({here.node_id}) is now a manager.\n\n{join_page('worker', token)}")
+    click.echo(
+        f"Cluster initialized: this node ({local_node.node_id}) is now a manager.\n\n{format_join_instructions('worker', token)}"
+    )
     click.echo("To add a manager, run `stackd cluster join-token manager` and follow the instructions.")
     if git:
         click.echo(f"\nAdded {git} as the source {MAIN}; run `stackd status` to see its sync status.")
     if HOST not in allowed:
-        click.echo(f"\n{allowed_page(allowed)}")
+        click.echo(f"\n{format_host_access_notice(allowed)}")
 
 
-def _check_follows_nothing(daemon: Daemon) -> None:
+def _check_no_main_source(daemon: Daemon) -> None:
     """Raise Refused if `stackd up` has already created the main source. This is checked before the cluster is initialized."""
     sources = daemon.call(SOURCES, Empty()).items if daemon.call(LOCAL_NODE, Empty()).state == _ALONE else ()
     if main := next((one for one in sources if one.name == MAIN), None):
@@ -141,7 +143,7 @@ def _check_follows_nothing(daemon: Daemon) -> None:
     help="Maximum time to wait for the node to be ready (0 for no limit).",
 )
 @output_option("table", "json")
-@own_host_option
+@local_host_option
 @pass_invocation
 def join(
     invocation: Invocation,
@@ -158,43 +160,43 @@ def join(
     command waits until the node is ready.
     """
     request = JoinClusterRequest(
-        token=content_of("-").decode("ascii", "replace").strip() if token == "-" else token,
+        token=read_file_or_stdin("-").decode("ascii", "replace").strip() if token == "-" else token,
         manager=manager,
         listen=listen_addr,
         advertise=advertise_addr,
         availability=availability,
     )
-    with invocation.own_daemon() as daemon:
+    with invocation.local_daemon() as daemon:
         click.echo(f"joining the cluster at {manager}", err=True)
         joined = run_detached(lambda: daemon.call(JOIN_CLUSTER, request), "join")
-        settle(invocation, lambda: _join_sight(daemon, joined), timeout, _GOES_ON)
+        wait_with_progress(invocation, lambda: _poll_join(daemon, joined), timeout, _FOLLOW_UP_HINT)
         joined.result()
-        here = daemon.call(LOCAL_NODE, Empty())
+        local_node = daemon.call(LOCAL_NODE, Empty())
     if invocation.as_json:
-        click.echo(document("Node", here))
+        click.echo(document("Node", local_node))
     else:
-        click.echo(f"This node ({here.node_id}) joined the cluster as a {here.state}.")
+        click.echo(f"This node ({local_node.node_id}) joined the cluster as a {local_node.state}.")
 
 
-def _join_sight(daemon: Daemon, joined: Future[LocalNodeView]) -> Sight:
+def _poll_join(daemon: Daemon, joined: Future[LocalNodeView]) -> PollResult:
     """Poll the progress of a join. The join is done when the node is ready or the request has failed."""
-    here = daemon.call(LOCAL_NODE, Empty())
+    local_node = daemon.call(LOCAL_NODE, Empty())
     if joined.done() and joined.exception() is not None:
-        return Sight({}, True)
-    ready = joined.done() and here.state in (Role.WORKER, Role.MANAGER) and not here.message
-    return Sight({"node": line} if (line := _progress(here, ready=ready)) else {}, ready)
+        return PollResult({}, True)
+    ready = joined.done() and local_node.state in (Role.WORKER, Role.MANAGER) and not local_node.message
+    return PollResult({"node": line} if (line := _progress_line(local_node, ready=ready)) else {}, ready)
 
 
-def _progress(here: LocalNodeView, *, ready: bool) -> str:
+def _progress_line(local_node: LocalNodeView, *, ready: bool) -> str:
     """Return a progress line for the joining node, or "". The current operation takes precedence over the node's status
     message.
     """
     if ready:
-        return f"{here.state}: ready"
-    if here.state == _IDLE:
-        return here.doing
-    what = here.doing or here.message
-    return f"{here.state}: {what}" if what else ""
+        return f"{local_node.state}: ready"
+    if local_node.state == _IDLE:
+        return local_node.doing
+    activity = local_node.doing or local_node.message
+    return f"{local_node.state}: {activity}" if activity else ""
 
 
 @click.command(epilog=example("stackd cluster join-token worker", "stackd cluster join-token --rotate manager"))
@@ -211,14 +213,14 @@ def join_token(invocation: Invocation, role: str, rotate: bool, quiet: bool) -> 
     """
     request = JoinTokenRequest(role=Role(role))
     with invocation.daemon() as daemon:
-        answer: JoinTokenResponse = daemon.call(ROTATE_TOKEN, request) if rotate else daemon.call(JOIN_TOKEN, request)
+        response: JoinTokenResponse = daemon.call(ROTATE_TOKEN, request) if rotate else daemon.call(JOIN_TOKEN, request)
     if invocation.as_json:
-        click.echo(document("JoinToken", {"role": role, "token": answer.token, "addresses": answer.addresses}))
+        click.echo(document("JoinToken", {"role": role, "token": response.token, "addresses": response.addresses}))
     elif quiet:
-        click.echo(answer.token)
+        click.echo(response.token)
     else:
         done = f"Rotated the {role} join token.\n\n" if rotate else ""
-        click.echo(f"{done}{join_page(role, answer)}", nl=False)
+        click.echo(f"{done}{format_join_instructions(role, response)}", nl=False)
 
 
 @click.command(epilog=example("stackd cluster leave", "stackd cluster leave --force"))
@@ -227,23 +229,23 @@ def join_token(invocation: Invocation, role: str, rotate: bool, quiet: bool) -> 
     is_flag=True,
     help="Leave even if no manager responds, or if this manager is needed for quorum. Its copy of the cluster state is lost.",
 )
-@own_host_option
+@local_host_option
 @pass_invocation
 def leave(invocation: Invocation, force: bool) -> None:
     """Leave the cluster.
 
     The node's tasks are stopped and rescheduled on other nodes. A manager can leave only if the others keep a quorum.
     """
-    with invocation.own_daemon() as daemon:
+    with invocation.local_daemon() as daemon:
         left = run_detached(lambda: daemon.call(LEAVE_CLUSTER, LeaveClusterRequest(force=force)), "leave")
-        settle(invocation, lambda: _leave_sight(daemon, left), Duration(0), _GOES_ON)
+        wait_with_progress(invocation, lambda: _poll_leave(daemon, left), Duration(0), _FOLLOW_UP_HINT)
         left.result()
     click.echo("Node left the cluster.")
 
 
-def _leave_sight(daemon: Daemon, left: Future[LocalNodeView]) -> Sight:
+def _poll_leave(daemon: Daemon, left: Future[LocalNodeView]) -> PollResult:
     """Poll the progress of leaving the cluster. The node isn't queried once it has left."""
     if left.done():
-        return Sight({}, True)
-    here = daemon.call(LOCAL_NODE, Empty())
-    return Sight({"node": f"{here.state}: {here.doing}"} if here.doing else {}, False)
+        return PollResult({}, True)
+    local_node = daemon.call(LOCAL_NODE, Empty())
+    return PollResult({"node": f"{local_node.state}: {local_node.doing}"} if local_node.doing else {}, False)

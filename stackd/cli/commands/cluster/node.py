@@ -15,15 +15,15 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import NodeView
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import Duration
-from stackd.cli.commands.objects.arguments import key_values
+from stackd.cli.commands.objects.arguments import parse_key_values
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 from stackd.cli.render.lists import print_list, print_tasks, services_of
-from stackd.cli.render.nodes import node_page, node_table
-from stackd.cli.wait.poll import Sight, settle
+from stackd.cli.render.nodes import format_node, node_table
+from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.taskstate import TaskState, is_terminal
 from stackd.engine.state.values import Availability, Role
@@ -31,12 +31,12 @@ from stackd.engine.state.values import Availability, Role
 SELF = "self"
 """Node name that refers to the node handling the request, as in Docker."""
 
-_NO_MANAGER = ("daemon.not_a_manager", "api.access.denied")
+_DEMOTED_CODES = ("daemon.not_a_manager", "api.access.denied")
 """Error codes from a manager that was just demoted: either it rejects the call itself, or the leader no longer accepts it."""
 
-_GOES_ON = "the change continues; run `stackd node ls`, or `stackd cluster info` on the node, to check its progress"
+_FOLLOW_UP_HINT = "the change continues; run `stackd node ls`, or `stackd cluster info` on the node, to check its progress"
 
-_OVER = frozenset(state.word for state in TaskState if is_terminal(state))
+_TERMINAL_STATES = frozenset(state.word for state in TaskState if is_terminal(state))
 
 
 @click.group(cls=Group, epilog=example("stackd node ls", "stackd node update --availability drain east"))
@@ -54,7 +54,7 @@ def node() -> None:
 def ls(invocation: Invocation) -> None:
     """List nodes. An asterisk marks the connected node."""
     with invocation.daemon() as daemon:
-        nodes = _nodes(daemon)
+        nodes = _list_nodes(daemon)
     print_list(invocation, "NodeList", nodes, lambda wide: node_table(nodes, wide=wide), (one.hostname for one in nodes))
 
 
@@ -66,8 +66,8 @@ def ls(invocation: Invocation) -> None:
 def inspect(invocation: Invocation, name: str) -> None:
     """Show detailed information about a node."""
     with invocation.daemon() as daemon:
-        one = _node(daemon, name)
-    click.echo(document("Node", one) if invocation.as_json else node_page(one, invocation.now()))
+        one = _find_node(daemon, name)
+    click.echo(document("Node", one) if invocation.as_json else format_node(one, invocation.now()))
 
 
 @node.command(epilog=example("stackd node ps", "stackd node ps east --no-history"))
@@ -83,7 +83,7 @@ def ps(invocation: Invocation, names: tuple[str, ...], no_history: bool, no_trun
     Defaults to the node that the CLI is connected to.
     """
     with invocation.daemon() as daemon:
-        ids = [_node(daemon, name).id for name in names or (SELF,)]
+        ids = [_find_node(daemon, name).id for name in names or (SELF,)]
         tasks = [task for one in ids for task in daemon.call(TASKS, ListRequest(node=one, history=not no_history)).items]
         services = services_of(daemon, tasks)
     print_tasks(invocation, tasks, services, no_trunc=no_trunc)
@@ -138,22 +138,22 @@ def update(
     if not (availability or role or labels or labels_removed):
         raise click.UsageError("nothing to update: specify --availability, --role, --label-add, --label-rm or --entry")
     with invocation.daemon() as daemon:
-        present = _node(daemon, name)
-        if availability == Availability.DRAIN and present.availability != Availability.DRAIN:
-            _tell_what_stops(invocation, daemon, present, yes=yes)
+        current = _find_node(daemon, name)
+        if availability == Availability.DRAIN and current.availability != Availability.DRAIN:
+            _confirm_drain(invocation, daemon, current, yes=yes)
         request = UpdateNodeRequest(
-            name=present.id,
+            name=current.id,
             availability=Availability(availability) if availability else None,
             role=Role(role) if role else None,
-            labels=key_values(labels),
+            labels=parse_key_values(labels),
             labels_removed=labels_removed,
         )
-        waiting = _Waiting(invocation, daemon, timeout)
+        waiter = _NodeWaiter(invocation, daemon, timeout)
         changed = daemon.call(UPDATE_NODE, request)
         if not detach and availability == Availability.DRAIN:
-            waiting.until(changed.id, partial(_drained, daemon))
+            waiter.wait(changed.id, partial(_drain_progress, daemon))
         if not detach and role:
-            waiting.until(changed.id, _has_role)
+            waiter.wait(changed.id, _role_progress)
     click.echo(changed.hostname)
 
 
@@ -164,7 +164,7 @@ def _check_entry(value: str) -> None:
         raise click.BadParameter(f'"{value}" must be on, off or two ports such as 8080:8443', param_hint="--entry")
 
 
-def _tell_what_stops(invocation: Invocation, daemon: Daemon, target: NodeView, *, yes: bool) -> None:
+def _confirm_drain(invocation: Invocation, daemon: Daemon, target: NodeView, *, yes: bool) -> None:
     """Warn about tasks that a drain would stop because their volumes are on the node, and show how to move them.
 
     Only interactive users are asked to confirm, so that existing drain scripts keep working.
@@ -175,12 +175,16 @@ def _tell_what_stops(invocation: Invocation, daemon: Daemon, target: NodeView, *
         if error.code == "api.method.unknown":
             return  # an older manager, which moves every task
         raise
-    held = ((one.name, [slot for slot in one.used_by if _is_one_of_some(slot)]) for one in volumes if one.node_id == target.id)
+    held = (
+        (one.name, [slot for slot in one.used_by if _is_replicated_task(slot)]) for one in volumes if one.node_id == target.id
+    )
     stopping = {name: slots for name, slots in held if slots}
     if not stopping:
         return
-    takers = [one.hostname for one in _nodes(daemon) if one.id != target.id and (one.state, one.availability) == _TAKES_TASKS]
-    to = takers[0] if len(takers) == 1 else "NODE"
+    candidates = [
+        one.hostname for one in _list_nodes(daemon) if one.id != target.id and (one.state, one.availability) == _SCHEDULABLE
+    ]
+    to = candidates[0] if len(candidates) == 1 else "NODE"
     click.echo(f"These tasks will stop until {target.hostname} is active again, unless you move their volumes first:", err=True)
     for name, slots in stopping.items():
         click.echo(f"  {', '.join(slots)}: `stackd volume move {name} --to {to}`", err=True)
@@ -188,7 +192,7 @@ def _tell_what_stops(invocation: Invocation, daemon: Daemon, target: NodeView, *
         raise Refused("node.drain.declined", "nothing was changed")
 
 
-def _is_one_of_some(slot: str) -> bool:
+def _is_replicated_task(slot: str) -> bool:
     """Return True if the task name has a slot number, i.e. the task doesn't belong to a global service."""
     return slot.rpartition(".")[2].isdigit()
 
@@ -228,20 +232,20 @@ def rm(invocation: Invocation, names: tuple[str, ...], force: bool) -> None:
     """
     with invocation.daemon() as daemon:
         for name in names:
-            one = _node(daemon, name)
+            one = _find_node(daemon, name)
             daemon.call(REMOVE_NODE, RemoveNodeRequest(name=one.id, force=force))
             click.echo(one.hostname)
 
 
-def _nodes(daemon: Daemon) -> tuple[NodeView, ...]:
+def _list_nodes(daemon: Daemon) -> tuple[NodeView, ...]:
     """Return all nodes, with `self_` set on the node that the CLI is connected to."""
-    asked, nodes = daemon.call(VERSION, Empty()).node_id, daemon.call(NODES, Empty()).items
-    return tuple(msgspec.structs.replace(one, self_=one.id == asked) for one in nodes) if asked else nodes
+    connected_id, nodes = daemon.call(VERSION, Empty()).node_id, daemon.call(NODES, Empty()).items
+    return tuple(msgspec.structs.replace(one, self_=one.id == connected_id) for one in nodes) if connected_id else nodes
 
 
-def _node(daemon: Daemon, name: str) -> NodeView:
+def _find_node(daemon: Daemon, name: str) -> NodeView:
     """Find a node by hostname, ID, ID prefix or "self". Raises NotFound("node.unknown") or Refused("node.ambiguous")."""
-    nodes = _nodes(daemon)
+    nodes = _list_nodes(daemon)
     exactly = [one for one in nodes if name in (one.id, one.hostname) or (name == SELF and one.self_)]
     found = exactly or [one for one in nodes if len(name) >= 4 and one.id.startswith(name)]
     if not found:
@@ -254,22 +258,22 @@ def _node(daemon: Daemon, name: str) -> NodeView:
 def _change_role(invocation: Invocation, names: Sequence[str], role: Role, *, detach: bool, timeout: Duration) -> None:
     """Change the role of each node in turn, because the quorum check depends on the current number of managers."""
     with invocation.daemon() as daemon:
-        ids = [_node(daemon, name).id for name in names]
-        waiting = _Waiting(invocation, daemon, timeout)
+        ids = [_find_node(daemon, name).id for name in names]
+        waiter = _NodeWaiter(invocation, daemon, timeout)
         for one in ids:
             changed = daemon.call(UPDATE_NODE, UpdateNodeRequest(name=one, role=role))
             if not detach:
-                waiting.until(one, _has_role)
+                waiter.wait(one, _role_progress)
             click.echo(f"{changed.hostname} is {'to be ' if detach else ''}a {role}")
 
 
-_TAKES_TASKS = ("ready", Availability.ACTIVE)
+_SCHEDULABLE = ("ready", Availability.ACTIVE)
 
-_Judge = Callable[[NodeView], tuple[str, bool]]
+_ProgressCheck = Callable[[NodeView], tuple[str, bool]]
 """A function that returns a node's progress message, and True if the node has reached the desired state."""
 
 
-class _Waiting:
+class _NodeWaiter:
     """Waits for node updates to take effect. Create it before the update, which may demote the node that the CLI is connected
     to.
     """
@@ -278,48 +282,48 @@ class _Waiting:
         self._invocation = invocation
         self._daemon = daemon
         self._timeout = timeout
-        self._asked = daemon.call(VERSION, Empty()).node_id
+        self._connected_node_id = daemon.call(VERSION, Empty()).node_id
 
-    def until(self, node_id: str, judge: _Judge) -> None:
+    def wait(self, node_id: str, check: _ProgressCheck) -> None:
         try:
-            self._settle(lambda: self._sight(node_id, judge))
+            self._wait_with_progress(lambda: self._poll_node(node_id, check))
         except Refused as refusal:
-            if refusal.code not in _NO_MANAGER or self._asked != node_id:
+            if refusal.code not in _DEMOTED_CODES or self._connected_node_id != node_id:
                 raise
             # The connected node was demoted, so its rejection shows that the change took effect.
             if self._invocation.is_local:
-                self._settle(self._own_sight)
+                self._wait_with_progress(self._poll_local_node)
 
-    def _settle(self, look: Callable[[], Sight]) -> None:
-        settle(self._invocation, look, self._timeout, _GOES_ON)
+    def _wait_with_progress(self, poll: Callable[[], PollResult]) -> None:
+        wait_with_progress(self._invocation, poll, self._timeout, _FOLLOW_UP_HINT)
 
-    def _sight(self, node_id: str, judge: _Judge) -> Sight:
+    def _poll_node(self, node_id: str, check: _ProgressCheck) -> PollResult:
         for one in self._daemon.call(NODES, Empty()).items:
             if one.id == node_id:
-                words, done = judge(one)
-                return Sight({node_id: f"{one.hostname}: {words}"}, done)
-        return Sight({}, True)  # the node has left the cluster
+                message, done = check(one)
+                return PollResult({node_id: f"{one.hostname}: {message}"}, done)
+        return PollResult({}, True)  # the node has left the cluster
 
-    def _own_sight(self) -> Sight:
-        here = self._daemon.call(LOCAL_NODE, Empty())
-        return Sight({}, here.state == Role.WORKER and not here.message)
+    def _poll_local_node(self) -> PollResult:
+        local_node = self._daemon.call(LOCAL_NODE, Empty())
+        return PollResult({}, local_node.state == Role.WORKER and not local_node.message)
 
 
-def _drained(daemon: Daemon, one: NodeView) -> tuple[str, bool]:
+def _drain_progress(daemon: Daemon, one: NodeView) -> tuple[str, bool]:
     """Return the progress of a node drain, and True once it is complete. Tasks that are still stopping count as remaining."""
-    left = sum(task.state not in _OVER for task in daemon.call(TASKS, ListRequest(node=one.id)).items)
+    left = sum(task.state not in _TERMINAL_STATES for task in daemon.call(TASKS, ListRequest(node=one.id)).items)
     return (f"{count(left, 'task')} left", False) if left else ("drained", True)
 
 
-def _has_role(one: NodeView) -> tuple[str, bool]:
+def _role_progress(one: NodeView) -> tuple[str, bool]:
     """Return the progress of a role change, and True once both Raft membership and the node's certificate match the new role.
 
     The certificate of a node that is down isn't checked, because the node can't renew it.
     """
     is_manager = one.manager_status in ("leader", "reachable")
     if one.role == Role.MANAGER:
-        away = "" if one.state == "ready" else f": the node is {one.state}"
-        return ("manager", True) if is_manager else (f"becoming a manager{away}", False)
-    has_heard = one.certificate_role in ("", Role.WORKER) or one.state != "ready"
-    is_worker = not one.manager_status and has_heard
+        state_suffix = "" if one.state == "ready" else f": the node is {one.state}"
+        return ("manager", True) if is_manager else (f"becoming a manager{state_suffix}", False)
+    certificate_updated = one.certificate_role in ("", Role.WORKER) or one.state != "ready"
+    is_worker = not one.manager_status and certificate_updated
     return ("worker", True) if is_worker else ("becoming a worker", False)

@@ -14,7 +14,7 @@ from stackd.api.transport.paths import default_data_dir
 from stackd.api.views import rfc3339
 from stackd.base.errors import Refused, StackdError
 from stackd.base.sizes import format_binary_size
-from stackd.cli.commands.cluster.unlock import ask_unlock_key
+from stackd.cli.commands.cluster.unlock import read_unlock_key
 from stackd.cli.commands.host.daemon import DATA_DIR, DOCKER_HOST, EXECUTOR
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option
@@ -46,7 +46,7 @@ def backup(invocation: Invocation, file: Path, data_dir: Path | None) -> None:
     if data_dir is not None:
         from stackd.daemon.recovery import back_up
 
-        _unlocked(invocation, lambda key: back_up(data_dir, file, key))
+        _with_unlock_key(invocation, lambda key: back_up(data_dir, file, key))
     else:
         from stackd.raft.backup import store_backup
 
@@ -91,17 +91,17 @@ def restore(
     from stackd.daemon import UpOptions
     from stackd.daemon.recovery import restore_node
 
-    where = data_dir or default_data_dir(invocation.environment)
-    options = UpOptions(data_dir=where, executor=executor, docker_host=docker_host)
-    restored = _unlocked(
+    directory = data_dir or default_data_dir(invocation.environment)
+    options = UpOptions(data_dir=directory, executor=executor, docker_host=docker_host)
+    restored = _with_unlock_key(
         invocation,
         lambda key: restore_node(file, options, listen=listen_addr, advertise=advertise_addr, unlock_key=key),
     )
-    held = f"{count(restored.stacks, 'stack')}, {count(restored.nodes, 'node')}"
+    contents = f"{count(restored.stacks, 'stack')}, {count(restored.nodes, 'node')}"
     click.echo(
-        f"Restored the cluster state of {rfc3339(restored.as_of)} with node {restored.identity.node_id} as its manager: {held}."
+        f"Restored the cluster state of {rfc3339(restored.as_of)} with node {restored.identity.node_id} as its manager: {contents}."
     )
-    click.echo(f"Start it with `stackd daemon --data-dir {where}`; then remove the nodes that are gone (`stackd node ls`).")
+    click.echo(f"Start it with `stackd daemon --data-dir {directory}`; then remove the nodes that are gone (`stackd node ls`).")
 
 
 @click.command("force-new", epilog=example("stackd cluster force-new", "stackd cluster force-new --data-dir /srv/stackd --yes"))
@@ -116,11 +116,11 @@ def force_new(invocation: Invocation, data_dir: Path | None, yes: bool) -> None:
     """
     from stackd.daemon import recovery
 
-    where = data_dir or default_data_dir(invocation.environment)
-    _confirm(invocation, f"Make the manager in {where} the only manager, and permanently exclude the others?", yes=yes)
-    identity = _unlocked(invocation, lambda key: recovery.force_new(where, key))
+    directory = data_dir or default_data_dir(invocation.environment)
+    _confirm(invocation, f"Make the manager in {directory} the only manager, and permanently exclude the others?", yes=yes)
+    identity = _with_unlock_key(invocation, lambda key: recovery.force_new(directory, key))
     click.echo(f"Node {identity.node_id} is now the only manager of its cluster.")
-    click.echo(f"Start it with `stackd daemon --data-dir {where}`; then remove or demote the managers that are gone.")
+    click.echo(f"Start it with `stackd daemon --data-dir {directory}`; then remove or demote the managers that are gone.")
 
 
 def _confirm(invocation: Invocation, question: str, *, yes: bool) -> None:
@@ -134,11 +134,11 @@ def _confirm(invocation: Invocation, question: str, *, yes: bool) -> None:
     click.confirm(question, abort=True, err=True)
 
 
-def _unlocked(invocation: Invocation, work: Callable[[str], T]) -> T:
+def _with_unlock_key(invocation: Invocation, work: Callable[[str], T]) -> T:
     """Call `work` without an unlock key. If the data is locked, prompt for the key or read it from stdin, and retry."""
     try:
         return work("")
     except StackdError as error:
         if error.code != _LOCKED:
             raise
-        return work(ask_unlock_key(invocation))
+        return work(read_unlock_key(invocation))

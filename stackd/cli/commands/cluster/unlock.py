@@ -11,22 +11,22 @@ from stackd.api.node import UNLOCK, UnlockRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused
 from stackd.cli.core.invocation import Invocation, pass_invocation
-from stackd.cli.core.options import example, host_option, output_option, own_host_option
-from stackd.cli.render.cluster import unlock_key_page
+from stackd.cli.core.options import example, host_option, local_host_option, output_option
+from stackd.cli.render.cluster import format_unlock_key
 from stackd.cli.render.formats import document
 
 
 @click.command(epilog=example("stackd cluster unlock", "stackd cluster unlock < unlock-key"))
-@own_host_option
+@local_host_option
 @pass_invocation
 def unlock(invocation: Invocation) -> None:
     """Unlock a locked manager.
 
     Prompts for the unlock key or reads it from stdin. The key isn't an argument, because other users can see command lines.
     """
-    with invocation.own_daemon() as daemon:
-        here = daemon.call(UNLOCK, UnlockRequest(key=ask_unlock_key(invocation)))
-    click.echo(f"Unlocked: this node is a {here.state}.")
+    with invocation.local_daemon() as daemon:
+        local_node = daemon.call(UNLOCK, UnlockRequest(key=read_unlock_key(invocation)))
+    click.echo(f"Unlocked: this node is a {local_node.state}.")
 
 
 @click.command(epilog=example("stackd cluster unlock-key", "stackd cluster unlock-key --rotate"))
@@ -50,10 +50,10 @@ def unlock_key(invocation: Invocation, rotate: bool, quiet: bool) -> None:
     if invocation.as_json:
         click.echo(document("UnlockKey", {"key": key}))
     else:
-        click.echo(key if quiet else unlock_key_page(key))
+        click.echo(key if quiet else format_unlock_key(key))
 
 
-def ask_unlock_key(invocation: Invocation) -> str:
+def read_unlock_key(invocation: Invocation) -> str:
     """Prompt for the unlock key without echo, or read it from stdin if not interactive."""
     key = click.prompt("Unlock key", hide_input=True, err=True) if invocation.interactive else sys.stdin.readline()
     return str(key).strip()

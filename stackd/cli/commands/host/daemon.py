@@ -12,7 +12,7 @@ from stackd.api.transport.paths import default_data_dir, socket_path
 from stackd.base.errors import Unavailable
 from stackd.base.time import Duration
 from stackd.cli.core.invocation import Invocation, pass_invocation
-from stackd.cli.core.options import DURATION, entries, example, host_option, not_here, output_option
+from stackd.cli.core.options import DURATION, example, host_option, normalize_host_paths, output_option, reject_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
 
@@ -37,7 +37,7 @@ EXECUTOR = click.option(
     show_default=True,
     help="Task executor. auto selects docker if Docker Engine is reachable, else process, and remembers the choice.",
 )
-_IN_FRONT = "`up` runs the node in the foreground; use `stackd apply -f FILE` to deploy to a running node"
+_FOREGROUND_HINT = "`up` runs the node in the foreground; use `stackd apply -f FILE` to deploy to a running node"
 _LOG_LEVEL = click.option(
     "--log-level",
     type=click.Choice(("debug", "info", "warning", "error")),
@@ -50,9 +50,13 @@ _LOG_LEVEL = click.option(
 @click.command(epilog=example("stackd up ./stacks", "stackd up --git https://git.example.org/ops.git --ref main --path stacks"))
 @click.argument("directory", required=False, type=click.Path(path_type=Path, exists=True, file_okay=False))
 @click.option(
-    "-f", "--file", hidden=True, expose_value=False, callback=not_here("use `stackd apply -f FILE` to deploy a single file")
+    "-f",
+    "--file",
+    hidden=True,
+    expose_value=False,
+    callback=reject_option("use `stackd apply -f FILE` to deploy a single file"),
 )
-@click.option("-d", "--detach", is_flag=True, hidden=True, expose_value=False, callback=not_here(_IN_FRONT))
+@click.option("-d", "--detach", is_flag=True, hidden=True, expose_value=False, callback=reject_option(_FOREGROUND_HINT))
 @click.option("--git", metavar="URL", help="Sync from a git repository instead of a directory.")
 @click.option("--ref", default="", metavar="REF", help="Git branch, tag or commit (default: HEAD).")
 @click.option("--path", default="", metavar="PATH", help="Directory inside the repository.")
@@ -62,7 +66,7 @@ _LOG_LEVEL = click.option(
     "allowed",
     multiple=True,
     metavar="PATH",
-    callback=entries,
+    callback=normalize_host_paths,
     help="Host path that the source's stacks may use; `host` allows all (repeatable; default: the cluster setting).",
 )
 @DATA_DIR
@@ -95,7 +99,7 @@ def up(
     if (ref or path or allowed) and not git:
         raise click.UsageError("--ref, --path and --allow require --git", ctx)
     from stackd.api.transport.client import silence_grpc_logging
-    from stackd.cli.commands.host.up_output import Announcer
+    from stackd.cli.commands.host.up_output import DaemonProgressPrinter
     from stackd.daemon import UpOptions, run_up
 
     silence_grpc_logging()
@@ -111,11 +115,11 @@ def up(
         docker_host=docker_host,
         log_level=log_level,
     )
-    announcer = Announcer(invocation.connect, interactive=invocation.interactive)
+    printer = DaemonProgressPrinter(invocation.connect, interactive=invocation.interactive)
     try:
-        ctx.exit(run_up(options, announcer))
+        ctx.exit(run_up(options, printer))
     finally:
-        announcer.close()
+        printer.close()
 
 
 @click.command(
@@ -222,7 +226,7 @@ def daemon(
     With an empty data directory, the daemon waits for `stackd cluster init` or `stackd cluster join`; otherwise it resumes its
     previous role. It runs in the foreground, as service managers expect. A signal stops the daemon and leaves tasks running.
     """
-    from stackd.cli.commands.host.up_output import Announcer
+    from stackd.cli.commands.host.up_output import DaemonProgressPrinter
     from stackd.daemon import UpOptions, run_up
 
     options = UpOptions(
@@ -242,7 +246,7 @@ def daemon(
         log_level=log_level,
         waits=True,
     )
-    ctx.exit(run_up(options, Announcer(invocation.connect, watches=False)))
+    ctx.exit(run_up(options, DaemonProgressPrinter(invocation.connect, watches=False)))
 
 
 @click.command(epilog=example("stackd down", "stackd down --keep-tasks"))
@@ -256,33 +260,33 @@ def down(ctx: click.Context, invocation: Invocation, data_dir: Path | None, dock
 
     Also works if the daemon isn't running. Volumes are kept.
     """
-    where = data_dir or _directory_of_host(invocation.environment) or default_data_dir(invocation.environment)
-    invocation.host = f"unix://{socket_path(where)}"
+    directory = data_dir or _data_dir_from_host(invocation.environment) or default_data_dir(invocation.environment)
+    invocation.host = f"unix://{socket_path(directory)}"
     try:
-        _end_daemon(invocation, remove=not keep_tasks)
+        _stop_daemon(invocation, remove=not keep_tasks)
     except Unavailable as error:
         if error.code != _NO_DAEMON or keep_tasks:
             raise
-        if not where.exists():
-            click.echo(f"No node found: {where} does not exist.")
+        if not directory.exists():
+            click.echo(f"No node found: {directory} does not exist.")
             return
-        from stackd.cli.commands.host.up_output import Announcer
+        from stackd.cli.commands.host.up_output import DaemonProgressPrinter
         from stackd.daemon import UpOptions, run_down
 
-        options = UpOptions(data_dir=where, docker_host=docker_host)
-        code = run_down(options, Announcer(invocation.connect))
+        options = UpOptions(data_dir=directory, docker_host=docker_host)
+        code = run_down(options, DaemonProgressPrinter(invocation.connect))
         if code == 0:
             click.echo(_DOWN)
         ctx.exit(code)
 
 
-def _directory_of_host(environment: Mapping[str, str]) -> Path | None:
+def _data_dir_from_host(environment: Mapping[str, str]) -> Path | None:
     """Return the data directory that contains the socket in $STACKD_HOST, or None if the socket isn't at the standard path."""
     path = Path(environment.get("STACKD_HOST", "").removeprefix("unix://"))
     return path.parent if path.is_absolute() and path == socket_path(path.parent) else None
 
 
-def _end_daemon(invocation: Invocation, *, remove: bool) -> None:
+def _stop_daemon(invocation: Invocation, *, remove: bool) -> None:
     from stackd.api.control.service import (
         DOWN,  # lazy import: the API types would take a fifth of the run time of `stackd version`
         DownRequest,
@@ -304,20 +308,20 @@ def _end_daemon(invocation: Invocation, *, remove: bool) -> None:
 @pass_invocation
 def version(invocation: Invocation, ask_daemon: bool) -> None:
     """Show the stackd version."""
-    facts: dict[str, object] = {"version": __version__}
+    fields: dict[str, object] = {"version": __version__}
     if ask_daemon:
         from stackd.api.control.service import VERSION
         from stackd.api.rpc.method import Empty
 
         with invocation.daemon() as daemon:
-            answer = daemon.call(VERSION, Empty())
-        facts["daemon"] = {"version": answer.version, "data_dir": answer.data_dir, "pid": answer.pid}
+            response = daemon.call(VERSION, Empty())
+        fields["daemon"] = {"version": response.version, "data_dir": response.data_dir, "pid": response.pid}
     if invocation.as_json:
-        click.echo(document("Version", facts))
+        click.echo(document("Version", fields))
         return
     click.echo(f"stackd {__version__}")
     if ask_daemon:
-        click.echo(f"daemon {answer.version} (pid {answer.pid}, data in {answer.data_dir})")
+        click.echo(f"daemon {response.version} (pid {response.pid}, data in {response.data_dir})")
 
 
 @click.command(

@@ -23,7 +23,7 @@ from stackd.daemon.doctor.facts import RequiredPort
 if TYPE_CHECKING:
     from stackd.daemon.doctor.checks import Finding
 
-PROBLEMS = 1
+EXIT_PROBLEMS = 1
 """Exit code of `stackd doctor` if a problem prevents tasks from running on this host."""
 
 
@@ -45,18 +45,18 @@ def doctor(
     from stackd.daemon.doctor.checks import Level, check_cluster_networks, run_checks
     from stackd.daemon.doctor.probes import probe_host
 
-    where = data_dir or default_data_dir(invocation.environment)
-    version, services = _daemon(invocation, where)
+    directory = data_dir or default_data_dir(invocation.environment)
+    version, services = _query_daemon(invocation, directory)
     wanted = _ports_of_files(invocation, selection, services) if selection.paths else []
-    wanted += _ports_of_idle(services)
-    findings = run_checks(probe_host(where, docker_address=docker_host, wanted=wanted, daemon_version=version))
-    findings += check_cluster_networks(_networks(invocation) if version else ())
-    click.echo(list_document("CheckList", map(_record, findings)) if invocation.as_json else _page(findings))
+    wanted += _ports_of_idle_services(services)
+    findings = run_checks(probe_host(directory, docker_address=docker_host, wanted=wanted, daemon_version=version))
+    findings += check_cluster_networks(_query_networks(invocation) if version else ())
+    click.echo(list_document("CheckList", map(_record, findings)) if invocation.as_json else _format_findings(findings))
     if any(one.level is Level.PROBLEM for one in findings):
-        ctx.exit(PROBLEMS)
+        ctx.exit(EXIT_PROBLEMS)
 
 
-def _daemon(invocation: Invocation, data_dir: Path) -> tuple[str, tuple[ServiceView, ...]]:
+def _query_daemon(invocation: Invocation, data_dir: Path) -> tuple[str, tuple[ServiceView, ...]]:
     """Return the version of the daemon on `data_dir` ("" if it isn't running), and its services if it is a manager."""
     invocation.host = f"unix://{socket_path(data_dir)}"
     version = ""
@@ -68,7 +68,7 @@ def _daemon(invocation: Invocation, data_dir: Path) -> tuple[str, tuple[ServiceV
         return version, ()
 
 
-def _networks(invocation: Invocation) -> tuple[NetworkNodeView, ...]:
+def _query_networks(invocation: Invocation) -> tuple[NetworkNodeView, ...]:
     """Return the network status of all nodes, or () if the local node isn't a manager or the request fails."""
     try:
         with invocation.daemon() as daemon:
@@ -77,7 +77,7 @@ def _networks(invocation: Invocation) -> tuple[NetworkNodeView, ...]:
         return ()
 
 
-def _ports_of_idle(services: Sequence[ServiceView]) -> list[RequiredPort]:
+def _ports_of_idle_services(services: Sequence[ServiceView]) -> list[RequiredPort]:
     """Return the published ports of services with no running tasks, since a port conflict may be the cause."""
     idle = (service for service in services if service.replicas and not service.running)
     return [RequiredPort(port.published, port.protocol, one.name) for one in idle for port in one.ports if port.published]
@@ -99,7 +99,7 @@ def _record(finding: Finding) -> dict[str, str]:
     return {"name": finding.name, "level": finding.level.value, "message": finding.message, "remedy": finding.remedy}
 
 
-def _page(findings: Sequence[Finding]) -> str:
+def _format_findings(findings: Sequence[Finding]) -> str:
     """Format the findings as a table, with the suggested fix below each finding."""
 
     def rows() -> Iterator[tuple[str, str, str]]:

@@ -28,15 +28,15 @@ def explain(invocation: Invocation, code: str) -> None:
     """
     known = list(all_codes())
     quoted = _IN_BRACKETS.search(code)
-    wanted = (quoted[1] if quoted else code).strip(" .:")
-    found = [one for one in known if not wanted or one.code == wanted or one.code.startswith(f"{wanted}.")]
+    query = (quoted[1] if quoted else code).strip(" .:")
+    found = [one for one in known if not query or one.code == query or one.code.startswith(f"{query}.")]
     if not found:
-        similar = difflib.get_close_matches(wanted, [one.code for one in known], n=1)
+        similar = difflib.get_close_matches(query, [one.code for one in known], n=1)
         hint = f'did you mean "{similar[0]}"?' if similar else "run `stackd explain` to list all codes"
-        raise NotFound("cli.explain.unknown", f'unknown error code "{wanted}"', hint=hint)
-    click.echo(list_document("ErrorCodeList", found) if invocation.as_json else "\n".join(map(_paragraph, found)))
+        raise NotFound("cli.explain.unknown", f'unknown error code "{query}"', hint=hint)
+    click.echo(list_document("ErrorCodeList", found) if invocation.as_json else "\n".join(map(_format_code, found)))
 
 
-def _paragraph(one: ErrorCode) -> str:
+def _format_code(one: ErrorCode) -> str:
     lines = [one.code, f"  when: {one.when}"]
     return "\n".join([*lines, *([f"  what to do: {one.action}"] if one.action else [])])

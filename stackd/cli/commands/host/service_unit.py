@@ -23,7 +23,7 @@ from stackd.util.files import write_atomic
 
 START_SECONDS = 30.0
 """Maximum time to wait for the daemon to respond after its systemd unit starts."""
-_LOOK_AGAIN_SECONDS = 0.1
+_POLL_INTERVAL_SECONDS = 0.1
 
 _USER = click.option("--user", is_flag=True, help="Use a systemd user service, which doesn't need root.")
 _ROOT = click.option(
@@ -76,7 +76,7 @@ def install(invocation: Invocation, user: bool, root: Path | None, dry_run: bool
         return
     manager.check()
     if not root:
-        _refuse_second(invocation, data_dir, manager)
+        _check_no_manual_daemon(invocation, data_dir, manager)
     is_new = _write(manager.unit, text, keep=True)
     if options:
         is_new |= _write(manager.options, environment)
@@ -87,7 +87,7 @@ def install(invocation: Invocation, user: bool, root: Path | None, dry_run: bool
     manager.call("daemon-reload")
     manager.call("enable", UNIT)
     manager.call("restart" if is_new else "start", UNIT)
-    _wait_until_it_answers(invocation, data_dir, manager)
+    _wait_for_daemon(invocation, data_dir, manager)
     click.echo(f"The service starts at {'login' if user else 'boot'}.")
     if user:
         click.echo("To keep it running while you are logged out, run: loginctl enable-linger", err=True)
@@ -112,7 +112,7 @@ def remove(invocation: Invocation, user: bool, root: Path | None) -> None:
     try:
         manager.unit.unlink()
     except OSError as error:
-        raise _not_ours(manager.unit, error) from error
+        raise _file_error(manager.unit, error) from error
     if not root:
         manager.call("daemon-reload")
     click.echo(f"Removed {manager.unit}.")
@@ -121,7 +121,7 @@ def remove(invocation: Invocation, user: bool, root: Path | None) -> None:
 def _manager(invocation: Invocation, user: bool, root: Path | None) -> ServiceManager:
     if user and root:
         raise click.UsageError("specify either --user or --root, not both")
-    return ServiceManager.of_user(invocation.environment) if user else ServiceManager.of_host(root)
+    return ServiceManager.for_user(invocation.environment) if user else ServiceManager.for_system(root)
 
 
 def _data_dir(environment: str, manager: ServiceManager) -> Path | None:
@@ -145,7 +145,7 @@ def _read(path: Path) -> str:
     except FileNotFoundError:
         return ""
     except OSError as error:
-        raise _not_ours(path, error) from error
+        raise _file_error(path, error) from error
 
 
 def _write(path: Path, text: str, *, keep: bool = False) -> bool:
@@ -158,16 +158,16 @@ def _write(path: Path, text: str, *, keep: bool = False) -> bool:
             write_atomic(Path(f"{path}~"), path.read_bytes(), mode=path.stat().st_mode & 0o777)
         write_atomic(path, text.encode("utf-8", "surrogateescape"))
     except OSError as error:
-        raise _not_ours(path, error) from error
+        raise _file_error(path, error) from error
     return True
 
 
-def _not_ours(path: Path, error: OSError) -> StackdError:
+def _file_error(path: Path, error: OSError) -> StackdError:
     hint = f"run `{' '.join(program(sys.argv[0], sys.executable))} service-unit ...` as root, or use --user"
     return StackdError("cli.unit.file", f"{path}: {error.strerror}", hint=hint)
 
 
-def _refuse_second(invocation: Invocation, data_dir: Path, manager: ServiceManager) -> None:
+def _check_no_manual_daemon(invocation: Invocation, data_dir: Path, manager: ServiceManager) -> None:
     """Raise Refused("cli.unit.second") if a manually started daemon uses `data_dir`, which would prevent the service from
     starting.
     """
@@ -179,14 +179,14 @@ def _refuse_second(invocation: Invocation, data_dir: Path, manager: ServiceManag
     )
 
 
-def _wait_until_it_answers(invocation: Invocation, data_dir: Path, manager: ServiceManager) -> None:
+def _wait_for_daemon(invocation: Invocation, data_dir: Path, manager: ServiceManager) -> None:
     """Wait for the daemon to respond, then print its version and status. Raises StackdError("cli.unit.silent") on timeout."""
-    answer = poll_until(lambda: _running_daemon(invocation, data_dir), START_SECONDS, _LOOK_AGAIN_SECONDS)
-    if answer is None:
+    response = poll_until(lambda: _running_daemon(invocation, data_dir), START_SECONDS, _POLL_INTERVAL_SECONDS)
+    if response is None:
         command = " ".join(("journalctl", *manager.scope, "--unit", UNIT))
         message = f"the service started, but the daemon on {data_dir} is not responding"
         raise StackdError("cli.unit.silent", message, hint=f"check its log: {command}")
-    click.echo(f"stackd {answer.version} is running as a service (pid {answer.pid}, data in {answer.data_dir}).")
+    click.echo(f"stackd {response.version} is running as a service (pid {response.pid}, data in {response.data_dir}).")
     with invocation.daemon() as client:
         if waits_for := client.call(LOCAL_NODE, Empty()).message:
             click.echo(waits_for, err=True)

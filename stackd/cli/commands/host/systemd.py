@@ -12,7 +12,7 @@ from stackd.api.transport.paths import default_data_dir
 from stackd.base.errors import StackdError
 from stackd.cli.commands.host.unit_file import UNIT
 
-_SECONDS = 120.0
+_TIMEOUT_SECONDS = 120.0
 """Timeout for `systemctl`. Stopping a busy daemon can take the unit's TimeoutStopSec, or longer on a slow host."""
 
 
@@ -28,14 +28,14 @@ class ServiceManager:
     scope: tuple[str, ...] = ()
 
     @classmethod
-    def of_host(cls, root: Path | None = None) -> ServiceManager:
+    def for_system(cls, root: Path | None = None) -> ServiceManager:
         """Return the system-wide systemd instance of this host, or of the file system under `root`."""
         top = root or Path("/")
         scope = ("--root", str(top.absolute())) if root else ()
         return cls(top / "etc/systemd/system" / UNIT, top / "etc/default/stackd", Path("/var/lib/stackd"), scope)
 
     @classmethod
-    def of_user(cls, environment: Mapping[str, str]) -> ServiceManager:
+    def for_user(cls, environment: Mapping[str, str]) -> ServiceManager:
         """Return the current user's systemd instance. $STACKD_DATA_DIR is ignored, because systemd doesn't see the shell's
         variables.
         """
@@ -60,9 +60,9 @@ class ServiceManager:
             return False
         return True
 
-    def call(self, *words: str) -> None:
+    def call(self, *args: str) -> None:
         """Run `systemctl`. Raises StackdError("cli.unit.systemctl") with its error output if it fails."""
-        command = ("systemctl", *self.scope, *words)
+        command = ("systemctl", *self.scope, *args)
         try:
             done = subprocess.run(
                 command,
@@ -70,13 +70,13 @@ class ServiceManager:
                 capture_output=True,
                 text=True,
                 errors="replace",
-                timeout=_SECONDS,
+                timeout=_TIMEOUT_SECONDS,
                 check=False,
             )
-            why = done.stderr.strip() or f"exit code {done.returncode}" if done.returncode else ""
+            reason = done.stderr.strip() or f"exit code {done.returncode}" if done.returncode else ""
         except FileNotFoundError:
-            why = "command not found"
+            reason = "command not found"
         except subprocess.TimeoutExpired:
-            why = f"timed out after {_SECONDS:g} s"
-        if why:
-            raise StackdError("cli.unit.systemctl", f"{' '.join(command)}: {why}")
+            reason = f"timed out after {_TIMEOUT_SECONDS:g} s"
+        if reason:
+            raise StackdError("cli.unit.systemctl", f"{' '.join(command)}: {reason}")

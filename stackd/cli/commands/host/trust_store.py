@@ -10,7 +10,7 @@ from pathlib import Path
 
 from stackd.base.errors import Refused, StackdError
 
-_SECONDS = 60.0
+_TIMEOUT_SECONDS = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,8 +26,8 @@ class TrustStore:
         try:
             path.write_bytes(pem)
         except OSError as error:
-            raise _denied(path, error) from error
-        self._read()
+            raise _write_error(path, error) from error
+        self._reload()
         return path
 
     def remove(self, name: str) -> bool:
@@ -38,16 +38,16 @@ class TrustStore:
         except FileNotFoundError:
             return False
         except OSError as error:
-            raise _denied(path, error) from error
-        self._read()
+            raise _write_error(path, error) from error
+        self._reload()
         return True
 
-    def _read(self) -> None:
+    def _reload(self) -> None:
         try:
-            subprocess.run(self.command, check=True, capture_output=True, text=True, timeout=_SECONDS)
+            subprocess.run(self.command, check=True, capture_output=True, text=True, timeout=_TIMEOUT_SECONDS)
         except (OSError, subprocess.SubprocessError) as error:
-            said = (getattr(error, "stderr", "") or str(error)).strip().splitlines()[-1]
-            raise StackdError("trust.store", f"`{' '.join(self.command)}` failed: {said}") from error
+            last_line = (getattr(error, "stderr", "") or str(error)).strip().splitlines()[-1]
+            raise StackdError("trust.store", f"`{' '.join(self.command)}` failed: {last_line}") from error
 
 
 def find_store(root: Path = Path("/")) -> TrustStore | None:
@@ -62,6 +62,6 @@ def find_store(root: Path = Path("/")) -> TrustStore | None:
     return None
 
 
-def _denied(path: Path, error: OSError) -> StackdError:
+def _write_error(path: Path, error: OSError) -> StackdError:
     hint = "run the command with sudo, or run `stackd trust --print` to print the certificate"
     return Refused("trust.denied", f"cannot modify {path}: {(error.strerror or str(error)).lower()}", hint=hint)

@@ -43,13 +43,13 @@ def ui(ctx: click.Context, invocation: Invocation, port: int, no_browser: bool) 
 
 
 async def _serve(invocation: Invocation, port: int, *, opens: bool) -> None:
-    from stackd.web.server import LIFE_SECONDS, serve_page
+    from stackd.web.server import LIFETIME_SECONDS, serve_dashboard
 
-    async with serve_page(invocation.daemon, port) as url:
+    async with serve_dashboard(invocation.daemon, port) as url:
         click.echo(f"Dashboard: {url}\nThe link works once and expires in five minutes. Press Ctrl-C to stop.")
         if opens:
             await asyncio.to_thread(webbrowser.open, url)
-        await asyncio.sleep(LIFE_SECONDS)
+        await asyncio.sleep(LIFETIME_SECONDS)
 
 
 @ui.command(epilog=example("stackd ui invite ann", "stackd ui invite ann --for 30m", "stackd ui invite ann -o json"))

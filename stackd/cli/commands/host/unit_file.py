@@ -12,10 +12,10 @@ from pathlib import Path
 
 UNIT = "stackd.service"
 
-ON_THE_PATH = ("/usr/bin/env", "stackd")
+PROGRAM_ON_PATH = ("/usr/bin/env", "stackd")
 """Command that finds stackd on $PATH, for a unit that doesn't know where it is installed."""
 
-_TEXT = """\
+_UNIT_TEMPLATE = """\
 # systemd unit for a stackd node, as written by `stackd service-unit install`. To install it manually, copy
 # it to /etc/systemd/system/stackd.service, then run `systemctl enable --now stackd`. Put local changes in
 # `systemctl edit stackd`, so that they survive upgrades.
@@ -74,7 +74,7 @@ _ASSIGNMENT = re.compile(r"""^STACKD_OPTIONS=((?:"(?:[^"\\]|\\.)*"|'[^']*'|\\.|[
 
 def unit_text(program: Sequence[str], *, user: bool = False) -> str:
     """Return the text of a system or user unit that runs `program daemon`."""
-    return _TEXT.format(program=" ".join(map(_word, program)), **(_USER if user else _SYSTEM))
+    return _UNIT_TEMPLATE.format(program=" ".join(map(_quote_exec_argument, program)), **(_USER if user else _SYSTEM))
 
 
 def with_options(text: str, options: Sequence[str]) -> str:
@@ -97,7 +97,7 @@ def program(script: str, interpreter: str) -> tuple[str, ...]:
     return (interpreter, "-P", "-m", "stackd.cli")
 
 
-def _word(text: str) -> str:
+def _quote_exec_argument(text: str) -> str:
     """Quote an ExecStart argument, escaping % so that systemd doesn't expand it as a specifier."""
     return _plain_or_quoted(text).replace("%", "%%")
 

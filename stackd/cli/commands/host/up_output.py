@@ -15,11 +15,11 @@ from stackd import __version__
 from stackd.api.control.service import WATCH, ListRequest
 from stackd.base.errors import StackdError
 from stackd.cli.core.invocation import Daemon
-from stackd.cli.wait.progress import PlainLines
-from stackd.cli.wait.verdict import Expectation, progress_lines, verdicts
+from stackd.cli.wait.progress import PlainProgress
+from stackd.cli.wait.verdict import RolloutExpectation, progress_lines, verdicts
 
 
-class Announcer:
+class DaemonProgressPrinter:
     """Prints daemon startup and service progress. Implements `stackd.daemon.Observer`."""
 
     def __init__(self, connect: Callable[[str], Daemon], *, watches: bool = True, interactive: bool = False) -> None:
@@ -58,10 +58,10 @@ class Announcer:
             self._watcher.join(timeout=2)
 
     def _watch(self, client: Daemon) -> None:
-        lines = PlainLines()
+        lines = PlainProgress()
         try:
             for snapshot in client.stream(WATCH, ListRequest()):
-                everything = Expectation(services=tuple(service.name for service in snapshot.items))
+                everything = RolloutExpectation(services=tuple(service.name for service in snapshot.items))
                 lines.show(progress_lines(verdicts(snapshot.items, everything), snapshot.items))
         except StackdError:
             return  # the daemon is shutting down, and reports that itself

@@ -36,7 +36,7 @@ from stackd.api.rpc.method import Empty
 from stackd.base.sizes import format_binary_size
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
-from stackd.cli.core.options import example, host_option, output_option, own_host_option
+from stackd.cli.core.options import example, host_option, local_host_option, output_option
 from stackd.cli.render.formats import document, table
 from stackd.cli.render.humanize import SHORT_ID, ago, count
 from stackd.cli.render.lists import print_list
@@ -69,7 +69,7 @@ def ls(invocation: Invocation, pushed: bool) -> None:
             shared = daemon.call(PUSHED_IMAGES, Empty()).items
         print_list(invocation, "PushedImageList", shared, lambda wide: _pushed_table(shared, invocation.now()))
         return
-    with invocation.own_daemon() as daemon:
+    with invocation.local_daemon() as daemon:
         found = daemon.call(LIST_IMAGES, Empty()).items
     print_list(invocation, "ImageList", found, lambda wide: _table(found, invocation.now()))
 
@@ -78,7 +78,7 @@ def ls(invocation: Invocation, pushed: bool) -> None:
 @click.argument("file", type=click.File("rb"), default="-")
 @click.option("--name", default="", metavar="NAME:TAG", help="Name for an image that is unnamed in the archive.")
 @output_option("table", "json")
-@own_host_option
+@local_host_option
 @pass_invocation
 def load(invocation: Invocation, file: BinaryIO, name: str) -> None:
     """Load images from a `docker save` or OCI archive.
@@ -87,16 +87,16 @@ def load(invocation: Invocation, file: BinaryIO, name: str) -> None:
     """
     if file.isatty():
         raise click.UsageError("specify an archive, or pipe one in: `docker save NAME | stackd image load`")
-    with invocation.own_daemon() as daemon:
+    with invocation.local_daemon() as daemon:
         # Pass our file descriptor by its /proc path: the daemon may have another mount namespace, and the input may be a pipe.
         path = f"/proc/{os.getpid()}/fd/{file.fileno()}"
-        _print_brought(invocation, daemon.stream(LOAD_IMAGE, LoadImageRequest(file=path, name=name)))
+        _print_progress_and_images(invocation, daemon.stream(LOAD_IMAGE, LoadImageRequest(file=path, name=name)))
 
 
 @image.command(epilog=example("stackd image pull shop/web:1.4", "stackd image pull registry.example.com/shop/web:1.4 -o json"))
 @click.argument("name", metavar="IMAGE")
 @output_option("table", "json")
-@own_host_option
+@local_host_option
 @pass_invocation
 def pull(invocation: Invocation, name: str) -> None:
     """Pull an image from a registry.
@@ -104,8 +104,8 @@ def pull(invocation: Invocation, name: str) -> None:
     Uses the cluster's registry login if the node has it, otherwise the node's `docker login`. Tasks pull their images
     automatically; use this command to pull in advance.
     """
-    with invocation.own_daemon() as daemon:
-        _print_brought(invocation, daemon.stream(PULL_IMAGE, PullImageRequest(image=name)))
+    with invocation.local_daemon() as daemon:
+        _print_progress_and_images(invocation, daemon.stream(PULL_IMAGE, PullImageRequest(image=name)))
 
 
 @image.command(
@@ -127,31 +127,31 @@ def push(invocation: Invocation, name: str, file: BinaryIO | None) -> None:
     fetch it immediately. Nodes that are down or join later fetch it when a task needs it. Services that use this image name get
     the new image in their next tasks.
     """
-    from stackd.cli.commands.images.push import saved, send, spooled
+    from stackd.cli.commands.images.push import export_image, make_seekable, upload_file
 
     if not name and file is None:
         raise click.UsageError("specify an image, or an archive with --file")
-    with saved(invocation, name) if file is None else spooled(file) as archive, invocation.daemon() as daemon:
-        request = PushImagesRequest(content=send(invocation, daemon, archive), name=name if file is not None else "")
+    with export_image(invocation, name) if file is None else make_seekable(file) as archive, invocation.daemon() as daemon:
+        request = PushImagesRequest(content=upload_file(invocation, daemon, archive), name=name if file is not None else "")
         found = daemon.call(PUSH_IMAGES, request).items
     print_list(invocation, "PushedImageList", found, lambda wide: _pushed_table(found, invocation.now()))
 
 
 @image.command(epilog=example("stackd image save shop/web:1.4 > web.tar"))
 @click.argument("name", metavar="IMAGE")
-@own_host_option
+@local_host_option
 @pass_invocation
 def save(invocation: Invocation, name: str) -> None:
     """Save a local image to stdout as an archive.
 
     The archive can be read by `stackd image load` and `docker load`.
     """
-    from stackd.cli.commands.images.push import saved_by_daemon
+    from stackd.cli.commands.images.push import export_from_daemon
 
     if sys.stdout.isatty():
         raise click.UsageError("cannot write an archive to a terminal; use `stackd image save IMAGE > FILE`")
     with tempfile.TemporaryFile() as file:
-        saved_by_daemon(invocation, name, file)
+        export_from_daemon(invocation, name, file)
         file.seek(0)
         shutil.copyfileobj(file, sys.stdout.buffer)
 
@@ -172,7 +172,7 @@ def rm(invocation: Invocation, images: tuple[str, ...], pushed: bool) -> None:
                 daemon.call(UNPUSH_IMAGE, UnpushImageRequest(name=name))
                 click.echo(name)
         return
-    with invocation.own_daemon() as daemon:
+    with invocation.local_daemon() as daemon:
         for name in images:
             click.echo(daemon.call(REMOVE_IMAGE, RemoveImageRequest(image=name)).name)
 
@@ -180,14 +180,14 @@ def rm(invocation: Invocation, images: tuple[str, ...], pushed: bool) -> None:
 @image.command(epilog=example("stackd image prune", "stackd image prune --all"))
 @click.option("--all", "loaded", is_flag=True, help="Also remove images loaded from archives, which can't be pulled again.")
 @output_option("table", "json")
-@own_host_option
+@local_host_option
 @pass_invocation
 def prune(invocation: Invocation, loaded: bool) -> None:
     """Remove images that no task has used recently.
 
     Pulled images are removed automatically after a week without use.
     """
-    with invocation.own_daemon() as daemon:
+    with invocation.local_daemon() as daemon:
         pruned = daemon.call(PRUNE_IMAGES, PruneImagesRequest(loaded=loaded))
         left = () if loaded else daemon.call(LIST_IMAGES, Empty()).items
     if invocation.as_json:
@@ -202,15 +202,15 @@ def prune(invocation: Invocation, loaded: bool) -> None:
         click.echo(f"Kept images loaded from archives: {', '.join(kept)}. Use --all to remove them.", err=True)
 
 
-def _print_brought(invocation: Invocation, progress: Iterator[ImageProgress]) -> None:
+def _print_progress_and_images(invocation: Invocation, progress: Iterator[ImageProgress]) -> None:
     """Print the progress of a pull or load, then a table of the resulting images."""
-    brought = []
+    received = []
     for one in progress:
         if one.image is not None:
-            brought.append(one.image)
+            received.append(one.image)
         elif invocation.live:
             click.echo(one.message, err=True)
-    print_list(invocation, "ImageList", brought, lambda wide: _table(brought, invocation.now()))
+    print_list(invocation, "ImageList", received, lambda wide: _table(received, invocation.now()))
 
 
 def _pushed_table(images: Sequence[PushedImageView], now: Instant) -> str:
@@ -218,7 +218,7 @@ def _pushed_table(images: Sequence[PushedImageView], now: Instant) -> str:
     return table(("NAME", "SIZE", "PUSHED"), rows)
 
 
-def _users(image: ImageView) -> str:
+def _format_tasks(image: ImageView) -> str:
     """Format the tasks that use an image. Ended tasks are only counted, because they often have the same name as their
     replacement.
     """
@@ -227,7 +227,14 @@ def _users(image: ImageView) -> str:
 
 def _table(images: Sequence[ImageView], now: Instant) -> str:
     rows = [
-        (one.name, one.id[:SHORT_ID], one.platform, format_binary_size(one.size_bytes), ago(one.used_at, now), _users(one))
+        (
+            one.name,
+            one.id[:SHORT_ID],
+            one.platform,
+            format_binary_size(one.size_bytes),
+            ago(one.used_at, now),
+            _format_tasks(one),
+        )
         for one in images
     ]
     return table(("NAME", "ID", "PLATFORM", "SIZE", "LAST USED", "USED BY"), rows)

@@ -8,7 +8,7 @@ import click
 
 from stackd.api.control.registries import LOG_IN, LOG_OUT, REGISTRIES, LoginRequest, LogoutRequest
 from stackd.api.rpc.method import Empty
-from stackd.cli.commands.objects.arguments import content_of
+from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
@@ -55,31 +55,31 @@ def login(
     """
     if token and username:
         raise click.UsageError("--token cannot be combined with --username")
-    asks = invocation.interactive and not password_stdin
-    if not (username or token or ca) and asks:
+    prompt = invocation.interactive and not password_stdin
+    if not (username or token or ca) and prompt:
         username = click.prompt("Username", err=True)
     if not (username or token or ca):
         raise click.UsageError("specify --username NAME or --token")
-    secret = _secret(asks=asks) if username or token else ""
-    asked = RegistryLogin(
+    secret = _read_password(prompt=prompt) if username or token else ""
+    credentials = RegistryLogin(
         registry=name,
         user=username,
         password="" if token else secret,
         token=secret if token else "",
-        authority=content_of(ca).decode(errors="replace") if ca else "",
+        authority=read_file_or_stdin(ca).decode(errors="replace") if ca else "",
     )
     with invocation.daemon() as daemon:
-        one = daemon.call(LOG_IN, LoginRequest(login=asked, check=not no_check))
+        one = daemon.call(LOG_IN, LoginRequest(login=credentials, check=not no_check))
     click.echo(document("Registry", one) if invocation.as_json else f"{one.name}: {', '.join(one.credentials)}")
 
 
-def _secret(*, asks: bool) -> str:
+def _read_password(*, prompt: bool) -> str:
     """Prompt for the password or token without echo, or read it from stdin."""
-    if asks:
+    if prompt:
         return str(click.prompt("Password", hide_input=True, err=True))
     if sys.stdin.isatty():
         raise click.UsageError("pass the password on stdin: `stackd registry login HOST -u NAME < FILE`")
-    return content_of("-").decode(errors="replace").rstrip("\r\n")
+    return read_file_or_stdin("-").decode(errors="replace").rstrip("\r\n")
 
 
 @registry.command(epilog=example("stackd registry logout registry.example.com"))

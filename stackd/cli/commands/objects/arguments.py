@@ -29,12 +29,12 @@ def label_option(command: Decorated) -> Decorated:
     )
 
 
-def key_values(texts: Iterable[str]) -> dict[str, str]:
+def parse_key_values(texts: Iterable[str]) -> dict[str, str]:
     """Parse `KEY=VALUE` strings into a dict. A key without `=` gets an empty value."""
     return {key: value for key, _, value in (text.partition("=") for text in texts)}
 
 
-def content_of(path: str) -> bytes:
+def read_file_or_stdin(path: str) -> bytes:
     """Read a file, or stdin if `path` is "-". Raises click.BadParameter if the file can't be read."""
     if path == "-":
         return sys.stdin.buffer.read()
@@ -44,7 +44,7 @@ def content_of(path: str) -> bytes:
         raise click.BadParameter(f"{path}: {error.strerror}", param_hint="FILE") from None
 
 
-def one_named(items: Iterable[Any], kind: ExternalKind, name: str) -> Any:
+def find_by_name_or_id(items: Iterable[Any], kind: ExternalKind, name: str) -> Any:
     """Find an object by name or unique ID prefix. Raises NotFound."""
     found = list(items)
     for one in found:
@@ -74,9 +74,9 @@ def update_command(kind: ExternalKind) -> click.Command:
     @host_option
     @pass_invocation
     def update(invocation: Invocation, name: str, path: str, detach: bool, timeout: Duration) -> None:
-        request = ContentRequest(kind=kind, name=name, data=content_of(path))
+        request = ContentRequest(kind=kind, name=name, data=read_file_or_stdin(path))
         with invocation.daemon() as daemon:
-            users = next((one.services for one in _listed(daemon, kind) if one.name == name), ())
+            users = next((one.services for one in _list_objects(daemon, kind) if one.name == name), ())
             if not users:
                 daemon.call(UPDATE_CONTENT, request)
                 click.echo(f"{name}: not used by any service")
@@ -88,7 +88,7 @@ def update_command(kind: ExternalKind) -> click.Command:
     return update
 
 
-def _listed(daemon: Daemon, kind: ExternalKind) -> Iterable[ConfigView | SecretView]:
+def _list_objects(daemon: Daemon, kind: ExternalKind) -> Iterable[ConfigView | SecretView]:
     if kind is ExternalKind.CONFIG:
         return daemon.call(CONFIGS, Empty()).items
     return daemon.call(SECRETS, Empty()).items

@@ -8,12 +8,18 @@ import click
 
 from stackd.api.control.service import CONFIGS, CREATE_CONFIG, INSPECT_CONFIG, FileRequest, NameRequest
 from stackd.api.rpc.method import Empty
-from stackd.cli.commands.objects.arguments import content_of, key_values, label_option, remove_command, update_command
+from stackd.cli.commands.objects.arguments import (
+    label_option,
+    parse_key_values,
+    read_file_or_stdin,
+    remove_command,
+    update_command,
+)
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_list
-from stackd.cli.render.objects import config_page, config_table
+from stackd.cli.render.objects import config_table, format_config
 from stackd.spec.stack import ExternalKind
 
 
@@ -50,7 +56,7 @@ def inspect(invocation: Invocation, name: str) -> None:
         content = {"data": base64.b64encode(detail.data).decode()}
         click.echo(document("Config", {"config": detail.config, **content}))
     else:
-        click.echo(config_page(detail, invocation.now()))
+        click.echo(format_config(detail, invocation.now()))
 
 
 @config.command(epilog=example("stackd config create site ./nginx.conf", "stackd config create site - < nginx.conf"))
@@ -65,6 +71,6 @@ def create(invocation: Invocation, name: str, path: str, template_driver: str, l
 
     Stack files refer to it with `external: true`.
     """
-    request = FileRequest(name=name, data=content_of(path), labels=key_values(labels), template=template_driver)
+    request = FileRequest(name=name, data=read_file_or_stdin(path), labels=parse_key_values(labels), template=template_driver)
     with invocation.daemon() as daemon:
         click.echo(daemon.call(CREATE_CONFIG, request).name)

@@ -19,14 +19,14 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import NetworkKeysView
 from stackd.base.records import pairs
 from stackd.base.time import Duration
-from stackd.cli.commands.objects.arguments import key_values, label_option, one_named, remove_command
+from stackd.cli.commands.objects.arguments import find_by_name_or_id, label_option, parse_key_values, remove_command
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_list
-from stackd.cli.render.objects import network_node_table, network_page, network_table
-from stackd.cli.wait.poll import Sight, settle
+from stackd.cli.render.objects import format_network, network_node_table, network_table
+from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.spec.stack import ExternalKind, NetworkSpec, Pool
 
 
@@ -64,12 +64,12 @@ def ls(invocation: Invocation) -> None:
 def inspect(invocation: Invocation, name: str, verbose: bool) -> None:
     """Show a network's subnets, attachments and address usage."""
     with invocation.daemon() as daemon:
-        one = one_named(daemon.call(NETWORKS, Empty()).items, ExternalKind.NETWORK, name)
+        one = find_by_name_or_id(daemon.call(NETWORKS, Empty()).items, ExternalKind.NETWORK, name)
         nodes = daemon.call(NETWORK_NODES, NameRequest(name=one.name)).items if verbose else ()
     if invocation.as_json:
         click.echo(document("Network", msgspec.to_builtins(one) | {"nodes": nodes} if verbose else one))
         return
-    click.echo(network_page(one, invocation.now()))
+    click.echo(format_network(one, invocation.now()))
     if verbose:
         click.echo(f"\n{network_node_table(nodes)}")
 
@@ -87,7 +87,7 @@ def attach(invocation: Invocation, name: str, container: str) -> None:
     must be attachable. The container, tasks and other attached containers can resolve each other by name. Prints the
     container's address.
     """
-    with invocation.own_daemon() as daemon:
+    with invocation.local_daemon() as daemon:
         found = daemon.call(ATTACH, AttachRequest(network=name, container=container))
     if invocation.as_json:
         click.echo(document("Attachment", found))
@@ -104,7 +104,7 @@ def attach(invocation: Invocation, name: str, container: str) -> None:
 @pass_invocation
 def detach(invocation: Invocation, name: str, container: str) -> None:
     """Detach a container from a network without stopping it."""
-    with invocation.own_daemon() as daemon:
+    with invocation.local_daemon() as daemon:
         daemon.call(DETACH, AttachRequest(network=name, container=container))
     click.echo(f"{container} detached from {name}")
 
@@ -152,12 +152,12 @@ def create(
     spec = NetworkSpec(
         name=name,
         driver=driver,
-        driver_options=pairs(key_values(options)),
+        driver_options=pairs(parse_key_values(options)),
         internal=internal,
         attachable=attachable,
         ipv6=ipv6,
         pools=_pools(subnets, gateways, ranges),
-        labels=pairs(key_values(labels)),
+        labels=pairs(parse_key_values(labels)),
     )
     with invocation.daemon() as daemon:
         click.echo(daemon.call(CREATE_NETWORK, NetworkRequest(spec=spec)).name)
@@ -178,13 +178,13 @@ def renew_keys(invocation: Invocation, detach: bool, timeout: Duration) -> None:
             click.echo("nothing to rotate: no node is on an encrypted network, and nodes get a new key before they join one")
             return
         if not detach:
-            goes_on = "key rotation continues; run `stackd node ls` to check for unreachable nodes"
-            settle(invocation, lambda: _key_sight(daemon.call(NETWORK_KEYS, Empty())), timeout, goes_on)
+            hint = "key rotation continues; run `stackd node ls` to check for unreachable nodes"
+            wait_with_progress(invocation, lambda: _key_rotation_progress(daemon.call(NETWORK_KEYS, Empty())), timeout, hint)
             click.echo(f"{found.nodes} node{'s have' if found.nodes > 1 else ' has'} new keys")
 
 
-def _key_sight(found: NetworkKeysView) -> Sight:
-    return Sight({name: f"{name}: waiting for a new key" for name in found.waiting}, done=not found.waiting)
+def _key_rotation_progress(found: NetworkKeysView) -> PollResult:
+    return PollResult({name: f"{name}: waiting for a new key" for name in found.waiting}, done=not found.waiting)
 
 
 def _pools(subnets: tuple[str, ...], gateways: tuple[str, ...], ranges: tuple[str, ...]) -> tuple[Pool, ...]:

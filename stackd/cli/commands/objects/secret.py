@@ -7,10 +7,10 @@ import click
 from stackd.api.control.service import CREATE_SECRET, SECRETS, FileRequest
 from stackd.api.rpc.method import Empty
 from stackd.cli.commands.objects.arguments import (
-    content_of,
-    key_values,
+    find_by_name_or_id,
     label_option,
-    one_named,
+    parse_key_values,
+    read_file_or_stdin,
     remove_command,
     update_command,
 )
@@ -20,7 +20,7 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_list
-from stackd.cli.render.objects import secret_page, secret_table
+from stackd.cli.render.objects import format_secret, secret_table
 from stackd.spec.stack import ExternalKind
 
 
@@ -54,8 +54,8 @@ def ls(invocation: Invocation) -> None:
 def inspect(invocation: Invocation, name: str) -> None:
     """Show a secret's metadata and services, but not its value."""
     with invocation.daemon() as daemon:
-        one = one_named(daemon.call(SECRETS, Empty()).items, ExternalKind.SECRET, name)
-    click.echo(document("Secret", one) if invocation.as_json else secret_page(one, invocation.now()))
+        one = find_by_name_or_id(daemon.call(SECRETS, Empty()).items, ExternalKind.SECRET, name)
+    click.echo(document("Secret", one) if invocation.as_json else format_secret(one, invocation.now()))
 
 
 @secret.command(
@@ -72,6 +72,6 @@ def create(invocation: Invocation, name: str, path: str, template_driver: str, l
 
     Stack files refer to it with `external: true`.
     """
-    request = FileRequest(name=name, data=content_of(path), labels=key_values(labels), template=template_driver)
+    request = FileRequest(name=name, data=read_file_or_stdin(path), labels=parse_key_values(labels), template=template_driver)
     with invocation.daemon() as daemon:
         click.echo(daemon.call(CREATE_SECRET, request).name)

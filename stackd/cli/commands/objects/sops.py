@@ -9,7 +9,7 @@ import click
 from stackd.api.control.service import ADD_FILE_KEY, FILE_KEYS, AddFileKeyRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
-from stackd.cli.commands.objects.arguments import content_of
+from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import list_document
@@ -43,7 +43,7 @@ def keygen(invocation: Invocation, show: bool, new: bool, path: str | None) -> N
         else:
             from stackd.security.age import parse_identities
 
-            for identity in parse_identities(content_of(path).decode(errors="replace")):
+            for identity in parse_identities(read_file_or_stdin(path).decode(errors="replace")):
                 found = daemon.call(ADD_FILE_KEY, AddFileKeyRequest(identity=identity))
     if invocation.as_json:
         click.echo(list_document("FileKeyList", found.items))
@@ -78,13 +78,13 @@ def encrypt(invocation: Invocation, path: str, to: str | None, others: tuple[str
 
     Use it in a stack like any other file: `secrets: {db: {file: ./db.yaml}}`, or `./db.yaml#password` for a single value.
     """
-    from stackd.cli.commands.objects.sops_files import encrypted, replace_file
+    from stackd.cli.commands.objects.sops_files import encrypt_for_recipients, replace_file
 
     if path == "-" and to is None:
         raise click.UsageError("--to is required when reading from stdin")
     target = Path(to or path)
-    content = content_of(path)
-    data, recipients = encrypted(invocation, content, target, others)
+    content = read_file_or_stdin(path)
+    data, recipients = encrypt_for_recipients(invocation, content, target, others)
     if data != content or to is not None:
         replace_file(target, data)
     click.echo(f"{target}: encrypted for {', '.join(recipients)}", err=True)
@@ -101,30 +101,30 @@ def edit(invocation: Invocation, path: Path) -> None:
     decrypted with your own age key ($SOPS_AGE_KEY, $SOPS_AGE_KEY_FILE or ~/.config/sops/age/keys.txt), or else by the cluster
     if you are an admin.
     """
-    from stackd.cli.commands.objects.sops_files import asked_for, data_key, edited, now, replace_file
+    from stackd.cli.commands.objects.sops_files import data_key, encryption_policy, replace_file, run_editor, sops_timestamp
     from stackd.security.sops import file as sops
 
     if path.exists():
-        file = sops.EncryptedFile(content_of(str(path)), str(path))
+        file = sops.EncryptedFile(read_file_or_stdin(str(path)), str(path))
         key = data_key(invocation, file)
         before = file.open(key).content
 
-        def sealed(text: bytes) -> bytes:
-            return file.with_content(key, text, now(invocation))
+        def encrypt_text(text: bytes) -> bytes:
+            return file.with_content(key, text, sops_timestamp(invocation))
     else:
-        asked, before = asked_for(invocation, path), b""
+        policy, before = encryption_policy(invocation, path), b""
 
-        def sealed(text: bytes) -> bytes:
-            return sops.encrypt(text, str(path), asked.recipients, now(invocation), asked.rules)
+        def encrypt_text(text: bytes) -> bytes:
+            return sops.encrypt(text, str(path), policy.recipients, sops_timestamp(invocation), policy.rules)
 
     text = before
     while True:
-        text = edited(text, path.name, invocation.environment)
+        text = run_editor(text, path.name, invocation.environment)
         if text == before:
             click.echo(f"{path}: nothing was changed", err=True)
             return
         try:
-            replace_file(path, sealed(text))
+            replace_file(path, encrypt_text(text))
             break
         except StackdError as error:
             if not invocation.interactive:

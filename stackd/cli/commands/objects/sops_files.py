@@ -34,12 +34,12 @@ from stackd.util.files import write_atomic
 _IN_MEMORY = ("tmpfs", "ramfs")
 
 
-def now(invocation: Invocation) -> str:
+def sops_timestamp(invocation: Invocation) -> str:
     """Return the current time in the timestamp format of SOPS files."""
     return datetime.fromtimestamp(invocation.now() // 10**9, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def asked_for(invocation: Invocation, path: Path) -> CreationRule:
+def encryption_policy(invocation: Invocation, path: Path) -> CreationRule:
     """Return the recipients and rules for `path` from the repository's `.sops.yaml`. By default, encrypt all values for the
     cluster.
     """
@@ -56,22 +56,24 @@ def asked_for(invocation: Invocation, path: Path) -> CreationRule:
     return CreationRule((cluster_key(invocation),), EncryptionRules(unencrypted_suffix=UNENCRYPTED_SUFFIX), is_policy=False)
 
 
-def encrypted(invocation: Invocation, content: bytes, path: Path, others: Sequence[str]) -> tuple[bytes, tuple[str, ...]]:
+def encrypt_for_recipients(
+    invocation: Invocation, content: bytes, path: Path, others: Sequence[str]
+) -> tuple[bytes, tuple[str, ...]]:
     """Encrypt `content`, and return the SOPS file and its recipients.
 
     Content that is already encrypted is re-encrypted for the new recipients. Without a `.sops.yaml`, its existing recipients
     are kept.
     """
-    asked = asked_for(invocation, path)
+    policy = encryption_policy(invocation, path)
     if not is_encrypted(content):
-        recipients = tuple(dict.fromkeys((*asked.recipients, *others)))
-        return encrypt(content, str(path), recipients, now(invocation), asked.rules), recipients
+        recipients = tuple(dict.fromkeys((*policy.recipients, *others)))
+        return encrypt(content, str(path), recipients, sops_timestamp(invocation), policy.rules), recipients
     file = EncryptedFile(content, str(path))
-    present = () if asked.is_policy else file.metadata.recipients
-    recipients = tuple(dict.fromkeys((*present, *asked.recipients, *others)))
+    existing = () if policy.is_policy else file.metadata.recipients
+    recipients = tuple(dict.fromkeys((*existing, *policy.recipients, *others)))
     if set(recipients) == set(file.metadata.recipients):
         return content, recipients
-    return file.reencrypt_for(data_key(invocation, file), recipients, now(invocation)), recipients
+    return file.reencrypt_for(data_key(invocation, file), recipients, sops_timestamp(invocation)), recipients
 
 
 def cluster_key(invocation: Invocation) -> str:
@@ -106,10 +108,10 @@ def _own_identities(environment: Mapping[str, str]) -> Iterator[str]:
             yield from age.parse_identities(Path(path).read_text(errors="replace"))
 
 
-def edited(content: bytes, name: str, environment: Mapping[str, str]) -> bytes:
+def run_editor(content: bytes, name: str, environment: Mapping[str, str]) -> bytes:
     """Open `content` in the user's editor and return the result. Raises StackdError("cli.editor.failed")."""
-    editor = environment.get("SOPS_EDITOR") or environment.get("VISUAL") or environment.get("EDITOR") or _any_editor()
-    with _private_folder(environment) as folder:
+    editor = environment.get("SOPS_EDITOR") or environment.get("VISUAL") or environment.get("EDITOR") or _default_editor()
+    with _private_directory(environment) as folder:
         path = folder / name
         path.touch(mode=0o600)
         path.write_bytes(content)
@@ -123,18 +125,20 @@ def edited(content: bytes, name: str, environment: Mapping[str, str]) -> bytes:
         return path.read_bytes()
 
 
-def _any_editor() -> str:
+def _default_editor() -> str:
     return next((one for one in ("sensible-editor", "editor", "nano", "vim") if shutil.which(one)), "vi")
 
 
 @contextmanager
-def _private_folder(environment: Mapping[str, str]) -> Iterator[Path]:
+def _private_directory(environment: Mapping[str, str]) -> Iterator[Path]:
     """Yield a temporary directory that only this user can access, on an in-memory file system if there is one."""
-    places = [place for place in (environment.get("XDG_RUNTIME_DIR"), "/dev/shm") if place and _is_in_memory(place)]
-    if not places:
+    directories = [
+        directory for directory in (environment.get("XDG_RUNTIME_DIR"), "/dev/shm") if directory and _is_in_memory(directory)
+    ]
+    if not directories:
         click.echo("No in-memory file system found: the plaintext is stored on disk while you edit it.", err=True)
-    folder = Path(tempfile.mkdtemp(prefix="stackd-secret-", dir=places[0] if places else None))
-    before = {number: signal.signal(number, _end) for number in (signal.SIGTERM, signal.SIGHUP)}
+    folder = Path(tempfile.mkdtemp(prefix="stackd-secret-", dir=directories[0] if directories else None))
+    before = {number: signal.signal(number, _exit_on_signal) for number in (signal.SIGTERM, signal.SIGHUP)}
     try:
         yield folder
     finally:
@@ -143,18 +147,18 @@ def _private_folder(environment: Mapping[str, str]) -> Iterator[Path]:
             signal.signal(number, handler)
 
 
-def _end(number: int, _frame: FrameType | None) -> None:
+def _exit_on_signal(number: int, _frame: FrameType | None) -> None:
     """Turn a signal into SystemExit, so that the temporary plaintext is removed."""
     raise SystemExit(128 + number)
 
 
-def _is_in_memory(place: str) -> bool:
-    if not os.access(place, os.W_OK | os.X_OK):
+def _is_in_memory(directory: str) -> bool:
+    if not os.access(directory, os.W_OK | os.X_OK):
         return False
     mounts: dict[str, str] = {}
     with suppress(OSError), open("/proc/self/mounts", errors="replace") as lines:
         mounts = {fields[1]: fields[2] for fields in (line.split() for line in lines)}
-    real = os.path.realpath(place)
+    real = os.path.realpath(directory)
     mounted = max((point for point in mounts if os.path.commonpath((point, real)) == point), key=len, default="")
     return mounts.get(mounted) in _IN_MEMORY
 

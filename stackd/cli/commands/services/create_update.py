@@ -14,24 +14,32 @@ from stackd.api.control.service import APPLY, SERVICES, UPDATE, ApplyRequest, Li
 from stackd.api.views import ServiceView
 from stackd.base.errors import Refused
 from stackd.base.time import Duration
-from stackd.cli.commands.services.option_table import DockerStyle, applied, create_options, is_said, update_options
+from stackd.cli.commands.services.option_table import (
+    DockerStyleCommand,
+    apply_options,
+    create_options,
+    has_options,
+    update_options,
+)
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
-from stackd.cli.core.options import example, host_option, not_here, override_option, wait_options
+from stackd.cli.core.options import example, host_option, override_option, reject_option, wait_options
 from stackd.cli.wait.service_change import change_services
 
-_CREDENTIALS = "not needed; run `stackd registry login HOST` to log in all nodes"
-_AT_ONCE = "not supported; all tasks of a job start at once"
+_REGISTRY_AUTH_HINT = "not needed; run `stackd registry login HOST` to log in all nodes"
+_MAX_CONCURRENT_HINT = "not supported; all tasks of a job start at once"
 _MODES = ("replicated", "global", "replicated-job", "global-job")
 
-_LOGIN = click.option("--with-registry-auth", is_flag=True, hidden=True, expose_value=False, callback=not_here(_CREDENTIALS))
+_LOGIN = click.option(
+    "--with-registry-auth", is_flag=True, hidden=True, expose_value=False, callback=reject_option(_REGISTRY_AUTH_HINT)
+)
 _QUIET = click.option("-q", "--quiet", is_flag=True, help="Suppress progress output.")
-_AS_WRITTEN = click.option(
+_NO_RESOLVE_IMAGE = click.option(
     "--no-resolve-image", is_flag=True, help="Don't query the registry to resolve the image tag to a digest."
 )
 
 
 @click.command(
-    cls=DockerStyle,
+    cls=DockerStyleCommand,
     context_settings={"allow_interspersed_args": False},
     epilog=example(
         "stackd service create --name web --replicas 2 --publish 8080:80 nginx:1.27",
@@ -50,8 +58,8 @@ _AS_WRITTEN = click.option(
 )
 @click.option("--print-stack", is_flag=True, help="Print the equivalent stack file instead of creating the service.")
 @_LOGIN
-@click.option("--max-concurrent", hidden=True, expose_value=False, callback=not_here(_AT_ONCE))
-@_AS_WRITTEN
+@click.option("--max-concurrent", hidden=True, expose_value=False, callback=reject_option(_MAX_CONCURRENT_HINT))
+@_NO_RESOLVE_IMAGE
 @_QUIET
 @wait_options
 @host_option
@@ -78,26 +86,26 @@ def create(
     to git. Deploying that file doesn't change the running service.
     """
     from stackd.cli.commands.services.implicit_stack import (
-        name_for,  # lazy import: the stack file loader is slow to import
-        stack_of,
+        default_service_name,  # lazy import: the stack file loader is slow to import
+        parse_stack,
         stack_text,
     )
 
     if replicas is not None and mode.startswith("global"):
         raise click.UsageError(f"--replicas cannot be used with a {mode} service, which runs one task on every node")
-    name = name or name_for(image)
-    said["env"] = (*_from_files(env_files), *_with_values(said["env"], invocation))
+    name = name or default_service_name(image)
+    said["env"] = (*_read_env_files(env_files), *_fill_from_environment(said["env"], invocation))
     spec = {
         "Name": name,
         "TaskTemplate": {"ContainerSpec": {"Image": image, "Args": list(command)}},
         "Mode": _mode(mode, replicas),
         **{key: {"Parallelism": 1} for key in ("UpdateConfig", "RollbackConfig")},
     }
-    text, file = stack_text(applied(spec, said)), f"{name}.yaml"
+    text, file = stack_text(apply_options(spec, said)), f"{name}.yaml"
     if print_stack:
         click.echo(text, nl=False)
         return
-    stack = stack_of(text, file)
+    stack = parse_stack(text, file)
 
     def change(daemon: Daemon) -> Sequence[ServiceView]:
         response = daemon.call(APPLY, ApplyRequest(stacks=(stack,), files=(file,), alone=True, as_written=no_resolve_image))
@@ -118,14 +126,14 @@ def _mode(mode: str, replicas: int | None) -> dict[str, Any]:
             return {"Replicated": {"Replicas": 1 if replicas is None else replicas}}
 
 
-def _from_files(paths: Sequence[str]) -> list[str]:
+def _read_env_files(paths: Sequence[str]) -> list[str]:
     """Read `KEY=VALUE` entries from env files, using Docker's syntax."""
-    from stackd.cli.commands.services.env_file import variables_of
+    from stackd.cli.commands.services.env_file import read_env_file
 
-    return [f"{name}={value}" for path in paths for name, value in variables_of(Path(path)).items()]
+    return [f"{name}={value}" for path in paths for name, value in read_env_file(Path(path)).items()]
 
 
-def _with_values(entries: Sequence[str], invocation: Invocation) -> list[str]:
+def _fill_from_environment(entries: Sequence[str], invocation: Invocation) -> list[str]:
     """Fill in `--env` entries that have no value from the CLI's environment. Drop those that aren't set there."""
     environment = invocation.environment
     return [
@@ -134,7 +142,7 @@ def _with_values(entries: Sequence[str], invocation: Invocation) -> list[str]:
 
 
 @click.command(
-    cls=DockerStyle,
+    cls=DockerStyleCommand,
     epilog=example(
         "stackd service update hello_web --image python:3.12-alpine",
         "stackd service update hello_web --publish-add 8081:80 --limit-memory 256M",
@@ -159,14 +167,14 @@ def _with_values(entries: Sequence[str], invocation: Invocation) -> list[str]:
 @click.option("--force", is_flag=True, help="Replace all tasks even if nothing has changed.")
 @update_options("env-add", "env-rm", "update-parallelism", "update-order")
 @_LOGIN
-@_AS_WRITTEN
+@_NO_RESOLVE_IMAGE
 @_QUIET
 @click.option(
     "--rollback",
     is_flag=True,
     hidden=True,
     expose_value=False,
-    callback=not_here("not supported; use `stackd service rollback NAME`"),
+    callback=reject_option("not supported; use `stackd service rollback NAME`"),
 )
 @override_option
 @wait_options
@@ -207,18 +215,18 @@ def update(
         override=override,
         as_written=no_resolve_image,
     )
-    if is_said(said) or any(value is not None for value in (args, replicas, max_concurrent)):
+    if has_options(said) or any(value is not None for value in (args, replicas, max_concurrent)):
         said |= {"env_add": env_add, "env_rm": env_rm, "update_order": update_order}
         said["update_parallelism"] = None if update_parallelism is None else str(update_parallelism)
 
         def edit(spec: dict[str, Any]) -> dict[str, Any]:
-            changed = _edited(applied(spec, said), image=image, args=args, replicas=replicas, force=force)
+            changed = _apply_extra_options(apply_options(spec, said), image=image, args=args, replicas=replicas, force=force)
             if max_concurrent is not None:
-                changed["Mode"] = _at_once(changed["Mode"], max_concurrent)
+                changed["Mode"] = _with_max_concurrent(changed["Mode"], max_concurrent)
             return changed
 
         def change(daemon: Daemon) -> list[ServiceView]:
-            return [_change(daemon, name, edit, override=override, as_written=no_resolve_image)]
+            return [_update_via_docker_api(daemon, name, edit, override=override, as_written=no_resolve_image)]
 
         change_services(invocation, (name,), change, detach=detach, timeout=timeout, quiet=quiet)
         return
@@ -229,7 +237,7 @@ def update(
     )
 
 
-def _at_once(mode: dict[str, Any], runs: int) -> dict[str, Any]:
+def _with_max_concurrent(mode: dict[str, Any], runs: int) -> dict[str, Any]:
     """Return a replicated job's mode with MaxConcurrent set to `runs`; 0 means all completions at once."""
     if (job := mode.get("ReplicatedJob")) is None:
         raise click.UsageError("--max-concurrent can only be used with a replicated job")
@@ -243,7 +251,9 @@ def _assignments(entries: tuple[str, ...]) -> tuple[str, ...]:
     return entries
 
 
-def _edited(spec: dict[str, Any], *, image: str | None, args: str | None, replicas: int | None, force: bool) -> dict[str, Any]:
+def _apply_extra_options(
+    spec: dict[str, Any], *, image: str | None, args: str | None, replicas: int | None, force: bool
+) -> dict[str, Any]:
     """Apply the update options that aren't in the option table to `spec`, and return it."""
     from stackd.spec.shorthand import command
 
@@ -262,30 +272,31 @@ def _edited(spec: dict[str, Any], *, image: str | None, args: str | None, replic
     return spec
 
 
-def _change(
+def _update_via_docker_api(
     daemon: Daemon, name: str, edit: Callable[[dict[str, Any]], dict[str, Any]], *, override: bool, as_written: bool
 ) -> ServiceView:
     """Update a service as Docker clients do: read its spec, edit it and send it back. Settings outside Docker's API are
     preserved.
     """
-    shown = _asked(daemon, DockerRequest(method="GET", path=("services", name), query={"insertDefaults": "true"}))
-    networks = {one["Id"]: one["Name"] for one in _asked(daemon, DockerRequest(method="GET", path=("networks",)))}
-    for one in shown["Spec"]["TaskTemplate"].get("Networks", ()):
+    current = _call_docker_api(daemon, DockerRequest(method="GET", path=("services", name), query={"insertDefaults": "true"}))
+    networks = {one["Id"]: one["Name"] for one in _call_docker_api(daemon, DockerRequest(method="GET", path=("networks",)))}
+    for one in current["Spec"]["TaskTemplate"].get("Networks", ()):
         one["Target"] = networks.get(one["Target"], one["Target"])
-    body = msgspec.json.encode(edit(shown["Spec"]))
-    version = {"version": str(shown["Version"]["Index"])}
-    path = ("services", shown["ID"], "update")
+    body = msgspec.json.encode(edit(current["Spec"]))
+    version = {"version": str(current["Version"]["Index"])}
+    path = ("services", current["ID"], "update")
     request = DockerRequest(method="POST", path=path, query=version, body=body, override=override, as_written=as_written)
-    _asked(daemon, request)
-    return daemon.call(SERVICES, ListRequest(service=shown["ID"])).items[0]
+    _call_docker_api(daemon, request)
+    return daemon.call(SERVICES, ListRequest(service=current["ID"])).items[0]
 
 
-def _asked(daemon: Daemon, request: DockerRequest) -> Any:
+def _call_docker_api(daemon: Daemon, request: DockerRequest) -> Any:
     """Send a Docker API request and return the decoded JSON response. Raises Refused("service.refused") for an error status."""
-    answer = daemon.call(READ_DOCKER if request.method == "GET" else WRITE_DOCKER, request)
-    told = msgspec.json.decode(answer.body) if answer.body else None
-    if answer.status >= 400:
+    response = daemon.call(READ_DOCKER if request.method == "GET" else WRITE_DOCKER, request)
+    decoded = msgspec.json.decode(response.body) if response.body else None
+    if response.status >= 400:
         raise Refused(
-            "service.refused", told["message"] if isinstance(told, dict) else f"request failed with status {answer.status}"
+            "service.refused",
+            decoded["message"] if isinstance(decoded, dict) else f"request failed with status {response.status}",
         )
-    return told
+    return decoded

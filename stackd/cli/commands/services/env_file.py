@@ -14,7 +14,7 @@ from stackd.spec.report import format_problems
 from stackd.spec.surroundings import FileText
 
 
-def variables_of(path: Path) -> dict[str, str]:
+def read_env_file(path: Path) -> dict[str, str]:
     """Parse an env file and return its variables. Warnings are printed to stderr. Raises StackdError."""
     try:
         text = FileText(path.read_bytes(), str(path))

@@ -55,8 +55,8 @@ def events(
 
     With --follow, JSON output has one event per line.
     """
-    is_said = click.get_current_context().get_parameter_source("limit") is not ParameterSource.DEFAULT
-    limit = limit if is_said or since is None else EVENTS_MAX
+    limit_given = click.get_current_context().get_parameter_source("limit") is not ParameterSource.DEFAULT
+    limit = limit if limit_given or since is None else EVENTS_MAX
     begin = since_ns(since, invocation.now())
     request = EventsRequest(after=after, limit=limit, follow=follow, stack=stack, audit=audit)
     with invocation.daemon() as daemon:
@@ -76,5 +76,5 @@ def event_line(event: EventView) -> str:
     """Format an event as a line: `2026-05-01T12:00:00.000Z service.changed shop_web image: v1 -> v2 (source:main,
     stack.yaml:6)`.
     """
-    place = f", {event.file}:{event.line}" if event.file else ""
-    return f"{event.at}  {event.kind:<26}  {event.subject}  {event.message}  ({event.principal}{place})"
+    position = f", {event.file}:{event.line}" if event.file else ""
+    return f"{event.at}  {event.kind:<26}  {event.subject}  {event.message}  ({event.principal}{position})"

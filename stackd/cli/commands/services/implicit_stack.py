@@ -19,7 +19,7 @@ from stackd.takeover.swarm import import_stacks
 Body = dict[str, Any]
 
 
-def name_for(image: str) -> str:
+def default_service_name(image: str) -> str:
     """Return the default service name: the image name without its registry and tag."""
     return image_with_tag(image).partition("@")[0].rpartition("/")[2].partition(":")[0]
 
@@ -34,15 +34,15 @@ def stack_text(spec: Body) -> str:
         if mount["Type"] == "volume" and mount.get("Source"):  # the volume is created with the stack
             options = mount.setdefault("VolumeOptions", {})
             options["Labels"] = {**options.get("Labels", {}), NAMESPACE_LABEL: name}
-    told = {"ID": name, "Spec": {**spec, "Labels": {**spec.get("Labels", {}), NAMESPACE_LABEL: name}}}
+    service_json = {"ID": name, "Spec": {**spec, "Labels": {**spec.get("Labels", {}), NAMESPACE_LABEL: name}}}
     joined = [one["Target"] for one in spec["TaskTemplate"].get("Networks", ())]
     networks = tuple(Network(id=one, name=one) for one in joined)
-    (found,) = import_stacks(Swarm(services=(decode_response(told, Service),), networks=networks))
+    (found,) = import_stacks(Swarm(services=(decode_response(service_json, Service),), networks=networks))
     for service in found.document["services"].values():
         service["x-stackd"] = {"executor": CONTAINER}  # use the image even on nodes without Docker Engine
     return yaml_text(as_stack_file({"name": name, **found.document}))
 
 
-def stack_of(text: str, file: str) -> StackSpec:
+def parse_stack(text: str, file: str) -> StackSpec:
     """Parse the text of a stack file into a StackSpec. Raises SpecErrors."""
     return load_stack(text.encode(), LoadContext(file, None, DirectoryFiles(Path()), {}, variable_files=())).spec

@@ -15,7 +15,7 @@ from stackd.api.views import LogLineView
 from stackd.base.time import MILLISECOND, Duration
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
-from stackd.cli.core.reconnect import lasting
+from stackd.cli.core.reconnect import stream_with_reconnect
 from stackd.cli.core.time_options import SINCE, since_ns
 from stackd.cli.render.formats import json_line
 
@@ -50,43 +50,45 @@ def logs(
         since_ns=since_ns(since, invocation.now()),
         blocks=True,
     )
-    printer = _Json() if invocation.as_json else _Text(timestamps=timestamps)
+    printer = _JsonFormatter() if invocation.as_json else _TextFormatter(timestamps=timestamps)
     with invocation.daemon() as daemon:
-        for block in _followed(daemon, request) if follow else _blocks(daemon, request):
+        for block in _follow_batches(daemon, request) if follow else _stream_batches(daemon, request):
             for is_error, lines in groupby(block, printer.is_error):
                 click.echo("\n".join(map(printer.text, lines)), err=is_error)
 
 
-def _blocks(daemon: Daemon, request: LogsRequest) -> Iterator[Sequence[LogLineView]]:
+def _stream_batches(daemon: Daemon, request: LogsRequest) -> Iterator[Sequence[LogLineView]]:
     """Yield log lines in batches. An older daemon sends single lines, which become batches of one."""
     for block in daemon.stream(LOGS, request):
         yield block if isinstance(block, tuple) else (block,)
 
 
-def _followed(daemon: Daemon, request: LogsRequest) -> Iterator[Sequence[LogLineView]]:
+def _follow_batches(daemon: Daemon, request: LogsRequest) -> Iterator[Sequence[LogLineView]]:
     """Follow the logs, resuming from the latest timestamp after a lost connection.
 
     Timestamps have millisecond precision, so lines from the last millisecond are received again and are skipped.
     """
-    moment, seen = "", Counter[LogLineView]()
+    latest_timestamp, seen = "", Counter[LogLineView]()
 
     def connect() -> Iterator[Sequence[LogLineView]]:
-        nonlocal moment
-        again = seen.copy()
-        since_ns = round(datetime.fromisoformat(moment).timestamp() * 1000) * MILLISECOND if moment else 0
-        for block in _blocks(daemon, msgspec.structs.replace(request, tail=-1, since_ns=since_ns) if moment else request):
-            new = [line for line in block if not _take(again, line)] if again else block
+        nonlocal latest_timestamp
+        duplicates = seen.copy()
+        since_ns = round(datetime.fromisoformat(latest_timestamp).timestamp() * 1000) * MILLISECOND if latest_timestamp else 0
+        for block in _stream_batches(
+            daemon, msgspec.structs.replace(request, tail=-1, since_ns=since_ns) if latest_timestamp else request
+        ):
+            new = [line for line in block if not _remove_one(duplicates, line)] if duplicates else block
             newest = max((line.at or "" for line in new), default="")
-            if newest > moment:
-                moment = newest
+            if newest > latest_timestamp:
+                latest_timestamp = newest
                 seen.clear()
-            seen.update(line for line in new if line.at == moment)
+            seen.update(line for line in new if line.at == latest_timestamp)
             yield new
 
-    return lasting(connect, known=False)
+    return stream_with_reconnect(connect, known=False)
 
 
-def _take(lines: Counter[LogLineView], line: LogLineView) -> bool:
+def _remove_one(lines: Counter[LogLineView], line: LogLineView) -> bool:
     """Remove one occurrence of `line` from `lines`. Return False if there was none."""
     if not lines[line]:
         return False
@@ -94,7 +96,7 @@ def _take(lines: Counter[LogLineView], line: LogLineView) -> bool:
     return True
 
 
-class _Json:
+class _JsonFormatter:
     """Formats each log line, including warnings, as one line of JSON."""
 
     def is_error(self, _line: LogLineView) -> bool:
@@ -104,7 +106,7 @@ class _Json:
         return json_line(line)
 
 
-class _Text:
+class _TextFormatter:
     """Formats log lines with a task@node prefix, padded to the widest prefix seen so far."""
 
     def __init__(self, *, timestamps: bool) -> None:

@@ -13,19 +13,19 @@ from typing import Any, TypeVar
 import click
 
 from stackd.base.errors import StackdError
-from stackd.cli.commands.services import option_parsers as words
+from stackd.cli.commands.services import option_parsers as parsers
 from stackd.spec import shorthand
 
 Body = dict[str, Any]
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
 _TASK = "TaskTemplate"
-_IN = f"{_TASK}.ContainerSpec"
-_HEALTH = f"{_IN}.Healthcheck"
+_CONTAINER = f"{_TASK}.ContainerSpec"
+_HEALTH = f"{_CONTAINER}.Healthcheck"
 
 
 @dataclass(frozen=True, slots=True)
-class Setting:
+class ServiceOption:
     """A single-valued service option. `path` is the dotted path of its field in the service spec."""
 
     name: str
@@ -37,239 +37,277 @@ class Setting:
 
 
 @dataclass(frozen=True, slots=True)
-class Several(Setting):
+class ListOption(ServiceOption):
     """A repeatable service option. `read` parses a value into list entries, and `key` returns the name that `--NAME-rm` uses
     for an entry. If `unique` is set, a new entry replaces an existing one with the same key.
     """
 
-    called: Callable[[Any], str] = str
-    is_alone: bool = True
+    key: Callable[[Any], str] = str
+    unique: bool = True
 
 
 @dataclass(frozen=True, slots=True)
-class Labels(Setting):
+class MappingOption(ServiceOption):
     """A repeatable service option that sets entries of a mapping."""
 
 
 @dataclass(frozen=True, slots=True)
-class Switch(Setting):
+class FlagOption(ServiceOption):
     """A boolean service option. When it is set, its field gets the value of `read("")`."""
 
 
-def _port_called(port: Body) -> str:
+def _port_key(port: Body) -> str:
     return f"{port['TargetPort']}/{port.get('Protocol', 'tcp')}"
 
 
-def _updates(name: str, path: str, what: str) -> tuple[Setting, ...]:
+def _rollout_options(name: str, path: str, what: str) -> tuple[ServiceOption, ...]:
     actions = ("pause", "continue", "rollback") if name == "update" else ("pause", "continue")
     return (
-        Setting(f"{name}-delay", f"{path}.Delay", shorthand.duration, f"Delay between batches of {what}.", "DURATION"),
-        Setting(
+        ServiceOption(f"{name}-delay", f"{path}.Delay", shorthand.duration, f"Delay between batches of {what}.", "DURATION"),
+        ServiceOption(
             f"{name}-parallelism",
             f"{path}.Parallelism",
-            words.whole,
+            parsers.parse_count,
             f"Maximum number of tasks to replace at once during {what}; 0 for all.",
             "N",
         ),
-        Setting(
+        ServiceOption(
             f"{name}-failure-action",
             f"{path}.FailureAction",
-            words.word(*actions),
+            parsers.choice_parser(*actions),
             f"Action to take if tasks fail during {what}.",
             "|".join(actions),
         ),
-        Setting(
+        ServiceOption(
             f"{name}-monitor", f"{path}.Monitor", shorthand.duration, "Time to monitor each new task for failure.", "DURATION"
         ),
-        Setting(
-            f"{name}-max-failure-ratio", f"{path}.MaxFailureRatio", words.ratio, "Fraction of tasks that may fail.", "RATIO"
+        ServiceOption(
+            f"{name}-max-failure-ratio",
+            f"{path}.MaxFailureRatio",
+            parsers.parse_ratio,
+            "Fraction of tasks that may fail.",
+            "RATIO",
         ),
-        Setting(
+        ServiceOption(
             f"{name}-order",
             f"{path}.Order",
-            words.word("stop-first", "start-first"),
+            parsers.choice_parser("stop-first", "start-first"),
             "Stop the old task first, or start the new task first.",
             "stop-first|start-first",
         ),
     )
 
 
-SETTINGS: tuple[Setting, ...] = (
-    Several(
-        "env", f"{_IN}.Env", lambda text: [text], "Environment variable.", "KEY[=VALUE]", "-e", lambda e: e.partition("=")[0]
+SETTINGS: tuple[ServiceOption, ...] = (
+    ListOption(
+        "env",
+        f"{_CONTAINER}.Env",
+        lambda text: [text],
+        "Environment variable.",
+        "KEY[=VALUE]",
+        "-e",
+        lambda e: e.partition("=")[0],
     ),
-    Several("publish", "EndpointSpec.Ports", words.publish, "Publish a port.", "PORT", "-p", _port_called, is_alone=False),
-    Several("network", f"{_TASK}.Networks", words.network, "Network attachment.", "NETWORK", called=lambda one: one["Target"]),
-    Several("mount", f"{_IN}.Mounts", words.mount, "Volume, bind or tmpfs mount.", "MOUNT", called=lambda one: one["Target"]),
-    Several(
+    ListOption(
+        "publish", "EndpointSpec.Ports", parsers.parse_publish, "Publish a port.", "PORT", "-p", _port_key, unique=False
+    ),
+    ListOption(
+        "network", f"{_TASK}.Networks", parsers.parse_network, "Network attachment.", "NETWORK", key=lambda one: one["Target"]
+    ),
+    ListOption(
+        "mount",
+        f"{_CONTAINER}.Mounts",
+        parsers.parse_mount,
+        "Volume, bind or tmpfs mount.",
+        "MOUNT",
+        key=lambda one: one["Target"],
+    ),
+    ListOption(
         "config",
-        f"{_IN}.Configs",
-        words.file_of("Config"),
+        f"{_CONTAINER}.Configs",
+        parsers.file_reference_parser("Config"),
         "Config to expose to the service.",
         "CONFIG",
-        called=lambda one: one["ConfigName"],
+        key=lambda one: one["ConfigName"],
     ),
-    Several(
+    ListOption(
         "secret",
-        f"{_IN}.Secrets",
-        words.file_of("Secret"),
+        f"{_CONTAINER}.Secrets",
+        parsers.file_reference_parser("Secret"),
         "Secret to expose to the service.",
         "SECRET",
-        called=lambda one: one["SecretName"],
+        key=lambda one: one["SecretName"],
     ),
-    Labels("label", "Labels", words.assignment, "Service label.", "KEY=VALUE", "-l"),
-    Labels("container-label", f"{_IN}.Labels", words.assignment, "Container label.", "KEY=VALUE"),
-    Several(
+    MappingOption("label", "Labels", parsers.parse_assignment, "Service label.", "KEY=VALUE", "-l"),
+    MappingOption("container-label", f"{_CONTAINER}.Labels", parsers.parse_assignment, "Container label.", "KEY=VALUE"),
+    ListOption(
         "constraint", f"{_TASK}.Placement.Constraints", lambda text: [text], "Placement constraint.", "node.labels.disk==ssd"
     ),
-    Several(
+    ListOption(
         "placement-pref",
         f"{_TASK}.Placement.Preferences",
-        words.preference,
+        parsers.parse_placement_preference,
         "Placement preference.",
         "spread=LABEL",
-        called=lambda one: f"spread={one['Spread']['SpreadDescriptor']}",
+        key=lambda one: f"spread={one['Spread']['SpreadDescriptor']}",
     ),
-    Setting(
+    ServiceOption(
         "replicas-max-per-node",
         f"{_TASK}.Placement.MaxReplicas",
-        words.whole,
+        parsers.parse_count,
         "Maximum number of tasks per node (0 for no limit).",
         "N",
     ),
-    Setting("limit-cpu", f"{_TASK}.Resources.Limits.NanoCPUs", shorthand.nano_cpus, "CPU limit per task.", "CPUS"),
-    Setting("limit-memory", f"{_TASK}.Resources.Limits.MemoryBytes", shorthand.byte_size, "Memory limit per task.", "BYTES"),
-    Setting("limit-pids", f"{_TASK}.Resources.Limits.Pids", words.whole, "Process limit per task (0 for no limit).", "N"),
-    Setting(
+    ServiceOption("limit-cpu", f"{_TASK}.Resources.Limits.NanoCPUs", shorthand.nano_cpus, "CPU limit per task.", "CPUS"),
+    ServiceOption(
+        "limit-memory", f"{_TASK}.Resources.Limits.MemoryBytes", shorthand.byte_size, "Memory limit per task.", "BYTES"
+    ),
+    ServiceOption(
+        "limit-pids", f"{_TASK}.Resources.Limits.Pids", parsers.parse_count, "Process limit per task (0 for no limit).", "N"
+    ),
+    ServiceOption(
         "reserve-cpu", f"{_TASK}.Resources.Reservations.NanoCPUs", shorthand.nano_cpus, "CPUs to reserve per task.", "CPUS"
     ),
-    Setting(
+    ServiceOption(
         "reserve-memory",
         f"{_TASK}.Resources.Reservations.MemoryBytes",
         shorthand.byte_size,
         "Memory to reserve per task.",
         "BYTES",
     ),
-    Several(
+    ListOption(
         "generic-resource",
         f"{_TASK}.Resources.Reservations.GenericResources",
-        words.resource,
+        parsers.parse_generic_resource,
         "User-defined resource to reserve per task.",
         "gpu=2",
-        called=lambda one: one["DiscreteResourceSpec"]["Kind"],
+        key=lambda one: one["DiscreteResourceSpec"]["Kind"],
     ),
-    Setting("user", f"{_IN}.User", str, "User and optional group to run as.", "NAME[:GROUP]", "-u"),
-    Several("group", f"{_IN}.Groups", lambda text: [text], "Supplementary group.", "GROUP"),
-    Setting("workdir", f"{_IN}.Dir", str, "Working directory inside the container.", "PATH", "-w"),
-    Setting(
+    ServiceOption("user", f"{_CONTAINER}.User", str, "User and optional group to run as.", "NAME[:GROUP]", "-u"),
+    ListOption("group", f"{_CONTAINER}.Groups", lambda text: [text], "Supplementary group.", "GROUP"),
+    ServiceOption("workdir", f"{_CONTAINER}.Dir", str, "Working directory inside the container.", "PATH", "-w"),
+    ServiceOption(
         "entrypoint",
-        f"{_IN}.Command",
+        f"{_CONTAINER}.Command",
         lambda text: list(shorthand.command(text)),
         "Override the image's entrypoint.",
         "COMMAND",
     ),
-    Setting("hostname", f"{_IN}.Hostname", str, "Container hostname.", "NAME"),
-    Several(
+    ServiceOption("hostname", f"{_CONTAINER}.Hostname", str, "Container hostname.", "NAME"),
+    ListOption(
         "host",
-        f"{_IN}.Hosts",
-        words.host,
+        f"{_CONTAINER}.Hosts",
+        parsers.parse_host_entry,
         "Custom host-to-IP mapping.",
         "NAME:ADDRESS",
-        called=lambda e: ":".join(e.split()[::-1]),
+        key=lambda e: ":".join(e.split()[::-1]),
     ),
-    Several("dns", f"{_IN}.DNSConfig.Nameservers", lambda text: [text], "DNS server.", "ADDRESS"),
-    Several("dns-option", f"{_IN}.DNSConfig.Options", lambda text: [text], "DNS resolver option."),
-    Several("dns-search", f"{_IN}.DNSConfig.Search", lambda text: [text], "DNS search domain.", "DOMAIN"),
-    Several("cap-add", f"{_IN}.CapabilityAdd", words.capability, "Linux capability to add.", "NAME"),
-    Several("cap-drop", f"{_IN}.CapabilityDrop", words.capability, "Linux capability to drop.", "NAME"),
-    Several(
-        "ulimit", f"{_IN}.Ulimits", words.ulimit, "Process resource limit.", "nofile=SOFT:HARD", called=lambda e: e["Name"]
+    ListOption("dns", f"{_CONTAINER}.DNSConfig.Nameservers", lambda text: [text], "DNS server.", "ADDRESS"),
+    ListOption("dns-option", f"{_CONTAINER}.DNSConfig.Options", lambda text: [text], "DNS resolver option."),
+    ListOption("dns-search", f"{_CONTAINER}.DNSConfig.Search", lambda text: [text], "DNS search domain.", "DOMAIN"),
+    ListOption("cap-add", f"{_CONTAINER}.CapabilityAdd", parsers.parse_capability, "Linux capability to add.", "NAME"),
+    ListOption("cap-drop", f"{_CONTAINER}.CapabilityDrop", parsers.parse_capability, "Linux capability to drop.", "NAME"),
+    ListOption(
+        "ulimit",
+        f"{_CONTAINER}.Ulimits",
+        parsers.parse_ulimit,
+        "Process resource limit.",
+        "nofile=SOFT:HARD",
+        key=lambda e: e["Name"],
     ),
-    Labels("sysctl", f"{_IN}.Sysctls", words.assignment, "Namespaced kernel parameter.", "KEY=VALUE"),
-    Setting("oom-score-adj", f"{_IN}.OomScoreAdj", words.score, "OOM killer score adjustment (-1000 to 1000).", "SCORE"),
-    Setting("stop-signal", f"{_IN}.StopSignal", shorthand.signal, "Signal that stops the container.", "SIGNAL"),
-    Setting(
+    MappingOption("sysctl", f"{_CONTAINER}.Sysctls", parsers.parse_assignment, "Namespaced kernel parameter.", "KEY=VALUE"),
+    ServiceOption(
+        "oom-score-adj",
+        f"{_CONTAINER}.OomScoreAdj",
+        parsers.parse_oom_score,
+        "OOM killer score adjustment (-1000 to 1000).",
+        "SCORE",
+    ),
+    ServiceOption("stop-signal", f"{_CONTAINER}.StopSignal", shorthand.signal, "Signal that stops the container.", "SIGNAL"),
+    ServiceOption(
         "stop-grace-period",
-        f"{_IN}.StopGracePeriod",
+        f"{_CONTAINER}.StopGracePeriod",
         shorthand.duration,
         "Time to wait before killing a stopping container.",
         "DURATION",
     ),
-    Switch("read-only", f"{_IN}.ReadOnly", lambda _: True, "Mount the container's root file system read-only."),
-    Switch("tty", f"{_IN}.TTY", lambda _: True, "Allocate a pseudo-TTY.", short="-t"),
-    Switch("init", f"{_IN}.Init", lambda _: True, "Run an init process that forwards signals."),
-    Setting("isolation", f"{_IN}.Isolation", str, "Container isolation mode (Windows only).", "MODE"),
-    Setting(
+    FlagOption("read-only", f"{_CONTAINER}.ReadOnly", lambda _: True, "Mount the container's root file system read-only."),
+    FlagOption("tty", f"{_CONTAINER}.TTY", lambda _: True, "Allocate a pseudo-TTY.", short="-t"),
+    FlagOption("init", f"{_CONTAINER}.Init", lambda _: True, "Run an init process that forwards signals."),
+    ServiceOption("isolation", f"{_CONTAINER}.Isolation", str, "Container isolation mode (Windows only).", "MODE"),
+    ServiceOption(
         "credential-spec",
-        f"{_IN}.Privileges.CredentialSpec",
-        words.credentials,
+        f"{_CONTAINER}.Privileges.CredentialSpec",
+        parsers.parse_credential_spec,
         "Credential spec for a service account (Windows only).",
         "file://PATH",
     ),
-    Setting("health-cmd", f"{_HEALTH}.Test", lambda text: ["CMD-SHELL", text], "Health check command.", "COMMAND"),
-    Setting("health-interval", f"{_HEALTH}.Interval", shorthand.duration, "Time between health checks.", "DURATION"),
-    Setting("health-timeout", f"{_HEALTH}.Timeout", shorthand.duration, "Timeout of a health check.", "DURATION"),
-    Setting("health-retries", f"{_HEALTH}.Retries", words.whole, "Consecutive failures before a task is unhealthy.", "N"),
-    Setting(
+    ServiceOption("health-cmd", f"{_HEALTH}.Test", lambda text: ["CMD-SHELL", text], "Health check command.", "COMMAND"),
+    ServiceOption("health-interval", f"{_HEALTH}.Interval", shorthand.duration, "Time between health checks.", "DURATION"),
+    ServiceOption("health-timeout", f"{_HEALTH}.Timeout", shorthand.duration, "Timeout of a health check.", "DURATION"),
+    ServiceOption(
+        "health-retries", f"{_HEALTH}.Retries", parsers.parse_count, "Consecutive failures before a task is unhealthy.", "N"
+    ),
+    ServiceOption(
         "health-start-period",
         f"{_HEALTH}.StartPeriod",
         shorthand.duration,
         "Startup period in which failed health checks don't count.",
         "DURATION",
     ),
-    Setting(
+    ServiceOption(
         "health-start-interval",
         f"{_HEALTH}.StartInterval",
         shorthand.duration,
         "Time between health checks during the start period.",
         "DURATION",
     ),
-    Switch("no-healthcheck", _HEALTH, lambda _: {"Test": ["NONE"]}, "Disable the health check, including the image's."),
-    Setting(
+    FlagOption("no-healthcheck", _HEALTH, lambda _: {"Test": ["NONE"]}, "Disable the health check, including the image's."),
+    ServiceOption(
         "restart-condition",
         f"{_TASK}.RestartPolicy.Condition",
-        words.word("none", "on-failure", "any"),
+        parsers.choice_parser("none", "on-failure", "any"),
         "Condition for restarting a task.",
         "none|on-failure|any",
     ),
-    Setting("restart-delay", f"{_TASK}.RestartPolicy.Delay", shorthand.duration, "Delay before a restart.", "DURATION"),
-    Setting(
+    ServiceOption("restart-delay", f"{_TASK}.RestartPolicy.Delay", shorthand.duration, "Delay before a restart.", "DURATION"),
+    ServiceOption(
         "restart-max-attempts",
         f"{_TASK}.RestartPolicy.MaxAttempts",
-        words.whole,
+        parsers.parse_count,
         "Maximum number of restarts (0 for no limit).",
         "N",
     ),
-    Setting(
+    ServiceOption(
         "restart-window",
         f"{_TASK}.RestartPolicy.Window",
         shorthand.duration,
         "Time window in which restarts are counted.",
         "DURATION",
     ),
-    *_updates("update", "UpdateConfig", "an update"),
-    *_updates("rollback", "RollbackConfig", "a rollback"),
-    Setting(
+    *_rollout_options("update", "UpdateConfig", "an update"),
+    *_rollout_options("rollback", "RollbackConfig", "a rollback"),
+    ServiceOption(
         "endpoint-mode",
         "EndpointSpec.Mode",
-        words.word("vip", "dnsrr"),
+        parsers.choice_parser("vip", "dnsrr"),
         "Service discovery mode: one virtual IP, or DNS round robin.",
         "vip|dnsrr",
     ),
-    Setting("log-driver", f"{_TASK}.LogDriver.Name", str, "Docker logging driver.", "NAME"),
-    Labels("log-opt", f"{_TASK}.LogDriver.Options", words.assignment, "Logging driver option.", "KEY=VALUE"),
+    ServiceOption("log-driver", f"{_TASK}.LogDriver.Name", str, "Docker logging driver.", "NAME"),
+    MappingOption("log-opt", f"{_TASK}.LogDriver.Options", parsers.parse_assignment, "Logging driver option.", "KEY=VALUE"),
 )
 
-_SAME_NAME = ("cap-add", "cap-drop", "log-opt")
+_ADD_ONLY = ("cap-add", "cap-drop", "log-opt")
 """Repeatable options that have no `-add` and `-rm` variants in `docker service update`."""
 
-_CREATED = {"host": "add-host"}
+_RENAMED_IN_CREATE = {"host": "add-host"}
 """Options that `service create` renames. `--host` selects the daemon, so Docker's `--host` is `--add-host`, as in `docker
 run`.
 """
 
 
-class _Text(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
+class _ValidatedText(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
     """A click parameter type that validates a value with a parser, but keeps it as a string."""
 
     name = "text"
@@ -285,17 +323,17 @@ class _Text(click.ParamType):  # type: ignore[type-arg]  # generic only since cl
         return str(value)
 
 
-class DockerStyle(click.Command):
+class DockerStyleCommand(click.Command):
     """A command that also accepts Docker's syntax for boolean flags: `--tty=true`, `--detach=false`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         flags = {
             name: param for param in self.params if isinstance(param, click.Option) and param.is_flag for name in param.opts
         }
-        return super().parse_args(ctx, [word for arg in args for word in _plain(arg, flags)])
+        return super().parse_args(ctx, [word for arg in args for word in _normalize_flag(arg, flags)])
 
 
-def _plain(arg: str, flags: Mapping[str, click.Option]) -> Iterator[str]:
+def _normalize_flag(arg: str, flags: Mapping[str, click.Option]) -> Iterator[str]:
     name, equals, value = arg.partition("=")
     if not equals or name not in flags or value.lower() not in ("true", "false"):
         yield arg
@@ -308,30 +346,32 @@ def _plain(arg: str, flags: Mapping[str, click.Option]) -> Iterator[str]:
 def create_options(command: Decorated) -> Decorated:
     """Add every option in SETTINGS to a command. The command receives them as keyword arguments for `apply_options`."""
     for one in reversed(SETTINGS):
-        command = _option(one, _CREATED.get(one.name, one.name), several=isinstance(one, Several | Labels))(command)
+        command = _option(
+            one, _RENAMED_IN_CREATE.get(one.name, one.name), repeatable=isinstance(one, ListOption | MappingOption)
+        )(command)
     return command
 
 
-def update_options(*but: str) -> Callable[[Decorated], Decorated]:
+def update_options(*excluded: str) -> Callable[[Decorated], Decorated]:
     """Return a decorator that adds the `service update` options, except those named. Repeatable options get `-add` and `-rm`
     variants.
     """
 
     def decorate(command: Decorated) -> Decorated:
         for one in reversed(SETTINGS):
-            if not isinstance(one, Several | Labels) or one.name in _SAME_NAME:
+            if not isinstance(one, ListOption | MappingOption) or one.name in _ADD_ONLY:
                 names = [one.name]
             else:
                 names = [f"{one.name}-add", f"{one.name}-rm"]
-            for name in reversed([name for name in names if name not in but]):
-                command = _option(one, name, several=isinstance(one, Several | Labels))(command)
+            for name in reversed([name for name in names if name not in excluded]):
+                command = _option(one, name, repeatable=isinstance(one, ListOption | MappingOption))(command)
         return command
 
     return decorate
 
 
-def _option(one: Setting, name: str, *, several: bool) -> Callable[[Decorated], Decorated]:
-    if isinstance(one, Switch):
+def _option(one: ServiceOption, name: str, *, repeatable: bool) -> Callable[[Decorated], Decorated]:
+    if isinstance(one, FlagOption):
         return click.option(
             f"--{name}/--no-{name}".replace("--no-no-", "--"), *filter(None, (one.short,)), default=None, help=one.help
         )
@@ -340,31 +380,31 @@ def _option(one: Setting, name: str, *, several: bool) -> Callable[[Decorated], 
     names = (f"--{name}", *((one.short,) if one.short and name == one.name else ()))
     return click.option(
         *names,
-        type=_Text(str if removes else one.read),
-        multiple=several,
+        type=_ValidatedText(str if removes else one.read),
+        multiple=repeatable,
         metavar="NAME" if removes else one.metavar,
-        help=f"{text[:-1]} (repeatable)." if several else text,
+        help=f"{text[:-1]} (repeatable)." if repeatable else text,
     )
 
 
-def applied(spec: Body, said: Mapping[str, Any]) -> Body:
+def apply_options(spec: Body, values: Mapping[str, Any]) -> Body:
     """Return a copy of the Docker service `spec` with the given option values applied. Raises StackdError."""
     changed = copy.deepcopy(spec)
     for one in SETTINGS:
         for name in (one.name, f"{one.name}-add", f"add-{one.name}"):
-            given = said.get(name.replace("-", "_"))
+            given = values.get(name.replace("-", "_"))
             if given not in (None, ()):
                 _put(changed, one, given)
-        for name in said.get(f"{one.name}-rm".replace("-", "_")) or ():
+        for name in values.get(f"{one.name}-rm".replace("-", "_")) or ():
             _remove(changed, one, name)
     return changed
 
 
-def is_said(said: Mapping[str, Any]) -> bool:
-    return any(value not in (None, ()) for value in said.values())
+def has_options(values: Mapping[str, Any]) -> bool:
+    return any(value not in (None, ()) for value in values.values())
 
 
-def _place(spec: Body, path: str) -> tuple[Body, str]:
+def _resolve_parent(spec: Body, path: str) -> tuple[Body, str]:
     """Return the parent object and the last key of a dotted path in `spec`, creating missing parents."""
     *above, last = path.split(".")
     for name in above:
@@ -374,26 +414,26 @@ def _place(spec: Body, path: str) -> tuple[Body, str]:
     return spec, last
 
 
-def _put(spec: Body, one: Setting, given: Any) -> None:
-    place, name = _place(spec, one.path)
-    if isinstance(one, Labels):
-        place[name] = {**(place.get(name) or {}), **dict(map(one.read, given))}
-    elif isinstance(one, Several):
-        present = list(place.get(name) or ())
+def _put(spec: Body, one: ServiceOption, given: Any) -> None:
+    parent, name = _resolve_parent(spec, one.path)
+    if isinstance(one, MappingOption):
+        parent[name] = {**(parent.get(name) or {}), **dict(map(one.read, given))}
+    elif isinstance(one, ListOption):
+        entries = list(parent.get(name) or ())
         for entry in (entry for text in given for entry in one.read(text)):
-            present = [old for old in present if old != entry and not (one.is_alone and one.called(old) == one.called(entry))]
-            present.append(entry)
-        place[name] = present
-    elif isinstance(one, Switch):
-        place[name] = one.read("") if given else None
+            entries = [old for old in entries if old != entry and not (one.unique and one.key(old) == one.key(entry))]
+            entries.append(entry)
+        parent[name] = entries
+    elif isinstance(one, FlagOption):
+        parent[name] = one.read("") if given else None
     else:
-        place[name] = one.read(given)
+        parent[name] = one.read(given)
 
 
-def _remove(spec: Body, one: Setting, called: str) -> None:
-    place, name = _place(spec, one.path)
-    if isinstance(one, Several):
+def _remove(spec: Body, one: ServiceOption, called: str) -> None:
+    parent, name = _resolve_parent(spec, one.path)
+    if isinstance(one, ListOption):
         wanted = (called, f"{called}/tcp") if one.name == "publish" else (called,)
-        place[name] = [entry for entry in place.get(name) or () if one.called(entry) not in wanted]
+        parent[name] = [entry for entry in parent.get(name) or () if one.key(entry) not in wanted]
     else:
-        place[name] = {key: value for key, value in (place.get(name) or {}).items() if key != called}
+        parent[name] = {key: value for key, value in (parent.get(name) or {}).items() if key != called}

@@ -27,7 +27,7 @@ from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, override_option, wait_options
 from stackd.cli.render.formats import document
 from stackd.cli.render.lists import print_services, print_tasks, services_of
-from stackd.cli.render.services import service_page
+from stackd.cli.render.services import format_service
 from stackd.cli.wait.service_change import change_services
 
 
@@ -101,7 +101,7 @@ def inspect(invocation: Invocation, name: str) -> None:
     """Show detailed information about a service."""
     with invocation.daemon() as daemon:
         detail: ServiceDetail = daemon.call(INSPECT, NameRequest(name=name))
-    click.echo(document("Service", detail) if invocation.as_json else service_page(detail, invocation.now()))
+    click.echo(document("Service", detail) if invocation.as_json else format_service(detail, invocation.now()))
 
 
 @service.command(epilog=example("stackd service scale work_worker=5"))

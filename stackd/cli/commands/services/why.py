@@ -31,28 +31,28 @@ def why(invocation: Invocation, name: str) -> None:
     """
     with invocation.daemon() as daemon:
         found = daemon.call(WHY, WhyRequest(name=name))
-    click.echo(document("Why", found) if invocation.as_json else why_page(found, invocation.now()))
+    click.echo(document("Why", found) if invocation.as_json else format_why(found, invocation.now()))
 
 
-def why_page(found: WhyView, now: Instant) -> str:
+def format_why(found: WhyView, now: Instant) -> str:
     """Format the output of `stackd why`: the problem, the rejected nodes, then the task history."""
     blocks = [problem_lines(found.problem, now) if found.problem is not None else found.sentence]
-    told = found.problem.why if found.problem is not None else ""
-    blocks += ["\n".join(_waiting(one, now, is_told=one.why == told)) for one in found.waiting]
+    printed_reason = found.problem.why if found.problem is not None else ""
+    blocks += ["\n".join(_pending_task_lines(one, now, reason_printed=one.why == printed_reason)) for one in found.waiting]
     if found.steps:
-        rows = [(one.task, f"{one.step}{_place(one)}", ago(one.at, now), _reason(one)) for one in found.steps]
+        rows = [(one.task, f"{one.step}{_node_suffix(one)}", ago(one.at, now), _reason(one)) for one in found.steps]
         blocks.append(table(("TASK", "WHAT", "WHEN", "WHY"), rows))
     return "\n\n".join(blocks)
 
 
-def _waiting(one: WaitingView, now: Instant, *, is_told: bool) -> Iterator[str]:
+def _pending_task_lines(one: WaitingView, now: Instant, *, reason_printed: bool) -> Iterator[str]:
     """Yield the lines for a pending task and its rejected nodes, closest fit first. Omit the reason if it was already
     printed.
     """
     more = f" and {one.more} more" if one.more else ""
     since = f" ({ago(one.since, now)})" if one.since else ""
-    if more or not is_told:
-        yield f"{one.task}{more}" if is_told else f"{one.task}{more}: {one.why}{since}"
+    if more or not reason_printed:
+        yield f"{one.task}{more}" if reason_printed else f"{one.task}{more}: {one.why}{since}"
     if one.nodes:
         rows = [(node.node, "; ".join(node.reasons) or "can run the task now", node.change) for node in one.nodes[:NODES_SHOWN]]
         yield table(("NODE", "WHY NOT", "WHAT WOULD HELP"), rows)
@@ -60,7 +60,7 @@ def _waiting(one: WaitingView, now: Instant, *, is_told: bool) -> Iterator[str]:
         yield f"and {count(len(one.nodes) - NODES_SHOWN, 'node')} more; use `-o json` to list all"
 
 
-def _place(one: StepView) -> str:
+def _node_suffix(one: StepView) -> str:
     times = f", {one.times} times" if one.times > 1 else ""
     if one.step == "moved":
         return f" from {one.before} to {one.node}{times}"

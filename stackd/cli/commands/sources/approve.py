@@ -10,7 +10,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.time import Duration
-from stackd.cli.commands.sources.status import status_page, wait_for_sources
+from stackd.cli.commands.sources.status import format_status, wait_for_sources
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document
@@ -33,7 +33,7 @@ def approve(invocation: Invocation, source: str, commit: str, now: bool, detach:
     To require approvals, use `stackd source update NAME --approval manual` or the settings file in the repository.
     """
     with invocation.daemon() as daemon:
-        one = _waiting(daemon, source, now)
+        one = _find_pending_source(daemon, source, now)
         waiting = one.awaits or one.seen
         if not waiting.startswith(commit):
             hint = f"run `stackd approve {one.name}` to approve the pending commit"
@@ -45,10 +45,10 @@ def approve(invocation: Invocation, source: str, commit: str, now: bool, detach:
         if not detach:
             wait_for_sources(daemon, invocation, one.name, earlier, timeout)
         found = daemon.call(STATUS, Empty())
-    click.echo(document("Status", found) if invocation.as_json else status_page(found, invocation.now()))
+    click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
 
 
-def _waiting(daemon: Daemon, name: str, now: bool) -> SourceView:
+def _find_pending_source(daemon: Daemon, name: str, now: bool) -> SourceView:
     """Return the source whose commit is waiting for approval or, with `now`, for a deployment window.
 
     Raises NotFound if there is none, or Refused if there are several.

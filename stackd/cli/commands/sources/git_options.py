@@ -10,8 +10,8 @@ from typing import Any
 import click
 
 from stackd.base.time import Duration
-from stackd.cli.commands.objects.arguments import content_of
-from stackd.cli.core.options import DURATION, entries
+from stackd.cli.commands.objects.arguments import read_file_or_stdin
+from stackd.cli.core.options import DURATION, normalize_host_paths
 
 _OPTIONS = (
     click.option("--ref", metavar="REF", help="Branch, tag or commit (default: the repository's HEAD)."),
@@ -28,7 +28,7 @@ _OPTIONS = (
         "allowed",
         multiple=True,
         metavar="PATH",
-        callback=entries,
+        callback=normalize_host_paths,
         help="Host path that the source's stacks may use; `host` allows all (repeatable; default: the cluster setting).",
     ),
     click.option(
@@ -69,15 +69,15 @@ def repository_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """
 
     @functools.wraps(command)
-    def saying(*args: Any, **given: Any) -> Any:
-        return command(*args, source_options=_said(**{name: given.pop(name) for name in _NAMES}), **given)
+    def wrapper(*args: Any, **given: Any) -> Any:
+        return command(*args, source_options=_request_fields(**{name: given.pop(name) for name in _NAMES}), **given)
 
     for option in reversed(_OPTIONS):
-        saying = option(saying)
-    return saying
+        wrapper = option(wrapper)
+    return wrapper
 
 
-def _said(
+def _request_fields(
     *,
     ref: str | None,
     path: str | None,
@@ -101,7 +101,7 @@ def _said(
     if approval:
         source_options["needs_approval"] = approval == "manual"
     if signers:
-        source_options["signers"] = _text_of(signers)
+        source_options["signers"] = _read_text(signers)
         if not source_options["signers"].strip():
             raise click.BadParameter(
                 f"{signers} contains no keys; use --no-signers to accept unsigned commits", param_hint="--signers"
@@ -110,21 +110,21 @@ def _said(
         source_options["reverts"] = on_failure == "revert"
     if ssh_key or known_hosts or token_file or username or authority or hook_secret_file:
         source_options["credentials"] = Credentials(
-            ssh_key=_text_of(ssh_key),
-            known_hosts=_text_of(known_hosts),
+            ssh_key=_read_text(ssh_key),
+            known_hosts=_read_text(known_hosts),
             user=username or "",
-            token=_text_of(token_file).strip(),
-            authority=_text_of(authority),
-            hook=_text_of(hook_secret_file).strip(),
+            token=_read_text(token_file).strip(),
+            authority=_read_text(authority),
+            hook=_read_text(hook_secret_file).strip(),
         )
     return {name: value for name, value in source_options.items() if value is not None}
 
 
-def _text_of(path: str | None) -> str:
+def _read_text(path: str | None) -> str:
     if not path:
         return ""
     try:
-        return content_of(path).decode()
+        return read_file_or_stdin(path).decode()
     except UnicodeDecodeError:
         raise click.BadParameter(f"{path} is not a UTF-8 text file", param_hint="FILE") from None
 
@@ -143,7 +143,7 @@ def check_repository(url: str, source_options: dict[str, Any]) -> None:
     validate_signers(source_options.get("signers", ""))
 
 
-def typed_url(url: str) -> str:
+def absolute_location(url: str) -> str:
     """Make a local repository path absolute, because the daemon has a different working directory. URLs are returned
     unchanged.
     """

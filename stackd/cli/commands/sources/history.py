@@ -14,7 +14,7 @@ from stackd.base.sizes import format_short_duration
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
-from stackd.cli.render.formats import document, page, shortened, table
+from stackd.cli.render.formats import document, format_details, table, truncate
 from stackd.cli.render.humanize import ago, count
 from stackd.cli.render.lists import print_list
 
@@ -40,17 +40,17 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
     with invocation.daemon() as daemon:
         found = daemon.call(HISTORY, HistoryRequest(source=source, limit=0 if revision else limit, passed=True)).items
     if revision:
-        one = _named(found, revision)
+        one = _find_revision(found, revision)
         if invocation.as_json:
             click.echo(document("Revision", one))
             return
         earlier = [other for other in found if (other.source, other.commit) == (one.source, one.commit) and other is not one]
-        click.echo(revision_page(one, invocation.now(), earlier))
+        click.echo(format_revision(one, invocation.now(), earlier))
     else:
         print_list(invocation, "RevisionList", found, lambda wide: _revision_table(found, invocation.now(), wide=wide))
 
 
-def _named(revisions: Sequence[RevisionView], name: str) -> RevisionView:
+def _find_revision(revisions: Sequence[RevisionView], name: str) -> RevisionView:
     """Return the latest revision whose commit or ID starts with `name`. A commit may have been deployed more than once."""
     found = next((one for one in revisions if one.commit.startswith(name)), None)
     found = found or next((one for one in revisions if one.id.startswith(name)), None)
@@ -69,7 +69,7 @@ def _revision_table(revisions: Sequence[RevisionView], now: Instant, *, wide: bo
             one.result.replace("_", " "),
             _duration(one),
             one.author,
-            shortened(_subject(one), _SUBJECT) + _together(others[one.commit]),
+            truncate(_subject(one), _SUBJECT) + _earlier_commits_suffix(others[one.commit]),
             *((one.approved_by, ", ".join(one.stacks)) if wide else ()),
         )
         for one in revisions
@@ -83,7 +83,7 @@ def _subject(revision: RevisionView) -> str:
     return f"(rollback of {revision.back_from[:_REVISION]}) {revision.subject}" if revision.back_from else revision.subject
 
 
-def _together(others: int) -> str:
+def _earlier_commits_suffix(others: int) -> str:
     """Format the number of earlier commits that were fetched in the same poll as a revision."""
     return f" (with {count(others, 'earlier commit')})" if others else ""
 
@@ -92,7 +92,7 @@ def _duration(revision: RevisionView) -> str:
     return "" if revision.duration_seconds is None else format_short_duration(revision.duration_seconds)
 
 
-def revision_page(revision: RevisionView, now: Instant, earlier: Sequence[RevisionView] = ()) -> str:
+def format_revision(revision: RevisionView, now: Instant, earlier: Sequence[RevisionView] = ()) -> str:
     """Format a revision with its changes and their source lines. `earlier` holds previous deployments of the same commit."""
     is_deployed = bool(revision.id)
     lines = {
@@ -116,7 +116,7 @@ def revision_page(revision: RevisionView, now: Instant, earlier: Sequence[Revisi
     evidence = [line for one in revision.evidence for line in _evidence(one)]
     return "\n".join(
         (
-            page(lines),
+            format_details(lines),
             *(("Changes:" if changes else "Changes:       none recorded",) if is_deployed else ()),
             *changes,
             *(("Evidence:", *evidence) if evidence else ()),
@@ -135,5 +135,5 @@ def change_line(change: RevisionChangeView) -> str:
     """Format a change as a line such as `~ shop_web image: v1 -> v2 (shop/stack.yaml:6)`."""
     sign = {"create": "+", "remove": "-"}.get(change.action, "~")
     values = f": {change.before} -> {change.after}" if change.before or change.after else ""
-    place = f"  ({change.file}:{change.line})" if change.file else ""
-    return f"{sign} {change.service}{f'  {change.field}{values}' if change.field else ''}{place}"
+    position = f"  ({change.file}:{change.line})" if change.file else ""
+    return f"{sign} {change.service}{f'  {change.field}{values}' if change.field else ''}{position}"

@@ -15,8 +15,8 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
-from stackd.cli.wait.progress import display_of, wait_for
-from stackd.cli.wait.verdict import Expectation, refusals_of, rollouts_of
+from stackd.cli.wait.progress import create_display, wait_for
+from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
 _REVISION = 12
 
@@ -64,23 +64,23 @@ def rollback(invocation: Invocation, revision: str, source: str, approve_prune: 
     with invocation.daemon() as daemon:
         earlier = daemon.call(SERVICES, ListRequest()).items
         done = daemon.call(ROLLBACK_REVISION, request)
-        click.echo(_stored(done), err=True)
+        click.echo(_rollback_message(done), err=True)
         if not detach:
-            expectation = Expectation(
+            expectation = RolloutExpectation(
                 services=done.services,
                 gone=done.gone,
                 earlier_rollouts=rollouts_of(earlier),
                 earlier_refusals=refusals_of(earlier),
                 submissions=dict(zip(done.services, done.submissions, strict=True)),
             )
-            wait_for(daemon, display_of(invocation), expectation, timeout)
+            wait_for(daemon, create_display(invocation), expectation, timeout)
     if invocation.as_json:
         click.echo(document("RollbackResult", {"changed": done.changed, "left": done.left, "revision": done.revision}))
     elif not detach:
         click.echo(f"Converged: {count(len(done.services), 'service')} in {format_short_duration(time.monotonic() - started)}.")
 
 
-def _stored(done: RollbackRevisionResponse) -> str:
+def _rollback_message(done: RollbackRevisionResponse) -> str:
     """Return a message that names the rollback's target revision and says how long the source is held there."""
     to, source = done.revision.commit[:_REVISION], done.revision.source
     if not source or done.left == done.revision.commit:

@@ -25,13 +25,13 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.time import SECOND, Duration
-from stackd.cli.commands.sources.git_options import repository_options, typed_url
+from stackd.cli.commands.sources.git_options import absolute_location, repository_options
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DurationType, example, host_option, output_option
 from stackd.cli.render.formats import list_document, table
 from stackd.cli.render.lists import print_list
-from stackd.cli.render.sources import source_page, source_table
+from stackd.cli.render.sources import format_source, source_table
 from stackd.gitops.advice import hint_for_git_error
 from stackd.gitops.credentials import NO_CREDENTIALS
 
@@ -71,8 +71,8 @@ def ls(invocation: Invocation) -> None:
 def inspect(invocation: Invocation, name: str) -> None:
     """Show a source's location, sync status and stacks."""
     with invocation.daemon() as daemon:
-        one = _named(daemon, name)
-    _show(invocation, one)
+        one = _find_source(daemon, name)
+    _print_source(invocation, one)
 
 
 @source.command(
@@ -95,7 +95,7 @@ def add(invocation: Invocation, name: str, git: str, source_options: dict[str, A
     Credentials are stored encrypted and are never shown. A stack that belongs to another source is not taken over until you run
     `stackd sync NAME --adopt`.
     """
-    _put(invocation, PutSourceRequest(name=name, new=True, git=typed_url(git), **source_options), detach=detach)
+    _save_source(invocation, PutSourceRequest(name=name, new=True, git=absolute_location(git), **source_options), detach=detach)
 
 
 @source.command(epilog=example("stackd source update infra --ref release", "stackd source update infra --token-file new_token"))
@@ -133,10 +133,10 @@ def update(
     if no_allow:
         source_options["default_allowed"] = True
     if git is not None:
-        source_options["git"] = typed_url(git)
+        source_options["git"] = absolute_location(git)
     if not source_options:
         raise click.UsageError("nothing to update: specify --git, --ref, --path, --interval or credentials")
-    _put(invocation, PutSourceRequest(name=name, **source_options), detach=detach)
+    _save_source(invocation, PutSourceRequest(name=name, **source_options), detach=detach)
 
 
 @source.command(epilog=example("stackd source rm infra", "stackd source rm infra --with-stacks"))
@@ -155,7 +155,7 @@ def rm(invocation: Invocation, names: tuple[str, ...], with_stacks: bool) -> Non
             click.echo(name)
 
 
-class _Until(DurationType):
+class _UntilType(DurationType):
     """A click parameter type that accepts a duration or a future timestamp, and returns the time remaining."""
 
     name = "time"
@@ -176,7 +176,9 @@ class _Until(DurationType):
 )
 @click.argument("name")
 @click.option("--reason", default="", metavar="TEXT", help="Reason to show in `stackd status`.")
-@click.option("--until", type=_Until(), metavar="TIME", help="Resume after a duration (2h) or at a time (2027-01-31T08:00).")
+@click.option(
+    "--until", type=_UntilType(), metavar="TIME", help="Resume after a duration (2h) or at a time (2027-01-31T08:00)."
+)
 @output_option("table", "json")
 @host_option
 @pass_invocation
@@ -187,7 +189,9 @@ def suspend(invocation: Invocation, name: str, reason: str, until: Duration | No
     still replaced.
     """
     with invocation.daemon() as daemon:
-        _show(invocation, daemon.call(SUSPEND_SOURCE, SuspendSourceRequest(name=name, reason=reason, span_ns=until or 0)))
+        _print_source(
+            invocation, daemon.call(SUSPEND_SOURCE, SuspendSourceRequest(name=name, reason=reason, span_ns=until or 0))
+        )
 
 
 @source.command(epilog=example("stackd source resume infra"))
@@ -198,7 +202,7 @@ def suspend(invocation: Invocation, name: str, reason: str, until: Duration | No
 def resume(invocation: Invocation, name: str) -> None:
     """Resume syncing a source from its latest commit."""
     with invocation.daemon() as daemon:
-        _show(invocation, daemon.call(RESUME_SOURCE, ResumeSourceRequest(name=name)))
+        _print_source(invocation, daemon.call(RESUME_SOURCE, ResumeSourceRequest(name=name)))
 
 
 @source.command(epilog=example("stackd source notify infra"))
@@ -223,33 +227,33 @@ def notify(ctx: click.Context, invocation: Invocation, name: str) -> None:
         ctx.exit(1)
 
 
-def _put(invocation: Invocation, request: PutSourceRequest, *, detach: bool) -> None:
+def _save_source(invocation: Invocation, request: PutSourceRequest, *, detach: bool) -> None:
     """Save a source and print the result of its first sync, so that errors such as bad credentials are reported immediately."""
-    trouble: StackdError | None = None
+    sync_error: StackdError | None = None
     with invocation.daemon() as daemon:
         one = daemon.call(PUT_SOURCE, request)
         if not detach and one.suspended is None:
             try:
                 daemon.call(SYNC, SyncRequest(source=request.name))
             except StackdError as error:
-                trouble = error
-            one = _named(daemon, request.name)
-    _show(invocation, one)
-    if trouble is not None:
-        hint = trouble.hint or hint_for_git_error(request.name, trouble.code, trouble.message)
+                sync_error = error
+            one = _find_source(daemon, request.name)
+    _print_source(invocation, one)
+    if sync_error is not None:
+        hint = sync_error.hint or hint_for_git_error(request.name, sync_error.code, sync_error.message)
         raise StackdError(
-            trouble.code,
-            f"source {request.name} was saved, but cannot be deployed yet: {trouble.message}",
+            sync_error.code,
+            f"source {request.name} was saved, but cannot be deployed yet: {sync_error.message}",
             hint=hint or f"run `stackd source update {request.name}` to change its settings",
         )
 
 
-def _named(daemon: Daemon, name: str) -> SourceView:
+def _find_source(daemon: Daemon, name: str) -> SourceView:
     found = next((one for one in daemon.call(SOURCES, Empty()).items if one.name == name), None)
     if found is None:
         raise NotFound("source.not_found", f'source "{name}" not found', hint="run `stackd source ls` to list sources")
     return found
 
 
-def _show(invocation: Invocation, one: SourceView) -> None:
-    click.echo(list_document("SourceList", (one,)) if invocation.as_json else source_page(one, invocation.now()))
+def _print_source(invocation: Invocation, one: SourceView) -> None:
+    click.echo(list_document("SourceList", (one,)) if invocation.as_json else format_source(one, invocation.now()))

@@ -16,13 +16,13 @@ from stackd.base.time import Duration, Instant
 from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, timeout_option
-from stackd.cli.render.formats import both_ends, document, table
-from stackd.cli.render.humanize import ago, count, instant, until, yes_no
+from stackd.cli.render.formats import document, table, truncate_middle
+from stackd.cli.render.humanize import ago, count, format_expiry, parse_instant, yes_no
 from stackd.cli.render.problems import problem_blocks
 from stackd.cli.render.sources import source_row
-from stackd.cli.wait.progress import display_of, wait_for
+from stackd.cli.wait.progress import create_display, wait_for
 from stackd.cli.wait.revert import raise_if_reverted
-from stackd.cli.wait.verdict import Expectation, refusals_of, rollouts_of
+from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
 _REVISION = 12
 _MESSAGE = 80
@@ -36,7 +36,7 @@ def status(invocation: Invocation) -> None:
     """Show the sync status and health of sources and stacks."""
     with invocation.daemon() as daemon:
         found = daemon.call(STATUS, Empty())
-    click.echo(document("Status", found) if invocation.as_json else status_page(found, invocation.now()))
+    click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
 
 
 @click.command(epilog=example("stackd sync", "stackd sync main --wait", "stackd sync --approve-prune"))
@@ -61,7 +61,7 @@ def sync(invocation: Invocation, source: str, approve_prune: bool, adopt: bool, 
         if wait:
             wait_for_sources(daemon, invocation, source, earlier, timeout)
             found = daemon.call(STATUS, Empty())
-    click.echo(document("Status", found) if invocation.as_json else status_page(found, invocation.now()))
+    click.echo(document("Status", found) if invocation.as_json else format_status(found, invocation.now()))
     for one in found.sources:
         if one.error and source in ("", one.name):
             raise StackdError(one.error_code or "source.error", f"source {one.name}: {one.error}")
@@ -81,52 +81,52 @@ def wait_for_sources(
     """
     owned = {stack.name for stack in daemon.call(STATUS, Empty()).stacks if stack.source and source in ("", stack.source)}
     services = [service for service in daemon.call(SERVICES, ListRequest()).items if service.stack in owned]
-    expectation = Expectation(
+    expectation = RolloutExpectation(
         services=tuple(service.name for service in services),
         earlier_rollouts=rollouts_of(earlier),
         earlier_refusals=refusals_of(earlier),
         submissions={service.name: service.spec_version for service in services},
     )
     try:
-        wait_for(daemon, display_of(invocation), expectation, timeout)
+        wait_for(daemon, create_display(invocation), expectation, timeout)
     except (RolloutFailed, RolledBack, Superseded):
         for one in daemon.call(STATUS, Empty()).sources:
             if one.reverts and source in ("", one.name):
-                raise_if_reverted(daemon, partial(_is_of, one.name, one.seen))
+                raise_if_reverted(daemon, partial(_is_revision_of, one.name, one.seen))
         raise
     for one in daemon.call(STATUS, Empty()).sources:
-        has_given_way = one.hold is not None and one.hold.commit == one.seen and one.hold.principal.startswith("system:")
-        if source in ("", one.name) and (one.state == "rolled_back" or has_given_way):
-            commit = (one.seen if has_given_way else one.label)[:_REVISION]
-            back = f", and the source was reverted to {one.label[:_REVISION]}" if has_given_way else ""
+        was_reverted = one.hold is not None and one.hold.commit == one.seen and one.hold.principal.startswith("system:")
+        if source in ("", one.name) and (one.state == "rolled_back" or was_reverted):
+            commit = (one.seen if was_reverted else one.label)[:_REVISION]
+            back = f", and the source was reverted to {one.label[:_REVISION]}" if was_reverted else ""
             why = f"source {one.name}: {commit} was rolled back{back}"
             raise RolledBack("rollout.rolled_back", why, hint=f"run `stackd history {commit}` for details")
 
 
-def _is_of(source: str, commit: str, revision: RevisionView) -> bool:
+def _is_revision_of(source: str, commit: str, revision: RevisionView) -> bool:
     return (revision.source, revision.commit) == (source, commit)
 
 
-def status_page(status: StatusView, now: Instant) -> str:
+def format_status(status: StatusView, now: Instant) -> str:
     """Format the complete output of `stackd status`."""
-    blocks = [_head(status, now), *problem_blocks(status, now)]
+    blocks = [_summary_lines(status, now), *problem_blocks(status, now)]
     if status.sources:
         blocks.append(_source_table(status.sources, now))
     blocks.append(_stack_table(status) if status.stacks else "No stacks are deployed.")
     if status.newer_images:
-        blocks.append("\n".join(map(_newer, status.newer_images)))
+        blocks.append("\n".join(map(_newer_image_line, status.newer_images)))
     if status.names:
         blocks.append(table(("NAME", "SERVICE", "HTTPS", "MESSAGE"), [_name_row(one, now) for one in status.names]))
     return "\n\n".join(blocks)
 
 
-def _newer(image: NewerImageView) -> str:
+def _newer_image_line(image: NewerImageView) -> str:
     """Format a notice about a newer image, with the services that use the old one and the command to update the first."""
     command = f"`stackd service update --image {image.image} {image.services[0]}`"
     return f"Newer image: {image.image} ({', '.join(image.services)}); to update, run {command}"
 
 
-def _head(status: StatusView, now: Instant) -> str:
+def _summary_lines(status: StatusView, now: Instant) -> str:
     nodes = f"{count(status.nodes, 'node')}, {status.nodes_ready} ready"
     leader = f", leader {status.leader}" if status.leader else ""
     held = f" (removal held back: {', '.join(status.held_back)})" if status.held_back else ""
@@ -145,9 +145,9 @@ def _backups(backups: tuple[BackupView, ...], now: Instant) -> str:
     """Summarize volume backups: the number of volumes, the age of the oldest latest backup, and how many have none."""
     never = sum(one.at is None for one in backups)
     made = [one.at for one in backups if one.at is not None]
-    words = [count(len(backups), "volume")]
-    words += [f"oldest backup {ago(min(made), now)}"] if made else []
-    return ", ".join([*words, f"{never} never backed up"] if never else words)
+    parts = [count(len(backups), "volume")]
+    parts += [f"oldest backup {ago(min(made), now)}"] if made else []
+    return ", ".join([*parts, f"{never} never backed up"] if never else parts)
 
 
 def _source_table(sources: tuple[SourceView, ...], now: Instant) -> str:
@@ -156,9 +156,13 @@ def _source_table(sources: tuple[SourceView, ...], now: Instant) -> str:
 
 def _name_row(one: NameView, now: Instant) -> tuple[str, ...]:
     """Return the status table row for a host name. The certificate's expiry date is in UTC, as the CA issued it."""
-    is_good = one.https_until is not None and instant(one.https_until) > now
-    https = f"until {one.https_until[:10]}" if is_good and one.https_until else until(one.https_until, now) or yes_no(one.https)
-    renews = f"renews about {one.https_renews_at[:10]}" if is_good and one.https_renews_at else ""
+    is_valid = one.https_until is not None and parse_instant(one.https_until) > now
+    https = (
+        f"until {one.https_until[:10]}"
+        if is_valid and one.https_until
+        else format_expiry(one.https_until, now) or yes_no(one.https)
+    )
+    renews = f"renews about {one.https_renews_at[:10]}" if is_valid and one.https_renews_at else ""
     return one.name, f"{one.service}:{one.port}", https, one.message or renews
 
 
@@ -172,7 +176,7 @@ def _stack_table(status: StatusView) -> str:
             yes_no(stack.converged),
             stack.revision[:_REVISION],
             stack.file,
-            both_ends(stack.message, _MESSAGE),
+            truncate_middle(stack.message, _MESSAGE),
         )
         for stack in status.stacks
     ]

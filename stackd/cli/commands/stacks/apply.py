@@ -25,8 +25,8 @@ from stackd.api.views import PlanView
 from stackd.base.errors import Refused, StackdError
 from stackd.base.sizes import format_short_duration
 from stackd.base.time import Duration
-from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offered, replaced
-from stackd.cli.commands.takeover.from_swarm import SwarmMove
+from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offer_containers, replaced_names
+from stackd.cli.commands.takeover.from_swarm import SwarmMigration
 from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import (
@@ -41,11 +41,11 @@ from stackd.cli.core.options import (
 )
 from stackd.cli.render.formats import document, warning_lines
 from stackd.cli.render.humanize import count
-from stackd.cli.render.plan import refusal, summary
+from stackd.cli.render.plan import refusal_error, summary
 from stackd.cli.stack_files import StackFile, read_stacks
-from stackd.cli.wait.progress import display_of, wait_for
+from stackd.cli.wait.progress import create_display, wait_for
 from stackd.cli.wait.revert import raise_if_reverted
-from stackd.cli.wait.verdict import Expectation, refusals_of, rollouts_of
+from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 from stackd.spec.places import key_positions
 
 
@@ -86,34 +86,37 @@ def apply(
     with invocation.daemon() as daemon:
         plan = _plan(daemon, files, adopt=adopt)
         containers = containers_in_place(daemon, files, plan) if in_place else ()
-        move = SwarmMove(daemon, files) if in_place else None
-        if move and detach:
+        migration = SwarmMigration(daemon, files) if in_place else None
+        if migration and detach:
             raise click.UsageError(
                 "--detach cannot be used when migrating from Swarm, because this command performs the handover"
             )
-        present = (*containers, *(move.containers if move else ()))
+        present = (*containers, *(migration.containers if migration else ()))
         for line in in_place_lines(present, invocation.now()):
             click.echo(line, err=True)
-        asked = _confirm(daemon, invocation, files, plan, replaced(present), adopt=adopt, yes=yes)
+        confirmed = _confirm(daemon, invocation, files, plan, replaced_names(present), adopt=adopt, yes=yes)
         names = tuple(f"{file.spec.name}_{service.name}" for file in files for service in file.spec.services)
         earlier = daemon.call(SERVICES, ListRequest(names=names)).items
         request = ApplyRequest(
             stacks=tuple(file.spec for file in files),
             files=tuple(file.path for file in files),
             adopt=adopt,
-            base_version=plan.base_version if asked else 0,
+            base_version=plan.base_version if confirmed else 0,
             reverts=on_failure == "revert",
             as_written=bool(present) or resolve_image == "never",
             places=tuple(place for file in files for place in key_positions(file.spec, file.position)),
-            homes=move.homes if move else (),
+            homes=migration.volume_affinities if migration else (),
         )
-        with offered(daemon, files if containers else ()), move.agreed() if move else nullcontext():
+        with (
+            offer_containers(daemon, files if containers else ()),
+            migration.register_successors() if migration else nullcontext(),
+        ):
             response = daemon.call(APPLY, request)
-        _say_stored(response, plan)
+        _print_summary(response, plan)
         for line in warning_lines(plan.warnings):
             click.echo(line, err=True)
         if not detach:
-            expectation = Expectation(
+            expectation = RolloutExpectation(
                 services=response.services,
                 gone=_removals(plan),
                 earlier_rollouts=rollouts_of(earlier),
@@ -121,15 +124,15 @@ def apply(
                 submissions=dict(zip(response.services, response.submissions, strict=False)),
             )
             try:
-                with move.handing_over(invocation) if move else nullcontext():
-                    wait_for(daemon, display_of(invocation), expectation, timeout)
+                with migration.handing_over(invocation) if migration else nullcontext():
+                    wait_for(daemon, create_display(invocation), expectation, timeout)
             except (RolloutFailed, RolledBack, Superseded):
                 if request.reverts:
                     raise_if_reverted(daemon, lambda one: one.id == response.revision)
                 raise
-            if move is not None:
-                move.finish()
-            _say_held_back(daemon)
+            if migration is not None:
+                migration.finish()
+            _print_held_back(daemon)
     _print_result(invocation, response, waited=None if detach else time.monotonic() - started)
 
 
@@ -140,7 +143,7 @@ def _plan(daemon: Daemon, files: tuple[StackFile, ...], *, adopt: bool) -> PlanV
     stacks, paths = tuple(file.spec for file in files), tuple(file.path for file in files)
     request = PlanRequest(stacks=stacks, files=paths, adopt=adopt, brief=True)
     plan = daemon.call(PLAN, request)
-    if (refused := refusal(plan, files, "apply.refused")) is not None:
+    if (refused := refusal_error(plan, files, "apply.refused")) is not None:
         raise refused
     return plan
 
@@ -164,17 +167,17 @@ def _confirm(
     Raises Refused if the user declines, or if confirmation is needed and the CLI isn't interactive.
     """
     removals = _removals(plan)
-    taken = _taken_over(daemon, files) if adopt else ()
-    doings = []
+    taken = _adopted_stacks(daemon, files) if adopt else ()
+    effects = []
     if removals:
-        doings.append(f"removes {count(len(removals), 'service')} ({', '.join(removals)})")
+        effects.append(f"removes {count(len(removals), 'service')} ({', '.join(removals)})")
     if taken:
-        doings.append(f"takes over {', '.join(taken)}")
+        effects.append(f"takes over {', '.join(taken)}")
     if stopped:
-        doings.append(f"stops and replaces {', '.join(stopped)}")
-    if not doings or yes:
+        effects.append(f"stops and replaces {', '.join(stopped)}")
+    if not effects or yes:
         return False
-    what = f"This {' and '.join(doings)}."
+    what = f"This {' and '.join(effects)}."
     if not invocation.interactive:
         raise Refused("apply.confirm", what, hint="use --yes to skip the confirmation")
     if not click.confirm(f"{what} Continue?", err=True):
@@ -182,7 +185,7 @@ def _confirm(
     return True
 
 
-def _taken_over(daemon: Daemon, files: tuple[StackFile, ...]) -> tuple[str, ...]:
+def _adopted_stacks(daemon: Daemon, files: tuple[StackFile, ...]) -> tuple[str, ...]:
     """Describe each stack in `files` that currently belongs to a source, as "stack NAME from source SOURCE"."""
     ours = {file.spec.name for file in files}
     return tuple(
@@ -192,11 +195,11 @@ def _taken_over(daemon: Daemon, files: tuple[StackFile, ...]) -> tuple[str, ...]
     )
 
 
-def _say_stored(response: ApplyResponse, plan: PlanView) -> None:
+def _print_summary(response: ApplyResponse, plan: PlanView) -> None:
     click.echo(summary(plan) if response.changed else "No changes: the cluster already has this configuration.", err=True)
 
 
-def _say_held_back(daemon: Daemon) -> None:
+def _print_held_back(daemon: Daemon) -> None:
     """Print a notice if stack removals are held back. Errors are ignored, because the apply itself has already converged."""
     with contextlib.suppress(StackdError):
         if held_back := daemon.call(STATUS, Empty()).held_back:

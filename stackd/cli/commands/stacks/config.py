@@ -11,7 +11,7 @@ from stackd.base.errors import StackdError
 from stackd.cli.commands.objects import config as configs
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, output_option
-from stackd.cli.stack_files import read_written
+from stackd.cli.stack_files import read_merged_document
 from stackd.spec.docker.bodies import docker_bodies
 from stackd.spec.interpolate import is_text
 from stackd.spec.load import LoadedDocument
@@ -37,7 +37,7 @@ def config(ctx: click.Context, invocation: Invocation, selection: StackSelection
     """
     if ctx.invoked_subcommand is not None:
         return
-    loaded = read_written(selection, invocation.environment)
+    loaded = read_merged_document(selection, invocation.environment)
     _check_folder(loaded.around.files.directory or "")
     match invocation.output:
         case "docker":

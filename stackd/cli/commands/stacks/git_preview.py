@@ -28,41 +28,41 @@ def as_committed(files: Sequence[StackFile], daemon: Daemon) -> tuple[StackSpec,
 
     Raises StackdError if mounted files can't be distributed to nodes.
     """
-    mounting = {file.spec.name for file in files if _mounts_beside(file)}
+    mounting = {file.spec.name for file in files if _mounts_repository_files(file)}
     if not mounting:
         return tuple(file.spec for file in files)
     owned = {name for source in daemon.call(SOURCES, Empty()).items if source.kind == "git" for name in source.stacks}
     return tuple(_committed(file) if file.spec.name in mounting & owned else file.spec for file in files)
 
 
-def _mounts_beside(file: StackFile) -> bool:
-    top = _top_of(_folder(file))
-    return any(_is_beside(mount, top) for service in file.spec.services for mount in service.task.container.mounts)
+def _mounts_repository_files(file: StackFile) -> bool:
+    root = _repository_root(_folder(file))
+    return any(_is_repository_mount(mount, root) for service in file.spec.services for mount in service.task.container.mounts)
 
 
 def _folder(file: StackFile) -> Path:
     return Path(file.path).resolve().parent
 
 
-def _top_of(folder: Path) -> Path:
+def _repository_root(folder: Path) -> Path:
     """Return the root of the git repository that contains `folder`, or `folder` itself if there is none."""
-    return next((place for place in (folder, *folder.parents) if (place / ".git").exists()), folder)
+    return next((candidate for candidate in (folder, *folder.parents) if (candidate / ".git").exists()), folder)
 
 
-def _is_beside(mount: Mount, top: Path) -> bool:
-    return mount.type is MountType.BIND and mount.read_only and Path(mount.source).is_relative_to(top)
+def _is_repository_mount(mount: Mount, root: Path) -> bool:
+    return mount.type is MountType.BIND and mount.read_only and Path(mount.source).is_relative_to(root)
 
 
 def _committed(file: StackFile) -> StackSpec:
     from stackd.gitops.worktree import worktree  # lazy import: takes 0.1 s, and few plans need it
 
     folder = _folder(file)
-    top = _top_of(folder)
-    packer = worktree(top, _Named()).files(os.path.relpath(folder, top)).packer
+    root = _repository_root(folder)
+    packer = worktree(root, _DigestOnlyStore()).files(os.path.relpath(folder, root)).packer
     assert packer is not None
 
     def mount_of(mount: Mount) -> Mount:
-        if not _is_beside(mount, top):
+        if not _is_repository_mount(mount, root):
             return mount
         path = os.path.relpath(mount.source, folder)
         return with_packed_content(mount, path, packer.pack(path))
@@ -75,7 +75,7 @@ def _committed(file: StackFile) -> StackSpec:
     return replace(file.spec, services=tuple(map(service_of, file.spec.services)))
 
 
-class _Named:
+class _DigestOnlyStore:
     """A content store that computes digests but stores nothing. Implements `gitops.mounted.Shelf`."""
 
     def has(self, digest: str) -> bool:

@@ -13,12 +13,12 @@ from stackd.api.views import PlanView
 from stackd.base.errors import Refused
 from stackd.cli.commands.stacks.git_preview import as_committed
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines
-from stackd.cli.commands.takeover.from_swarm import SwarmMove
-from stackd.cli.core.errors import CHANGES
+from stackd.cli.commands.takeover.from_swarm import SwarmMigration
+from stackd.cli.core.errors import EXIT_CHANGES
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, host_option, in_place_option, output_option
 from stackd.cli.render.formats import document
-from stackd.cli.render.plan import annotated, plan_markdown, plan_text, refusal
+from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, refusal_error
 from stackd.cli.stack_files import read_stacks
 
 
@@ -55,16 +55,16 @@ def plan(
             files=tuple(file.path for file in files),
             adopt=adopt,
         )
-        found = annotated(daemon.call(PLAN, request), files)
+        found = annotate_plan(daemon.call(PLAN, request), files)
         containers: tuple[ContainerView, ...] = ()
         if in_place and not found.refused:
-            containers = (*containers_in_place(daemon, files, found), *SwarmMove(daemon, files).containers)
+            containers = (*containers_in_place(daemon, files, found), *SwarmMigration(daemon, files).containers)
     _print(invocation, found, containers if in_place else None)
-    if (refused := refusal(found, files, "plan.refused")) is not None:
+    if (refused := refusal_error(found, files, "plan.refused")) is not None:
         raise refused
     _raise_if_blocked(found)
     if detailed_exit_code and found.changes:
-        ctx.exit(CHANGES)
+        ctx.exit(EXIT_CHANGES)
 
 
 def _print(invocation: Invocation, found: PlanView, containers: Sequence[ContainerView] | None) -> None:

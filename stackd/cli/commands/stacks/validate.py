@@ -11,7 +11,7 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import StackSelection, example, file_options, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
-from stackd.cli.stack_files import Findings, check_stacks, settings_problems
+from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_problems
 from stackd.spec.report import format_problems, problem_record
 
 
@@ -46,13 +46,13 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
         ctx.exit(1)
 
 
-def _print_text(findings: Findings) -> None:
+def _print_text(findings: StackLoadResult) -> None:
     if findings.problems:
         click.echo(format_problems(findings.problems))
     click.echo(_summary(findings))
 
 
-def _summary(findings: Findings) -> str:
+def _summary(findings: StackLoadResult) -> str:
     """Return a summary such as "2 files, 3 errors", including the number of warnings if there are any."""
     parts = [count(findings.files, "file"), count(len(findings.errors), "error")]
     if findings.warnings:
@@ -60,7 +60,7 @@ def _summary(findings: Findings) -> str:
     return ", ".join(parts)
 
 
-def _report(findings: Findings) -> dict[str, object]:
+def _report(findings: StackLoadResult) -> dict[str, object]:
     return {
         "files": findings.files,
         "errors": len(findings.errors),
@@ -72,8 +72,8 @@ def _report(findings: Findings) -> dict[str, object]:
 def _github_line(problem: Problem) -> str:
     """Format a problem as an escaped GitHub Actions workflow command, which annotates the line in a pull request."""
     position = problem.position or Position(file="")
-    places = {"file": position.file, "line": position.line, "col": position.column, "title": problem.code}
-    properties = ",".join(f"{key}={_escaped(str(value), property=True)}" for key, value in places.items() if value)
+    fields = {"file": position.file, "line": position.line, "col": position.column, "title": problem.code}
+    properties = ",".join(f"{key}={_escaped(str(value), property=True)}" for key, value in fields.items() if value)
     text = f"{problem.message} ({problem.hint})" if problem.hint else problem.message
     return f"::{problem.severity} {properties}::{_escaped(text)}"
 

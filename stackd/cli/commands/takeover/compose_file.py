@@ -16,20 +16,20 @@ from stackd.takeover.containers import FILES, FOLDER, Engine
 from stackd.takeover.found import ImportedStack, Note
 from stackd.takeover.ownfile import RelocationError, relocate_compose_file
 
-_VARIABLES = "com.docker.compose.project.environment_file"
+_ENV_FILE_LABEL = "com.docker.compose.project.environment_file"
 """Container label in which Compose records the files given with --env-file."""
 
 _DOTENV = ".env"
 
 
-def own_file(engine: Engine, stack: ImportedStack, environment: Mapping[str, str]) -> ImportedStack:
+def with_original_compose_file(engine: Engine, stack: ImportedStack, environment: Mapping[str, str]) -> ImportedStack:
     """Return `stack` with the project's original Compose file instead of a generated one.
 
     If that file is missing or can't be relocated, return `stack` with a note that gives the reason.
     """
     labels = next(one.config.labels for one in engine.containers if one.project == stack.origin)
     try:
-        return _taken(labels, stack, environment)
+        return _reuse_compose_file(labels, stack, environment)
     except (RelocationError, StackdError) as error:
         why = error.problems[0].message if isinstance(error, SpecErrors) else str(getattr(error, "message", error))
         note = Note(
@@ -38,22 +38,22 @@ def own_file(engine: Engine, stack: ImportedStack, environment: Mapping[str, str
         return replace(stack, notes=(note, *stack.notes))
 
 
-def _taken(labels: Mapping[str, str], stack: ImportedStack, environment: Mapping[str, str]) -> ImportedStack:
+def _reuse_compose_file(labels: Mapping[str, str], stack: ImportedStack, environment: Mapping[str, str]) -> ImportedStack:
     files, folder = labels.get(FILES, "").split(","), Path(labels.get(FOLDER, ""))
     if len(files) != 1 or not files[0]:
         raise RelocationError(f"the project has {len(files)} files" if files[0] else "its location is unknown")
-    if labels.get(_VARIABLES, str(folder / _DOTENV)) != str(folder / _DOTENV):
+    if labels.get(_ENV_FILE_LABEL, str(folder / _DOTENV)) != str(folder / _DOTENV):
         raise RelocationError("its variables come from --env-file")
     file = folder / files[0]
     if file.parent != folder:
         raise RelocationError(f"its paths are relative to {folder}")
     side_files = DirectoryFiles(folder, confined=False)
     text = side_files.text(file.name)
-    around = LoadContext(str(file), stack.name, side_files, environment)
-    loaded = load_stack(text, around)
+    load_context = LoadContext(str(file), stack.name, side_files, environment)
+    loaded = load_stack(text, load_context)
     if missing := sorted(stack.document["services"].keys() - {service.name for service in loaded.spec.services}):
         raise RelocationError(f"it does not define the running service {', '.join(missing)}")
-    changed, notes = relocate_compose_file(decoded(text, file.name), load_document(text, around), stack.name)
+    changed, notes = relocate_compose_file(decoded(text, file.name), load_document(text, load_context), stack.name)
     copies = {path: _copy(side_files, path) for path in loaded.side_files if (folder / path).is_file()}
     return replace(stack, text=changed.encode(), files=copies, notes=(*notes, *_notes(copies)))
 

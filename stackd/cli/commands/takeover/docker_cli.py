@@ -14,14 +14,14 @@ from typing import Any
 
 from stackd.base.errors import NotFound, StackdError
 
-LONGEST_SECONDS = 60
-AT_ONCE = 200
+TIMEOUT_SECONDS = 60
+INSPECT_BATCH_SIZE = 200
 """Maximum number of objects per `docker inspect` call, to stay within the command line length limit."""
 
-_GONE = re.compile(r"no such|not found", re.IGNORECASE)
+_NOT_FOUND = re.compile(r"no such|not found", re.IGNORECASE)
 
 
-class Docker:
+class DockerCli:
     """Runs `docker` commands against the default Docker Engine, or the one at `address`."""
 
     def __init__(self, environment: Mapping[str, str], address: str = "") -> None:
@@ -32,7 +32,7 @@ class Docker:
         """Run a `docker` command and return its output lines. Raises StackdError with Docker's message if it fails."""
         done = self._run(words)
         if done.returncode:
-            raise _failed(done.stderr)
+            raise _docker_error(done.stderr)
         return done.stdout.decode(errors="replace").splitlines()
 
     def content(self, *words: str) -> bytes | None:
@@ -48,12 +48,16 @@ class Docker:
         """Return the `docker inspect` data of the named objects. Objects that were removed since they were listed are
         skipped.
         """
-        return [found for start in range(0, len(names), AT_ONCE) for found in self._some(kind, names[start : start + AT_ONCE])]
+        return [
+            found
+            for start in range(0, len(names), INSPECT_BATCH_SIZE)
+            for found in self._inspect_batch(kind, names[start : start + INSPECT_BATCH_SIZE])
+        ]
 
-    def _some(self, kind: str, names: Sequence[str]) -> Iterator[Any]:
+    def _inspect_batch(self, kind: str, names: Sequence[str]) -> Iterator[Any]:
         done = self._run((kind, "inspect", *names))
-        if done.returncode and not all(map(_GONE.search, filter(None, done.stderr.decode(errors="replace").splitlines()))):
-            raise _failed(done.stderr)
+        if done.returncode and not all(map(_NOT_FOUND.search, filter(None, done.stderr.decode(errors="replace").splitlines()))):
+            raise _docker_error(done.stderr)
         yield from json.loads(done.stdout or "[]")
 
     def _run(self, words: Sequence[str]) -> subprocess.CompletedProcess[bytes]:
@@ -63,7 +67,7 @@ class Docker:
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 check=False,
-                timeout=LONGEST_SECONDS,
+                timeout=TIMEOUT_SECONDS,
                 env=self._environment,
             )
         except FileNotFoundError:
@@ -73,10 +77,10 @@ class Docker:
             )
             raise NotFound("cli.docker.missing", "docker command not found", hint=hint) from None
         except subprocess.TimeoutExpired:
-            raise StackdError("cli.docker.failed", f"docker timed out after {LONGEST_SECONDS} s") from None
+            raise StackdError("cli.docker.failed", f"docker timed out after {TIMEOUT_SECONDS} s") from None
 
 
-def _failed(stderr: bytes) -> StackdError:
+def _docker_error(stderr: bytes) -> StackdError:
     words = " ".join(stderr.decode(errors="replace").split())
     hint = None
     if "not a swarm manager" in words:

@@ -12,7 +12,7 @@ from stackd.api.views import PlanView
 from stackd.base.errors import Refused
 from stackd.base.time import SECOND, Instant
 from stackd.cli.core.invocation import Daemon
-from stackd.cli.render.humanize import about, instant
+from stackd.cli.render.humanize import human_duration, parse_instant
 from stackd.cli.stack_files import StackFile
 
 _NEW_TASKS = ("create", "update", "scale")
@@ -23,14 +23,14 @@ def containers_in_place(daemon: Daemon, files: Iterable[StackFile], plan: PlanVi
 
     Raises Refused if there are Compose containers and the cluster has other nodes, where the tasks might be scheduled.
     """
-    is_alone = len(daemon.call(NODES, Empty()).items) == 1
+    is_single_node = len(daemon.call(NODES, Empty()).items) == 1
     try:
         found = daemon.call(TAKE_IN_PLACE, InPlaceRequest(stacks=tuple(file.spec for file in files))).items
     except Refused:
-        if is_alone:
+        if is_single_node:
             raise
         return ()  # this node has no Docker Engine; other nodes may still be in the swarm
-    if found and not is_alone:
+    if found and not is_single_node:
         hint = "take over the containers first, then join the other nodes"
         raise Refused("cli.in_place.nodes", "taking over Compose containers requires a single-node cluster", hint=hint)
     changed = {service.name for service in plan.services if service.action in _NEW_TASKS}
@@ -38,7 +38,7 @@ def containers_in_place(daemon: Daemon, files: Iterable[StackFile], plan: PlanVi
 
 
 @contextlib.contextmanager
-def offered(daemon: Daemon, files: Sequence[StackFile]) -> Iterator[None]:
+def offer_containers(daemon: Daemon, files: Sequence[StackFile]) -> Iterator[None]:
     """Allow tasks created inside the block to adopt the Compose containers of these stacks. Withdraw the offer if the block
     raises.
     """
@@ -53,7 +53,7 @@ def offered(daemon: Daemon, files: Sequence[StackFile]) -> Iterator[None]:
         raise
 
 
-def replaced(containers: Iterable[ContainerView]) -> list[str]:
+def replaced_names(containers: Iterable[ContainerView]) -> list[str]:
     """Return the names of the containers that will be stopped and replaced."""
     return [one.name for one in containers if one.fate == "replaced"]
 
@@ -65,16 +65,16 @@ def in_place_lines(containers: Sequence[ContainerView], now: Instant) -> Iterato
         where = f" on {one.node}" if one.node else ""
         match one.fate:
             case "adopted":
-                age = about(max(0, now - instant(one.started_at)) / SECOND).lower()
-                sign, words = "=", f"takes over {one.name}, running for {age}; no restart"
+                age = human_duration(max(0, now - parse_instant(one.started_at)) / SECOND).lower()
+                sign, description = "=", f"takes over {one.name}, running for {age}; no restart"
             case "followed":
-                sign, words = "=", f"starts alongside {one.name}{where} and takes over its traffic; no requests are lost"
+                sign, description = "=", f"starts alongside {one.name}{where} and takes over its traffic; no requests are lost"
             case "replaced":
                 why = f"{', '.join(one.differences)} differ" if one.differences else "two tasks can't share data or ports"
-                sign, words = "!", f"replaces {one.name}{where}, which is stopped first: {why}"
+                sign, description = "!", f"replaces {one.name}{where}, which is stopped first: {why}"
             case _:
-                sign, words = "?", f"no task needs {one.name}: it keeps running, unmanaged by stackd"
-        yield f"{sign} {_task(one):{width}}  {words}"
+                sign, description = "?", f"no task needs {one.name}: it keeps running, unmanaged by stackd"
+        yield f"{sign} {_task(one):{width}}  {description}"
 
 
 def _task(one: ContainerView) -> str:

@@ -29,18 +29,18 @@ from stackd.spec.stack import MountType, PublishMode, ServiceMode, ServiceSpec, 
 DRAIN_SECONDS = 10.0
 """Time allowed for open connections to the last Swarm tasks to finish."""
 
-END_SECONDS = 60.0
+SWARM_TIMEOUT_SECONDS = 60.0
 """Maximum time to wait for Swarm to stop or restart its tasks."""
 
-_LOOK_SECONDS = 0.1
-_STEADY = (ServiceMode.REPLICATED, ServiceMode.GLOBAL)
+_POLL_INTERVAL_SECONDS = 0.1
+_MIGRATED_MODES = (ServiceMode.REPLICATED, ServiceMode.GLOBAL)
 """Service modes that are migrated. Jobs are excluded, because they always run again from the start."""
 
-_NO_DATA = ("/run/", "/var/run/", "/dev/", "/proc", "/sys")
+_STATELESS_PATHS = ("/run/", "/var/run/", "/dev/", "/proc", "/sys")
 """Host paths that hold only sockets and kernel interfaces. Mounting them doesn't make a service stateful."""
 
 
-def keeps_data(spec: TaskSpec) -> bool:
+def is_stateful(spec: TaskSpec) -> bool:
     """Return True if the task has a writable named volume or data bind mount, so that two tasks could write to the same
     data.
     """
@@ -48,23 +48,23 @@ def keeps_data(spec: TaskSpec) -> bool:
         not mount.read_only
         and (
             (mount.type is MountType.VOLUME and bool(mount.source))
-            or (mount.type is MountType.BIND and not mount.source.startswith(_NO_DATA))
+            or (mount.type is MountType.BIND and not mount.source.startswith(_STATELESS_PATHS))
         )
         for mount in spec.container.mounts
     )
 
 
 @dataclass(frozen=True, slots=True)
-class _Arrival:
+class _MigratingService:
     """A Swarm service that is being migrated to stackd."""
 
     name: str
     spec: ServiceSpec
-    there: SwarmServiceView
-    beside: bool
+    swarm_service: SwarmServiceView
+    overlaps: bool
 
 
-class SwarmMove:
+class SwarmMigration:
     """Migrates the services of some stack files from Swarm, using the steps in `api.control.swarm_migration`.
 
     The constructor raises Refused if the services can't be migrated.
@@ -73,11 +73,13 @@ class SwarmMove:
     def __init__(self, daemon: Daemon, files: Sequence[StackFile]) -> None:
         self._daemon = daemon
         self._stacks = tuple(file.spec.name for file in files)
-        self._views = _step(daemon, "look", self._stacks)
+        self._views = _request_step(daemon, "look", self._stacks)
         known = {service.name: service for view in self._views for service in view.services if not service.silent}
         running = {task.service for view in self._views if view.swarm_node for task in view.tasks}
         specs = {f"{file.spec.name}_{one.name}": one for file in files for one in file.spec.services}
-        wanted = [name for name, one in specs.items() if one.settings.mode in _STEADY and (name in running or name in known)]
+        wanted = [
+            name for name, one in specs.items() if one.settings.mode in _MIGRATED_MODES and (name in running or name in known)
+        ]
         if wanted and not known:
             hint = (
                 "join one of the Swarm managers to this cluster, or scale the Swarm services to 0 and deploy without --in-place"
@@ -86,23 +88,24 @@ class SwarmMove:
                 "cli.in_place.swarm", f"no node in this cluster is a manager of the swarm that runs {wanted[0]}", hint=hint
             )
         present = {name: known[name] for name in wanted if name in known}
-        self._arrivals = [
-            _Arrival(name, specs[name], there, self._comes_beside(specs[name])) for name, there in present.items()
+        self._services = [
+            _MigratingService(name, specs[name], swarm_service, self._can_overlap(specs[name]))
+            for name, swarm_service in present.items()
         ]
         self._check_hosts()
 
     def __bool__(self) -> bool:
-        return bool(self._arrivals)
+        return bool(self._services)
 
-    def _comes_beside(self, service: ServiceSpec) -> bool:
-        leads = all(view.leads_ports for view in self._views)
-        return not keeps_data(service.task) and (leads or not service.task.ports)
+    def _can_overlap(self, service: ServiceSpec) -> bool:
+        can_redirect = all(view.leads_ports for view in self._views)
+        return not is_stateful(service.task) and (can_redirect or not service.task.ports)
 
     def _check_hosts(self) -> None:
         """Raise Refused if a Swarm task runs on a host that isn't a stackd node."""
         ours = {view.swarm_node for view in self._views}
-        for one in self._arrivals:
-            if set(one.there.nodes) - ours:
+        for one in self._services:
+            if set(one.swarm_service.nodes) - ours:
                 hint = "join all hosts that run the stack to this cluster first; run `docker service ps` to list them"
                 message = f"{one.name} also runs on hosts that are not in this cluster"
                 raise Refused("cli.in_place.hosts", message, hint=hint)
@@ -110,7 +113,7 @@ class SwarmMove:
     @property
     def containers(self) -> tuple[ContainerView, ...]:
         """Return the Swarm containers of the migrating services, each with its planned outcome."""
-        fates = {one.name: "followed" if one.beside else "replaced" for one in self._arrivals}
+        outcomes = {one.name: "followed" if one.overlaps else "replaced" for one in self._services}
         return tuple(
             ContainerView(
                 service=task.service,
@@ -118,35 +121,35 @@ class SwarmMove:
                 container_id=task.container_id,
                 name=task.name,
                 started_at=task.started_at,
-                fate=fates[task.service],
+                fate=outcomes[task.service],
                 node=view.node,
             )
             for view in self._views
             for task in view.tasks
-            if task.service in fates
+            if task.service in outcomes
         )
 
     @property
-    def homes(self) -> tuple[VolumeLocation, ...]:
+    def volume_affinities(self) -> tuple[VolumeLocation, ...]:
         """Return the volume affinities of the migrating services: the node that holds each slot's data."""
         return tuple(
             VolumeLocation(volume=volume, service=task.service, slot=task.slot, node_id=NodeId(view.node_id))
             for view in self._views
             for task in view.tasks
             for volume in task.volumes
-            if task.slot and any(one.name == task.service for one in self._arrivals)
+            if task.slot and any(one.name == task.service for one in self._services)
         )
 
     @contextlib.contextmanager
-    def agreed(self) -> Iterator[None]:
+    def register_successors(self) -> Iterator[None]:
         """Mark tasks created inside the block as successors of the Swarm tasks. Undo this if the block raises."""
         if self:
-            self._all("take", self._names(), beside=self._names(beside=True))
+            self._run_step("take", self._names(), beside=self._names(beside=True))
         try:
             yield
         except BaseException:
             if self:
-                self._all("forget")
+                self._run_step("forget")
             raise
 
     @contextlib.contextmanager
@@ -154,22 +157,22 @@ class SwarmMove:
         """While the block waits for the new tasks, stop each stateful service's Swarm tasks as soon as their successors are
         ready.
         """
-        over = threading.Event()
-        thread = threading.Thread(target=self._hand_over, args=(invocation, over), name="swarm", daemon=True)
+        finished = threading.Event()
+        thread = threading.Thread(target=self._hand_over, args=(invocation, finished), name="swarm", daemon=True)
         thread.start()
         try:
             yield
         finally:
-            over.set()
+            finished.set()
             thread.join()
 
-    def _hand_over(self, invocation: Invocation, over: threading.Event) -> None:
+    def _hand_over(self, invocation: Invocation, finished: threading.Event) -> None:
         waiting = list(self._names(beside=False))
         with invocation.daemon() as daemon:
-            while waiting and not over.wait(_LOOK_SECONDS):
+            while waiting and not finished.wait(_POLL_INTERVAL_SECONDS):
                 try:
                     for name in [name for name in waiting if _is_ready(daemon, name)]:
-                        _step(daemon, "silence", self._stacks, (name,), node_id=_manager(self._views))
+                        _request_step(daemon, "silence", self._stacks, (name,), node_id=_swarm_manager_id(self._views))
                         waiting.remove(name)
                 except Unavailable:
                     pass  # a leader election may be in progress
@@ -180,30 +183,30 @@ class SwarmMove:
     def finish(self) -> None:
         """Stop the remaining Swarm tasks once the new tasks have the traffic. Raises Refused if clients would lose access."""
         if self:
-            self._end_there()
+            self._stop_swarm_tasks()
         if moved := {name for view in self._views for name in view.beside}.union(self._names(beside=True)):
-            self._all("settle", tuple(sorted(moved)))
+            self._run_step("settle", tuple(sorted(moved)))
 
-    def _end_there(self) -> None:
-        self._check_doors()
+    def _stop_swarm_tasks(self) -> None:
+        self._check_host_ports()
         beside = self._names(beside=True)
-        ports = tuple(sorted({port for one in self._arrivals if one.beside for port in one.there.ports}))
-        self._all("drain", beside, ports=ports, seconds=DRAIN_SECONDS)
-        self._all("silence", self._names(), node_id=_manager(self._views))
-        _until(lambda: not self._left(), "the Swarm tasks to stop")
+        ports = tuple(sorted({port for one in self._services if one.overlaps for port in one.swarm_service.ports}))
+        self._run_step("drain", beside, ports=ports, seconds=DRAIN_SECONDS)
+        self._run_step("silence", self._names(), node_id=_swarm_manager_id(self._views))
+        _wait_for_swarm(lambda: not self._has_swarm_tasks(), "the Swarm tasks to stop")
 
-    def _left(self) -> bool:
+    def _has_swarm_tasks(self) -> bool:
         names = self._names()
-        return any(task.service in names for view in self._all("look") for task in view.tasks)
+        return any(task.service in names for view in self._run_step("look") for task in view.tasks)
 
-    def _check_doors(self) -> None:
+    def _check_host_ports(self) -> None:
         """Raise Refused if a host-mode port would stop responding on a node, because no new task runs there."""
-        for one in self._arrivals:
+        for one in self._services:
             if not any(port.mode is PublishMode.HOST for port in one.spec.task.ports):
                 continue
             before = {view.node for view in self._views for task in view.tasks if task.service == one.name}
             present = {task.node for task in _tasks(self._daemon, one.name)}
-            if one.beside and (lost := sorted(before - present)):
+            if one.overlaps and (lost := sorted(before - present)):
                 message = (
                     f"{one.name} has no task on {', '.join(lost)}, where Swarm still serves requests; both services keep "
                     "running"
@@ -212,83 +215,83 @@ class SwarmMove:
                 raise Refused("cli.in_place.doors", message, hint=hint)
 
     def _names(self, *, beside: bool | None = None) -> tuple[str, ...]:
-        return tuple(one.name for one in self._arrivals if beside in (None, one.beside))
+        return tuple(one.name for one in self._services if beside in (None, one.overlaps))
 
-    def _all(self, step: str, services: tuple[str, ...] = (), **more: object) -> tuple[SwarmView, ...]:
-        return _step(self._daemon, step, self._stacks, services, **more)
+    def _run_step(self, step: str, services: tuple[str, ...] = (), **more: object) -> tuple[SwarmView, ...]:
+        return _request_step(self._daemon, step, self._stacks, services, **more)
 
 
-class SwarmReturn:
+class SwarmRelease:
     """Migrates one stack back to Swarm."""
 
     def __init__(self, daemon: Daemon, stack: str) -> None:
         self._daemon = daemon
         self._stack = stack
-        self._views = _step(daemon, "look", (stack,))
-        self._silent = {service.name: service for view in self._views for service in view.services if service.silent}
+        self._views = _request_step(daemon, "look", (stack,))
+        self._stopped = {service.name: service for view in self._views for service in view.services if service.silent}
         known = {service.name for view in self._views for service in view.services}
-        self._followed = {name for view in self._views for name in view.beside} & known
-        self._beside = tuple(sorted(self._followed & self._silent.keys()))
+        self._overlapping = {name for view in self._views for name in view.beside} & known
+        self._restart_first = tuple(sorted(self._overlapping & self._stopped.keys()))
 
     @property
     def services(self) -> tuple[str, ...]:
         """Return the services to give back to Swarm, including those that an interrupted migration left running there."""
-        return tuple(sorted(self._silent.keys() | self._followed))
+        return tuple(sorted(self._stopped.keys() | self._overlapping))
 
     def begin(self) -> None:
         """Restart stateless services in Swarm before the stackd tasks stop, and pin stateful services to the node with their
         data.
         """
-        for name in self._silent.keys() - set(self._beside):
+        for name in self._stopped.keys() - set(self._restart_first):
             nodes = {task.node for task in _tasks(self._daemon, name)}
             hosts = [view.swarm_host for view in self._views if view.node in nodes]
             if len(hosts) == 1:
-                self._all("pin", (name,), host=hosts[0], node_id=_manager(self._views))
-        if not self._beside:
+                self._run_step("pin", (name,), host=hosts[0], node_id=_swarm_manager_id(self._views))
+        if not self._restart_first:
             return
-        self._all("yield", self._beside)
-        self._all("wake", self._beside, node_id=_manager(self._views))
+        self._run_step("yield", self._restart_first)
+        self._run_step("wake", self._restart_first, node_id=_swarm_manager_id(self._views))
         with contextlib.suppress(Unavailable):  # the service may depend on others that are restored later
-            _until(self._is_back, "Swarm to restart its tasks")
-            for name in self._beside:
-                self._all("greet", (name,), ports=self._silent[name].ports)
+            _wait_for_swarm(self._is_restarted, "Swarm to restart its tasks")
+            for name in self._restart_first:
+                self._run_step("greet", (name,), ports=self._stopped[name].ports)
 
-    def _is_back(self) -> bool:
-        found = {service.name: service for view in self._all("look") for service in view.services}
-        return all(len(found[name].nodes) >= self._silent[name].wanted for name in self._beside if name in found)
+    def _is_restarted(self) -> bool:
+        found = {service.name: service for view in self._run_step("look") for service in view.services}
+        return all(len(found[name].nodes) >= self._stopped[name].wanted for name in self._restart_first if name in found)
 
     def undo(self) -> None:
         """Cancel the migration back to Swarm, and keep the stack in stackd."""
-        if self._beside:
-            self._all("silence", self._beside, node_id=_manager(self._views))
-            _until(lambda: not self._runs_there(), "the Swarm tasks to stop")
-            self._all("settle", self._beside)
+        if self._restart_first:
+            self._run_step("silence", self._restart_first, node_id=_swarm_manager_id(self._views))
+            _wait_for_swarm(lambda: not self._runs_in_swarm(), "the Swarm tasks to stop")
+            self._run_step("settle", self._restart_first)
 
-    def _runs_there(self) -> bool:
-        return any(task.service in self._beside for view in self._all("look") for task in view.tasks)
+    def _runs_in_swarm(self) -> bool:
+        return any(task.service in self._restart_first for view in self._run_step("look") for task in view.tasks)
 
-    def go_on(self) -> tuple[str, ...]:
+    def advance(self) -> tuple[str, ...]:
         """Restart in Swarm the services whose stackd tasks have stopped. Return the stackd tasks that remain, or () when
         done.
         """
         if not self.services:
             return ()
-        views = self._all("look")
+        views = self._run_step("look")
         own = tuple(name for view in views for name in view.own)
         running = [name for view in views for name in view.running]
         silent = {service.name for view in views for service in view.services if service.silent}
         free = tuple(sorted(name for name in silent if not any(one.startswith(f"{name}.") for one in running)))
         if free:
-            self._all("wake", free, node_id=_manager(self._views))
+            self._run_step("wake", free, node_id=_swarm_manager_id(self._views))
         if not own:
-            self._all("forget")
+            self._run_step("forget")
         return own
 
-    def _all(self, step: str, services: tuple[str, ...] = (), **more: object) -> tuple[SwarmView, ...]:
-        return _step(self._daemon, step, (self._stack,), services, **more)
+    def _run_step(self, step: str, services: tuple[str, ...] = (), **more: object) -> tuple[SwarmView, ...]:
+        return _request_step(self._daemon, step, (self._stack,), services, **more)
 
 
-def _step(
+def _request_step(
     daemon: Daemon, step: str, stacks: tuple[str, ...], services: tuple[str, ...] = (), **more: object
 ) -> tuple[SwarmView, ...]:
     # `more` holds the other request fields
@@ -296,7 +299,7 @@ def _step(
     return daemon.call(SWARM, request).items
 
 
-def _manager(views: Iterable[SwarmView]) -> str:
+def _swarm_manager_id(views: Iterable[SwarmView]) -> str:
     """Return the ID of a node that is a Swarm manager, and so can change the swarm."""
     return next(view.node_id for view in views if view.manages)
 
@@ -312,8 +315,8 @@ def _is_ready(daemon: Daemon, service: str) -> bool:
     return bool(tasks) and all(task.state in ("starting", "running") for task in tasks)
 
 
-def _until(is_so: Callable[[], bool], what: str) -> None:
+def _wait_for_swarm(condition: Callable[[], bool], description: str) -> None:
     """Wait for a Swarm condition. Raises Unavailable after END_SECONDS."""
-    if not poll_until(is_so, END_SECONDS, _LOOK_SECONDS):
-        message = f"timed out after {END_SECONDS:.0f} s waiting for {what}"
+    if not poll_until(condition, SWARM_TIMEOUT_SECONDS, _POLL_INTERVAL_SECONDS):
+        message = f"timed out after {SWARM_TIMEOUT_SECONDS:.0f} s waiting for {description}"
         raise Unavailable("cli.in_place.slow", message, hint="run `docker service ps` for details")

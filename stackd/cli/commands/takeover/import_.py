@@ -10,8 +10,8 @@ import click
 import msgspec
 
 from stackd.base.errors import NotFound
-from stackd.cli.commands.takeover.compose_file import own_file
-from stackd.cli.commands.takeover.docker_cli import Docker
+from stackd.cli.commands.takeover.compose_file import with_original_compose_file
+from stackd.cli.commands.takeover.docker_cli import DockerCli
 from stackd.cli.commands.takeover.write_files import write_stacks
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
@@ -63,11 +63,11 @@ def swarm(invocation: Invocation, stacks: tuple[str, ...], folder: Path, read_se
     work is listed with a next step: secret values, host directories and plaintext passwords. Only you can read the files,
     because they may contain passwords.
     """
-    docker = Docker(invocation.environment, docker_host)
-    answer = _swarm(docker)
+    docker = DockerCli(invocation.environment, docker_host)
+    swarm_state = _read_swarm(docker)
     if read_secrets:
-        answer = msgspec.structs.replace(answer, values=dict(_values(docker, answer, stacks)))
-    found = tuple(import_stacks(answer, stacks))
+        swarm_state = msgspec.structs.replace(swarm_state, values=dict(_read_secret_values(docker, swarm_state, stacks)))
+    found = tuple(import_stacks(swarm_state, stacks))
     if missing := sorted(set(stacks) - {stack.origin for stack in found}):
         raise NotFound(
             "cli.import.unknown", f"no stack {', '.join(missing)} in the swarm", hint="run `docker stack ls` to list stacks"
@@ -93,32 +93,32 @@ def compose(invocation: Invocation, project: str | None, folder: Path, from_cont
     files; host paths are made absolute. If that file is missing or builds images, a new one is generated from the running
     containers. Only you can read the files, because they may contain passwords.
     """
-    engine = _engine(Docker(invocation.environment, docker_host), project)
+    engine = _read_compose_containers(DockerCli(invocation.environment, docker_host), project)
     projects = sorted({container.project for container in engine.containers})
     if project is not None and not projects:
         raise NotFound(
             "cli.import.unknown", f"no containers found for project {project}", hint="run `docker compose ls` to list projects"
         )
     found = (import_project(engine, name) for name in projects)
-    kept = (stack if from_containers else own_file(engine, stack, invocation.environment) for stack in found)
+    kept = (stack if from_containers else with_original_compose_file(engine, stack, invocation.environment) for stack in found)
     write_stacks(invocation, tuple(kept), folder)
 
 
-def _swarm(docker: Docker) -> answers.Swarm:
+def _read_swarm(docker: DockerCli) -> answers.Swarm:
     """Read the swarm's services, configs, networks and task placement through the `docker` CLI."""
     names = {kind: docker.lines(kind, "ls", "--quiet") for kind in ("service", "config", "secret")}
     networks = docker.lines("network", "ls", "--quiet", "--no-trunc")
-    told = {
+    data = {
         "services": docker.inspect("service", names["service"]),
         "configs": docker.inspect("config", names["config"]),
         "networks": docker.inspect("network", networks),
         "cluster": docker.record("info", "--format", "{{json .Swarm.Cluster}}"),
-        "places": _places(docker, names["service"]),
+        "places": _read_placement(docker, names["service"]),
     }
-    return answers.decode_response(told, answers.Swarm)
+    return answers.decode_response(data, answers.Swarm)
 
 
-def _values(docker: Docker, swarm: answers.Swarm, stacks: Collection[str]) -> Iterator[tuple[str, bytes]]:
+def _read_secret_values(docker: DockerCli, swarm: answers.Swarm, stacks: Collection[str]) -> Iterator[tuple[str, bytes]]:
     """Yield the name and value of each secret that can be read from a task running on this host."""
     for service in swarm.services:
         container = service.spec.task_template.container_spec
@@ -126,34 +126,34 @@ def _values(docker: Docker, swarm: answers.Swarm, stacks: Collection[str]) -> It
             continue
         tasks = docker.lines("ps", "--quiet", "--filter", f"label=com.docker.swarm.service.id={service.id}")
         for use in container.secrets if tasks else ():
-            place = posixpath.join("/run/secrets", use.file.name if use.file is not None else use.secret_name)
-            if (value := docker.content("exec", tasks[0], "cat", place)) is not None:
+            path = posixpath.join("/run/secrets", use.file.name if use.file is not None else use.secret_name)
+            if (value := docker.content("exec", tasks[0], "cat", path)) is not None:
                 yield use.secret_name, value
 
 
-def _places(docker: Docker, services: Sequence[str]) -> dict[str, list[str]]:
+def _read_placement(docker: DockerCli, services: Sequence[str]) -> dict[str, list[str]]:
     """Return the hosts that run each Swarm service, by service name."""
     if not services:
         return {}
     form = ("--filter", "desired-state=running", "--format", "{{.Name}} {{.Node}}")
-    places: dict[str, list[str]] = {}
+    hosts: dict[str, list[str]] = {}
     for line in docker.lines("service", "ps", "--no-trunc", *form, *services):
         task, _, host = line.partition(" ")
         if host:
-            places.setdefault(task.rpartition(".")[0], []).append(host)
-    return places
+            hosts.setdefault(task.rpartition(".")[0], []).append(host)
+    return hosts
 
 
-def _engine(docker: Docker, project: str | None) -> containers.Engine:
+def _read_compose_containers(docker: DockerCli, project: str | None) -> containers.Engine:
     """Read the containers, images and networks of one Compose project, or of all projects if `project` is None."""
     wanted = containers.PROJECT if project is None else f"{containers.PROJECT}={project}"
     filters = ("--filter", f"label={wanted}", "--filter", f"label={containers.ONE_OFF}=False")
     found = docker.inspect("container", docker.lines("ps", "--all", "--quiet", "--no-trunc", *filters))
     images = sorted({container["Image"] for container in found})
     networks = docker.inspect("network", docker.lines("network", "ls", "--quiet", "--no-trunc"))
-    told = {
+    data = {
         "containers": found,
         "images": docker.inspect("image", images),
         "networks": {network["Name"]: network["Labels"] for network in networks},
     }
-    return answers.decode_response(told, containers.Engine)
+    return answers.decode_response(data, containers.Engine)

@@ -9,11 +9,11 @@ from stackd.api.node import RELEASE, ReleaseRequest, ReleaseView
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound
 from stackd.base.time import Duration
-from stackd.cli.commands.takeover.from_swarm import SwarmReturn
+from stackd.cli.commands.takeover.from_swarm import SwarmRelease
 from stackd.cli.core.invocation import Invocation, pass_invocation
-from stackd.cli.core.options import DEFAULT_WAIT, DURATION, example, output_option, override_option, own_host_option
+from stackd.cli.core.options import DEFAULT_WAIT, DURATION, example, local_host_option, output_option, override_option
 from stackd.cli.render.formats import document
-from stackd.cli.wait.poll import Sight, settle
+from stackd.cli.wait.poll import PollResult, wait_with_progress
 
 
 @click.command(epilog=example("stackd release shop", "stackd release shop --timeout 1m"))
@@ -21,7 +21,7 @@ from stackd.cli.wait.poll import Sight, settle
 @override_option
 @click.option("--timeout", type=DURATION, default=DEFAULT_WAIT, show_default=True, help="Maximum time to wait.")
 @output_option("table", "json")
-@own_host_option
+@local_host_option
 @pass_invocation
 def release(invocation: Invocation, stack: str, override: bool, timeout: Duration) -> None:
     """Return a stack to Docker Compose or Swarm.
@@ -31,10 +31,10 @@ def release(invocation: Invocation, stack: str, override: bool, timeout: Duratio
     stackd tasks stop, so no requests are lost. The stack is then removed from stackd, and volumes are kept. If the command is
     interrupted, run it again.
     """
-    with invocation.own_daemon() as daemon:
-        swarm = SwarmReturn(daemon, stack)
-        alone = len(daemon.call(NODES, Empty()).items) == 1
-        begun = daemon.call(RELEASE, ReleaseRequest(stack=stack, step="begin")) if alone else ReleaseView()
+    with invocation.local_daemon() as daemon:
+        swarm = SwarmRelease(daemon, stack)
+        is_single_node = len(daemon.call(NODES, Empty()).items) == 1
+        begun = daemon.call(RELEASE, ReleaseRequest(stack=stack, step="begin")) if is_single_node else ReleaseView()
         if not (begun.kept or begun.restored or swarm.services):
             hint = f"run `stackd stack rm {stack}` to remove the stack and its containers"
             raise NotFound("cli.release.nothing", f"stack {stack} has no containers that were taken over", hint=hint)
@@ -45,17 +45,17 @@ def release(invocation: Invocation, stack: str, override: bool, timeout: Duratio
             pass  # an interrupted earlier run already removed the stack
         except BaseException:
             swarm.undo()
-            if alone:
+            if is_single_node:
                 daemon.call(RELEASE, ReleaseRequest(stack=stack, step="undo"))
             raise
 
-        def look() -> Sight:
-            left = swarm.go_on()
-            if alone and not left:
+        def poll() -> PollResult:
+            left = swarm.advance()
+            if is_single_node and not left:
                 left = daemon.call(RELEASE, ReleaseRequest(stack=stack, step="finish")).waiting
-            return Sight({one: f"{one}: not released yet" for one in left}, done=not left)
+            return PollResult({one: f"{one}: not released yet" for one in left}, done=not left)
 
-        settle(invocation, look, timeout, f"run `stackd release {stack}` again")
+        wait_with_progress(invocation, poll, timeout, f"run `stackd release {stack}` again")
     _print(invocation, ReleaseView(kept=begun.kept, restored=(*begun.restored, *swarm.services)))
 
 

@@ -22,7 +22,7 @@ STACK_FILE = "stack.yaml"
 
 
 @dataclass(frozen=True, slots=True)
-class _Written:
+class _ImportedStack:
     """An imported stack with its notes, and the content of its files by path. The stack file comes first."""
 
     stack: ImportedStack
@@ -32,7 +32,7 @@ class _Written:
 
 def write_stacks(invocation: Invocation, stacks: Sequence[ImportedStack], folder: Path) -> None:
     """Write the imported stacks' files and print a report. If any of the files already exists, write nothing."""
-    written = [_texts(stack, folder) for stack in stacks]
+    written = [_prepare_stack(stack, folder) for stack in stacks]
     for path in (path for one in written for path in one.files):
         if path.exists() or path.is_symlink():
             hint = "choose another directory, or remove the previously imported files"
@@ -43,16 +43,16 @@ def write_stacks(invocation: Invocation, stacks: Sequence[ImportedStack], folder
     if invocation.as_json:
         click.echo(list_document("ImportList", map(_record, written)))
         return
-    for line in _page(written):
+    for line in _report_lines(written):
         click.echo(line)
     click.echo(f"Next: stackd plan -f {folder}" if written else "There is nothing to import.", err=True)
 
 
-def _texts(stack: ImportedStack, folder: Path) -> _Written:
+def _prepare_stack(stack: ImportedStack, folder: Path) -> _ImportedStack:
     file = folder / stack.name / STACK_FILE
     text = stack.text or yaml_text(as_stack_file(stack.document)).encode()
     files = {file: text, **{folder / stack.name / path: data for path, data in stack.files.items()}}
-    return _Written(stack, files, (*stack.notes, *validate_imported_file(text, stack.name, str(file), stack.files)))
+    return _ImportedStack(stack, files, (*stack.notes, *validate_imported_file(text, stack.name, str(file), stack.files)))
 
 
 def _write_new(path: Path, data: bytes) -> None:
@@ -65,7 +65,7 @@ def _write_new(path: Path, data: bytes) -> None:
         raise StackdError("cli.import.unwritable", f"cannot write {path}: {error.strerror}") from error
 
 
-def _page(written: Sequence[_Written]) -> Iterator[str]:
+def _report_lines(written: Sequence[_ImportedStack]) -> Iterator[str]:
     """Yield a summary line for each imported stack, followed by its notes."""
     for one in written:
         counts = {section: one.stack.count(section) for section in ("services", "volumes", "configs")}
@@ -77,7 +77,7 @@ def _page(written: Sequence[_Written]) -> Iterator[str]:
                 yield f"    next: {note.hint}"
 
 
-def _record(one: _Written) -> dict[str, object]:
+def _record(one: _ImportedStack) -> dict[str, object]:
     return {
         "name": one.stack.name,
         "files": [str(path) for path in one.files],

@@ -16,13 +16,13 @@ import msgspec
 
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import NotFound, Refused, StackdError
-from stackd.cli.commands.tasks.requests import Answer, asked
+from stackd.cli.commands.tasks.requests import TaskResponse, request_task
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option
 from stackd.content.copies import InvalidArchive, archive_base_name, pack, unpack
 
 _STAT = "X-Docker-Container-Path-Stat"
-_IS_FOLDER = 1 << 31
+_MODE_DIR = 1 << 31
 """The directory bit of Go's `os.FileMode`, which Docker uses in path stats."""
 
 _STREAM = "-"
@@ -49,13 +49,15 @@ def copy(invocation: Invocation, follow_link: bool, source: str, target: str) ->
     source is copied into it; `DIR/.` copies a directory's contents. `-` reads or writes a tar archive on stdin or stdout. Files
     copied into a task are owned by the task's user.
     """
-    (name, inside), (other, outside) = _place(source), _place(target)
+    (name, inside), (other, outside) = _split_argument(source), _split_argument(target)
     if bool(name) == bool(other):
         raise click.UsageError("exactly one of the source and target must be in a task (SERVICE:PATH)")
     with invocation.daemon() as daemon:
         try:
-            said = (
-                _out(daemon, name, inside, target, follow_link) if name else _into(daemon, source, other, outside, follow_link)
+            summary = (
+                _copy_from_task(daemon, name, inside, target, follow_link)
+                if name
+                else _copy_to_task(daemon, source, other, outside, follow_link)
             )
         except InvalidArchive as error:
             raise Refused("copy.unfit", str(error)) from error
@@ -65,10 +67,10 @@ def copy(invocation: Invocation, follow_link: bool, source: str, target: str) ->
             raise  # the reader closed our stdout
         except OSError as error:
             raise Refused("copy.file", f"{error.filename or 'the copy'}: {error.strerror}") from error
-    click.echo(said, err=True)
+    click.echo(summary, err=True)
 
 
-def _place(text: str) -> tuple[str, str]:
+def _split_argument(text: str) -> tuple[str, str]:
     """Split a `cp` argument into a task name and a path. The name is "" for a local path."""
     name, colon, path = text.partition(":")
     if not colon or not name or text[0] in "./" or "/" in name:
@@ -76,95 +78,97 @@ def _place(text: str) -> tuple[str, str]:
     return name, f"/{path.lstrip('/')}"
 
 
-def _look(daemon: Daemon, name: str, path: str) -> dict[str, Any]:
+def _stat_in_task(daemon: Daemon, name: str, path: str) -> dict[str, Any]:
     """Return the stat of a path inside a task. Raises NotFound."""
-    with asked(daemon, name, TaskRequest("HEAD", "archive", {"path": path})) as answer:
-        return _told(answer)
+    with request_task(daemon, name, TaskRequest("HEAD", "archive", {"path": path})) as response:
+        return _decode_stat(response)
 
 
-def _told(answer: Answer) -> dict[str, Any]:
-    found: dict[str, Any] = msgspec.json.decode(base64.b64decode(answer.head().headers.get(_STAT, "")) or b"{}")
+def _decode_stat(response: TaskResponse) -> dict[str, Any]:
+    found: dict[str, Any] = msgspec.json.decode(base64.b64decode(response.head().headers.get(_STAT, "")) or b"{}")
     return found
 
 
-def _out(daemon: Daemon, name: str, path: str, target: str, follow_link: bool) -> str:
-    called = archive_base_name(path)
-    if follow_link and (link := _look(daemon, name, path).get("linkTarget")):
+def _copy_from_task(daemon: Daemon, name: str, path: str, target: str, follow_link: bool) -> str:
+    base_name = archive_base_name(path)
+    if follow_link and (link := _stat_in_task(daemon, name, path).get("linkTarget")):
         path = str(link)
-    with asked(daemon, name, TaskRequest("GET", "archive", {"path": path})) as answer:
-        found = _told(answer)
+    with request_task(daemon, name, TaskRequest("GET", "archive", {"path": path})) as response:
+        found = _decode_stat(response)
         if target == _STREAM:
-            for piece in answer.body():
-                sys.stdout.buffer.write(piece)
+            for chunk in response.body():
+                sys.stdout.buffer.write(chunk)
             sys.stdout.buffer.flush()
-            return f"copied from {answer.task}"
-        folder, new = _landing(target, called, is_folder=bool(found["mode"] & _IS_FOLDER))
+            return f"copied from {response.task}"
+        folder, new = _local_destination(target, base_name, is_directory=bool(found["mode"] & _MODE_DIR))
         count = unpack(
-            BufferedReader(_Pieces(answer.body()), _CHUNK), folder, renamed=(archive_base_name(path), new) if new else None
+            BufferedReader(_ChunkReader(response.body()), _CHUNK),
+            folder,
+            renamed=(archive_base_name(path), new) if new else None,
         )
-        return f"copied {_entries(count)} from {answer.task}"
+        return f"copied {_entries(count)} from {response.task}"
 
 
-def _landing(target: str, called: str, *, is_folder: bool) -> tuple[str, str]:
+def _local_destination(target: str, base_name: str, *, is_directory: bool) -> tuple[str, str]:
     """Return the local destination directory and file name. The name is "" when a directory's contents are copied into it."""
     if os.path.isdir(target):
-        return target, "" if called in (".", "/") else called
-    above, name = os.path.split(target)
-    if not name or not os.path.isdir(above or "."):
-        raise Refused("copy.file", f"no such directory: {above or target}")
-    if is_folder and os.path.lexists(target):
+        return target, "" if base_name in (".", "/") else base_name
+    parent, name = os.path.split(target)
+    if not name or not os.path.isdir(parent or "."):
+        raise Refused("copy.file", f"no such directory: {parent or target}")
+    if is_directory and os.path.lexists(target):
         raise Refused("copy.file", f"cannot copy a directory onto the file {target}")
-    return above or ".", name
+    return parent or ".", name
 
 
-def _into(daemon: Daemon, source: str, name: str, path: str, follow_link: bool) -> str:
-    place = os.path.realpath(source) if follow_link and not source.endswith("/.") else source
-    called = archive_base_name(os.path.abspath(source) if source.endswith("..") else source)
+def _copy_to_task(daemon: Daemon, source: str, name: str, path: str, follow_link: bool) -> str:
+    local_path = os.path.realpath(source) if follow_link and not source.endswith("/.") else source
+    base_name = archive_base_name(os.path.abspath(source) if source.endswith("..") else source)
     if source != _STREAM:
-        os.lstat(place)
-        path, called = _landing_inside(daemon, name, path, called, is_folder=os.path.isdir(place))
+        os.lstat(local_path)
+        path, base_name = _task_destination(daemon, name, path, base_name, is_directory=os.path.isdir(local_path))
     # copyUIDGID makes the task's user the owner of the files
     query = {"path": path, "noOverwriteDirNonDir": "true", "copyUIDGID": "true"}
-    with asked(daemon, name, TaskRequest("PUT", "archive", query)) as answer:
+    with request_task(daemon, name, TaskRequest("PUT", "archive", query)) as response:
         with suppress(NotFound):  # the task has already rejected the upload; its response has the reason
             if source == _STREAM:
                 while data := sys.stdin.buffer.read(_CHUNK):
-                    answer.write(data)
+                    response.write(data)
             else:
-                pack(place, called, answer, owner=(0, 0))  # type: ignore[arg-type]  # pack() only calls write()
-            answer.end()
-        answer.head()
-        return f"copied to {answer.task}:{path}"
+                pack(local_path, base_name, response, owner=(0, 0))  # type: ignore[arg-type]  # pack() only calls write()
+            response.end()
+        response.head()
+        return f"copied to {response.task}:{path}"
 
 
-def _landing_inside(daemon: Daemon, name: str, path: str, called: str, *, is_folder: bool) -> tuple[str, str]:
+def _task_destination(daemon: Daemon, name: str, path: str, base_name: str, *, is_directory: bool) -> tuple[str, str]:
     """Return the destination directory and file name inside the task."""
-    above, last = os.path.split(path.rstrip("/"))
+    parent, last = os.path.split(path.rstrip("/"))
     try:
-        found = _look(daemon, name, path)
+        found = _stat_in_task(daemon, name, path)
         if link := found.get("linkTarget"):
-            path, found = str(link), _look(daemon, name, str(link))
+            path, found = str(link), _stat_in_task(daemon, name, str(link))
     except NotFound as error:
         if error.code != "exec.refused" or path.endswith("/"):
             raise
-        return above or "/", last
-    if found["mode"] & _IS_FOLDER:
-        return path, called
-    if is_folder:
+        return parent or "/", last
+    if found["mode"] & _MODE_DIR:
+        return path, base_name
+    if is_directory:
         raise Refused("copy.file", f"cannot copy a directory onto the file {path}")
-    above, last = os.path.split(path)
-    return above, last
+    parent, last = os.path.split(path)
+    return parent, last
 
 
 def _entries(count: int) -> str:
     return "1 file" if count == 1 else f"{count} files and directories"
 
 
-class _Pieces(RawIOBase):
+class _ChunkReader(RawIOBase):
     """A readable file object over the chunks of a response body."""
 
-    def __init__(self, pieces: Iterator[bytes]) -> None:
-        self._pieces = pieces
+    def __init__(self, chunks: Iterator[bytes]) -> None:
+        self._chunks = chunks
         self._rest = memoryview(b"")
 
     def readable(self) -> bool:
@@ -172,7 +176,7 @@ class _Pieces(RawIOBase):
 
     def readinto(self, buffer: Any) -> int:
         if not self._rest:
-            self._rest = memoryview(next(self._pieces, b""))
+            self._rest = memoryview(next(self._chunks, b""))
         size = min(len(buffer), len(self._rest))
         buffer[:size] = self._rest[:size]
         self._rest = self._rest[size:]

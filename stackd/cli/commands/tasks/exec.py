@@ -20,7 +20,7 @@ from stackd.cli.core.options import example, host_option
 
 _CHUNK = 32 * 1024
 
-NOT_RUN = 125
+EXIT_NOT_STARTED = 125
 """Exit code if the command could not be started, as in Docker."""
 
 
@@ -79,45 +79,45 @@ def exec_(
 def _run(daemon: Daemon, request: ExecRequest, *, interactive: bool) -> int:
     """Run the command, forward all of its output and return its exit code."""
     with _terminal(raw=request.terminal and interactive):
-        for piece in daemon.stream(EXEC, request):
-            if request.detached and piece.stream == HEAD:
+        for chunk in daemon.stream(EXEC, request):
+            if request.detached and chunk.stream == HEAD:
                 return 0
-            if piece.session and not request.detached:
+            if chunk.session and not request.detached:
                 if request.terminal:
-                    _follow_size(daemon, piece.session)
-                _start_input(daemon, piece.session, interactive=interactive)
-            if piece.data:
-                target = sys.stderr if piece.stream == "stderr" else sys.stdout
-                target.buffer.write(piece.data)
+                    _forward_resizes(daemon, chunk.session)
+                _start_input(daemon, chunk.session, interactive=interactive)
+            if chunk.data:
+                target = sys.stderr if chunk.stream == "stderr" else sys.stdout
+                target.buffer.write(chunk.data)
                 target.buffer.flush()
-            if piece.is_over:
-                if piece.error:
-                    click.echo(f"{piece.error}\r" if request.terminal and interactive else piece.error, err=True)
-                return NOT_RUN if piece.exit_code is None else piece.exit_code
-    return NOT_RUN
+            if chunk.is_over:
+                if chunk.error:
+                    click.echo(f"{chunk.error}\r" if request.terminal and interactive else chunk.error, err=True)
+                return EXIT_NOT_STARTED if chunk.exit_code is None else chunk.exit_code
+    return EXIT_NOT_STARTED
 
 
 def _start_input(daemon: Daemon, session: str, *, interactive: bool) -> None:
     """Forward stdin to the exec session from a daemon thread."""
 
-    def pass_on() -> None:
+    def forward_stdin() -> None:
         with suppress(StackdError):  # the command has exited
             while interactive and (data := os.read(sys.stdin.fileno(), _CHUNK)):
                 daemon.call(EXEC_INPUT, ExecInputRequest(session=session, data=data))
             daemon.call(EXEC_INPUT, ExecInputRequest(session=session, end=True))
 
-    threading.Thread(target=pass_on, name="input", daemon=True).start()
+    threading.Thread(target=forward_stdin, name="input", daemon=True).start()
 
 
-def _follow_size(daemon: Daemon, session: str) -> None:
+def _forward_resizes(daemon: Daemon, session: str) -> None:
     """Resize the exec session's terminal whenever the local terminal is resized (SIGWINCH)."""
 
-    def tell() -> None:
+    def send_size() -> None:
         size = shutil.get_terminal_size()
         with suppress(StackdError):
             daemon.call(EXEC_INPUT, ExecInputRequest(session=session, rows=size.lines, columns=size.columns))
 
-    signal.signal(signal.SIGWINCH, lambda *_: threading.Thread(target=tell, daemon=True).start())
+    signal.signal(signal.SIGWINCH, lambda *_: threading.Thread(target=send_size, daemon=True).start())
 
 
 @contextmanager

@@ -21,13 +21,13 @@ _MISSING = 404
 
 
 @dataclass(slots=True)
-class Answer:
+class TaskResponse:
     """The streaming response to a task request. `task` is the responding task; for a service, its first running task."""
 
     task: str
     session: str
     daemon: Daemon
-    pieces: ResponseStream[ExecPiece]
+    chunks: ResponseStream[ExecPiece]
 
     def write(self, data: bytes) -> int:
         """Send part of the request body. Return the number of bytes written, like a file object."""
@@ -41,35 +41,35 @@ class Answer:
         """Read the response status and headers. Raises NotFound for a missing file, or Refused with the task's message for
         other errors.
         """
-        head = next((read_head(piece.data) for piece in self._checked() if piece.stream == HEAD), None)
+        head = next((read_head(chunk.data) for chunk in self._checked() if chunk.stream == HEAD), None)
         if head is None:
             raise Refused("exec.failed", "no response from the task")
         if head.status < 400:
             return head
-        said = b"".join(self.body())
+        body_bytes = b"".join(self.body())
         try:
-            why = str(msgspec.json.decode(said)["message"])
+            message = str(msgspec.json.decode(body_bytes)["message"])
         except (msgspec.DecodeError, KeyError, TypeError):
-            why = said.decode(errors="replace").strip() or f"task request failed with status {head.status}"
+            message = body_bytes.decode(errors="replace").strip() or f"task request failed with status {head.status}"
         if head.status == _MISSING:
-            raise NotFound("exec.refused", why)
-        raise Refused("exec.refused", why)
+            raise NotFound("exec.refused", message)
+        raise Refused("exec.refused", message)
 
     def body(self) -> Iterator[bytes]:
-        return (piece.data for piece in self._checked() if piece.data)
+        return (chunk.data for chunk in self._checked() if chunk.data)
 
     def _checked(self) -> Iterator[ExecPiece]:
-        for piece in self.pieces:
-            if piece.error:
-                raise Refused("exec.failed", piece.error)
-            yield piece
+        for chunk in self.chunks:
+            if chunk.error:
+                raise Refused("exec.failed", chunk.error)
+            yield chunk
 
 
 @contextmanager
-def asked(daemon: Daemon, name: str, question: TaskRequest) -> Iterator[Answer]:
+def request_task(daemon: Daemon, name: str, request: TaskRequest) -> Iterator[TaskResponse]:
     """Send a request to a task, or to a service's first running task, and yield the response. Raises StackdError."""
-    with closing(daemon.stream(EXEC, ExecRequest(name=name, command=(), request=question.text))) as pieces:
+    with closing(daemon.stream(EXEC, ExecRequest(name=name, command=(), request=request.text))) as pieces:
         first = next(pieces, None)
         if first is None:
             raise StackdError("exec.failed", "no response from the daemon")
-        yield Answer(first.task, first.session, daemon, pieces)
+        yield TaskResponse(first.task, first.session, daemon, pieces)

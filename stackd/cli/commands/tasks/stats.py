@@ -13,12 +13,12 @@ from stackd.api.agent.task_request import TaskRequest
 from stackd.api.control.service import TASKS, ListRequest
 from stackd.api.views import TaskView
 from stackd.base.errors import StackdError
-from stackd.cli.commands.tasks.requests import asked
+from stackd.cli.commands.tasks.requests import request_task
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import list_document, table
 
-_AT_ONCE = 16
+_MAX_CONCURRENCY = 16
 """Maximum number of tasks queried concurrently."""
 
 _HEADERS = ("TASK", "NODE", "CPU", "MEMORY", "LIMIT", "RECEIVED", "SENT", "READ", "WRITTEN", "THREADS")
@@ -29,7 +29,7 @@ _CACHES = ("inactive_file", "total_inactive_file")
 """Memory stats for reclaimable page cache (cgroup v2 and v1), which is subtracted from the usage."""
 
 
-class Figures(msgspec.Struct, frozen=True, kw_only=True):
+class TaskStats(msgspec.Struct, frozen=True, kw_only=True):
     """Resource usage of one task. A `cpu_percent` of 100 is one CPU. I/O counters are totals since the task started."""
 
     task: str
@@ -62,40 +62,40 @@ def stats(invocation: Invocation, names: tuple[str, ...]) -> None:
             for task in daemon.call(TASKS, ListRequest(service=name, history=False)).items
             if task.state == "running"
         ]
-        with ThreadPoolExecutor(_AT_ONCE) as pool:  # each request takes a second
-            answers = list(pool.map(lambda task: _look(daemon, task), tasks))
-    found = [one for one in answers if isinstance(one, Figures)]
+        with ThreadPoolExecutor(_MAX_CONCURRENCY) as pool:  # each request takes a second
+            responses = list(pool.map(lambda task: _fetch_stats(daemon, task), tasks))
+    found = [one for one in responses if isinstance(one, TaskStats)]
     if invocation.as_json:
         click.echo(list_document("TaskStats", found))
     else:
         click.echo(table(_HEADERS, map(_row, found)))
-    for task, answer in zip(tasks, answers, strict=True):
-        if isinstance(answer, StackdError):
-            click.echo(f"{task.name}: {answer.message}", err=True)
+    for task, response in zip(tasks, responses, strict=True):
+        if isinstance(response, StackdError):
+            click.echo(f"{task.name}: {response.message}", err=True)
     if tasks and not found:
-        raise next(answer for answer in answers if isinstance(answer, StackdError))
+        raise next(response for response in responses if isinstance(response, StackdError))
 
 
-def _look(daemon: Daemon, task: TaskView) -> Figures | StackdError:
+def _fetch_stats(daemon: Daemon, task: TaskView) -> TaskStats | StackdError:
     try:
-        with asked(daemon, task.id, TaskRequest("GET", "stats", {"stream": "0"})) as answer:
-            answer.head()
-            told = msgspec.json.decode(b"".join(answer.body()))
+        with request_task(daemon, task.id, TaskRequest("GET", "stats", {"stream": "0"})) as response:
+            response.head()
+            data = msgspec.json.decode(b"".join(response.body()))
     except StackdError as error:
         return error
-    return figures_of(task.name, task.node, told)
+    return parse_stats(task.name, task.node, data)
 
 
-def figures_of(task: str, node: str, told: Mapping[str, Any]) -> Figures:
+def parse_stats(task: str, node: str, data: Mapping[str, Any]) -> TaskStats:
     """Convert a Docker API stats response to TaskStats. CPU usage is measured since the previous sample."""
-    now, before, memory = told["cpu_stats"], told["precpu_stats"], told["memory_stats"]
+    now, before, memory = data["cpu_stats"], data["precpu_stats"], data["memory_stats"]
     used = now["cpu_usage"]["total_usage"] - before["cpu_usage"]["total_usage"]
     passed = now.get("system_cpu_usage", 0) - before.get("system_cpu_usage", 0)
     processors = now.get("online_cpus") or len(now["cpu_usage"].get("percpu_usage") or ()) or 1
     details = memory.get("stats") or {}
     cache = next((details[name] for name in _CACHES if name in details), 0)
-    networks = (told.get("networks") or {}).values()
-    return Figures(
+    networks = (data.get("networks") or {}).values()
+    return TaskStats(
         task=task,
         node=node,
         cpu_percent=round(100 * processors * used / passed, 1) if passed > 0 else 0.0,
@@ -103,18 +103,18 @@ def figures_of(task: str, node: str, told: Mapping[str, Any]) -> Figures:
         memory_limit_bytes=memory.get("limit", 0),
         received_bytes=sum(one["rx_bytes"] for one in networks),
         sent_bytes=sum(one["tx_bytes"] for one in networks),
-        read_bytes=_moved(told, "read"),
-        written_bytes=_moved(told, "write"),
-        threads=(told.get("pids_stats") or {}).get("current", 0),
+        read_bytes=_block_io_bytes(data, "read"),
+        written_bytes=_block_io_bytes(data, "write"),
+        threads=(data.get("pids_stats") or {}).get("current", 0),
     )
 
 
-def _moved(told: Mapping[str, Any], way: str) -> int:
-    rows = (told.get("blkio_stats") or {}).get("io_service_bytes_recursive") or ()
-    return sum(row["value"] for row in rows if row["op"].lower() == way)
+def _block_io_bytes(data: Mapping[str, Any], operation: str) -> int:
+    rows = (data.get("blkio_stats") or {}).get("io_service_bytes_recursive") or ()
+    return sum(row["value"] for row in rows if row["op"].lower() == operation)
 
 
-def _row(one: Figures) -> Sequence[str]:
+def _row(one: TaskStats) -> Sequence[str]:
     sizes = (
         one.memory_bytes,
         one.memory_limit_bytes,

@@ -11,7 +11,7 @@ from stackd.api.control.backups import ADD_BACKUP_TARGET, BACKUP_TARGETS, REMOVE
 from stackd.api.rpc.method import Empty
 from stackd.backup.repository import KEY, KEY_ID, PASSWORD, Repository
 from stackd.base.records import pairs
-from stackd.cli.commands.objects.arguments import content_of
+from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
@@ -75,14 +75,14 @@ def add(
     node tests the target first, and creates the repository if needed. A directory must be shared by all nodes (NFS); otherwise
     each node has separate backups.
     """
-    given = _variables(invocation, location, credentials)
+    given = _read_credentials(invocation, location, credentials)
     repository = Repository(
         location=location,
         password=given.pop(PASSWORD, ""),
         variables=pairs(given),
-        ssh_key=_text(ssh_key),
-        known_hosts=_text(known_hosts),
-        authority=_text(ca),
+        ssh_key=_read_text(ssh_key),
+        known_hosts=_read_text(known_hosts),
+        authority=_read_text(ca),
     )
     with invocation.daemon() as daemon:
         one = daemon.call(ADD_BACKUP_TARGET, AddTargetRequest(name=name, repository=repository))
@@ -92,13 +92,13 @@ def add(
         click.echo(f"{one.name}: {one.location} ({', '.join(one.credentials)})")
 
 
-def _variables(invocation: Invocation, location: str, credentials: str | None) -> dict[str, str]:
+def _read_credentials(invocation: Invocation, location: str, credentials: str | None) -> dict[str, str]:
     """Return the target's credentials as restic environment variables, from a file, from prompts, or from a password on
     stdin.
     """
     if credentials is not None:
         try:
-            words = shlex.split(_text(credentials), comments=True)
+            words = shlex.split(_read_text(credentials), comments=True)
         except ValueError as error:
             raise click.BadParameter(f"{credentials}: {error}", param_hint="--credentials") from None
         found = (word.partition("=") for word in words if word != "export")
@@ -116,11 +116,11 @@ def _variables(invocation: Invocation, location: str, credentials: str | None) -
         raise click.UsageError(
             "specify the credentials with --credentials FILE" + ("" if is_s3 else ", or pass the password on stdin")
         )
-    return {PASSWORD: _text("-").rstrip("\r\n")}
+    return {PASSWORD: _read_text("-").rstrip("\r\n")}
 
 
-def _text(path: str | None) -> str:
-    return content_of(path).decode(errors="replace") if path else ""
+def _read_text(path: str | None) -> str:
+    return read_file_or_stdin(path).decode(errors="replace") if path else ""
 
 
 @target.command(epilog=example("stackd backup target ls", "stackd backup target ls -o json"))

@@ -36,8 +36,8 @@ from stackd.cli.core.options import example, host_option, output_option, wait_op
 from stackd.cli.render.formats import document, list_document, table
 from stackd.cli.render.humanize import ago
 from stackd.cli.render.lists import print_list
-from stackd.cli.render.objects import volume_page, volume_table
-from stackd.cli.wait.poll import Sight, settle
+from stackd.cli.render.objects import format_volume, volume_table
+from stackd.cli.wait.poll import PollResult, wait_with_progress
 
 
 @click.group(cls=Group, epilog=example("stackd volume ls", "stackd volume backup shop_data --to nas"))
@@ -75,7 +75,7 @@ def inspect(invocation: Invocation, name: str) -> None:
     if invocation.as_json:
         click.echo(list_document("VolumeList", found))
     else:
-        click.echo("\n\n".join(volume_page(one, invocation.now()) for one in found))
+        click.echo("\n\n".join(format_volume(one, invocation.now()) for one in found))
 
 
 @volume.command(epilog=example("stackd volume release shop_data", "stackd volume release shop_data --to west"))
@@ -138,41 +138,41 @@ def backup(invocation: Invocation, name: str, to: str, node: str, before: str, s
         raise click.UsageError("--before cannot be combined with --stop")
     request = BackupRequest(volume=name, to=to, node=node, before=before, stops=stop)
     with invocation.daemon() as daemon:
-        made = None
-        for news in daemon.stream(BACK_UP_VOLUME, request):
-            _say(invocation, news.step)
-            made = news.backup or made
-    assert made is not None
-    click.echo(document("Backup", made) if invocation.as_json else _in_words(made))
+        result = None
+        for update in daemon.stream(BACK_UP_VOLUME, request):
+            _print_step(invocation, update.step)
+            result = update.backup or result
+    assert result is not None
+    click.echo(document("Backup", result) if invocation.as_json else _format_backup(result))
 
 
-def _in_words(made: BackupView) -> str:
-    new = f"{format_binary_size(made.added_bytes)} new" if made.added_bytes else "nothing new"
-    held = f"paused for {format_short_duration(made.held_seconds)}" if made.held_seconds else "not paused"
-    return f"{made.volume}: snapshot {made.snapshot} in {made.target} ({format_binary_size(made.size_bytes) or 'empty'}, {new}, {held})"
+def _format_backup(result: BackupView) -> str:
+    new = f"{format_binary_size(result.added_bytes)} new" if result.added_bytes else "nothing new"
+    pause = f"paused for {format_short_duration(result.held_seconds)}" if result.held_seconds else "not paused"
+    return f"{result.volume}: snapshot {result.snapshot} in {result.target} ({format_binary_size(result.size_bytes) or 'empty'}, {new}, {pause})"
 
 
-def _wait(invocation: Invocation, daemon: Daemon, name: str, timeout: Duration) -> None:
+def _wait_for_services(invocation: Invocation, daemon: Daemon, name: str, timeout: Duration) -> None:
     """Wait until the services that use the volume have converged."""
-    settle(
+    wait_with_progress(
         invocation,
-        partial(_services_of, daemon, name),
+        partial(_poll_services, daemon, name),
         timeout,
         "the volume is ready; run `stackd service ls` to check its services",
     )
 
 
-def _services_of(daemon: Daemon, name: str) -> Sight:
+def _poll_services(daemon: Daemon, name: str) -> PollResult:
     """Poll the services that use a volume. The result is done when all of them have converged."""
     users = {user for one in daemon.call(VOLUMES, Empty()).items if one.name == name for user in one.used_by}
     names = tuple(sorted({user.rpartition(".")[0] or user for user in users}))
     services = daemon.call(SERVICES, ListRequest(names=names)).items if names else ()
-    return Sight(
+    return PollResult(
         {one.name: f"{one.name}: {one.message or 'converged'}" for one in services}, all(one.converged for one in services)
     )
 
 
-def _say(invocation: Invocation, step: str) -> None:
+def _print_step(invocation: Invocation, step: str) -> None:
     if step and invocation.live:
         click.echo(step, err=True)
 
@@ -233,12 +233,12 @@ def restore(
     request = RestoreRequest(volume=name, source=source, snapshot=snapshot, to=to, name=new_name)
     with invocation.daemon() as daemon:
         restored = None
-        for news in daemon.stream(RESTORE_VOLUME, request):
-            _say(invocation, news.step)
-            restored = news.restored or restored
+        for update in daemon.stream(RESTORE_VOLUME, request):
+            _print_step(invocation, update.step)
+            restored = update.restored or restored
         assert restored is not None
         if not (new_name or detach):
-            _wait(invocation, daemon, name, timeout)
+            _wait_for_services(invocation, daemon, name, timeout)
     if invocation.as_json:
         click.echo(document("RestoredVolume", restored))
         return
@@ -269,12 +269,12 @@ def move(invocation: Invocation, name: str, to: str, through: str, detach: bool,
     """
     with invocation.daemon() as daemon:
         moved = None
-        for news in daemon.stream(MOVE_VOLUME, MoveRequest(volume=name, to=to, through=through)):
-            _say(invocation, news.step)
-            moved = news.moved or moved
+        for update in daemon.stream(MOVE_VOLUME, MoveRequest(volume=name, to=to, through=through)):
+            _print_step(invocation, update.step)
+            moved = update.moved or moved
         assert moved is not None
         if not detach:
-            _wait(invocation, daemon, name, timeout)
+            _wait_for_services(invocation, daemon, name, timeout)
     if invocation.as_json:
         click.echo(document("MovedVolumes", moved))
         return

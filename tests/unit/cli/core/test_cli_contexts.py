@@ -16,7 +16,7 @@ from stackd.cli.core.contexts import Context, context_path, encode_context, enco
 from stackd.engine.state.values import UserRole
 from stackd.security.authority import CertificateAuthority
 from stackd.security.identity import NodeKey, UserIdentity
-from tests.support.fakes.cli_runner import NOW, Stackd
+from tests.support.fakes.cli_runner import NOW, CliRunner
 from tests.support.fakes.control_service import a_rotation
 
 SOCKET = "unix:///run/stackd.sock"
@@ -39,7 +39,7 @@ def ann() -> Context:
 
 
 @pytest.fixture
-def home(tmp_path: Path, ann: Context, stackd: Stackd) -> Path:
+def home(tmp_path: Path, ann: Context, stackd: CliRunner) -> Path:
     """Create a home directory with the context `shop`, and clear $STACKD_HOST and $STACKD_CONTEXT."""
     path = tmp_path / ".config" / "stackd" / "contexts" / "shop.json"
     path.parent.mkdir(parents=True)
@@ -49,7 +49,7 @@ def home(tmp_path: Path, ann: Context, stackd: Stackd) -> Path:
     return tmp_path
 
 
-def hosts(stackd: Stackd, *arguments: str, **environment: str) -> list[str]:
+def hosts(stackd: CliRunner, *arguments: str, **environment: str) -> list[str]:
     """Run `service ls` and return the addresses that it connects to."""
     stackd.environment |= environment
     stackd.control.hosts.clear()
@@ -58,7 +58,7 @@ def hosts(stackd: Stackd, *arguments: str, **environment: str) -> list[str]:
     return stackd.control.hosts
 
 
-def test_cli_connects_to_the_local_daemon_by_default(stackd: Stackd, home: Path) -> None:
+def test_cli_connects_to_the_local_daemon_by_default(stackd: CliRunner, home: Path) -> None:
     assert hosts(stackd) == ["unix:///data/stackd.sock"]
     assert hosts(stackd, STACKD_HOST=SOCKET) == [SOCKET]
     assert hosts(stackd, "--host", "unix:///other") == ["unix:///other"]
@@ -67,7 +67,7 @@ def test_cli_connects_to_the_local_daemon_by_default(stackd: Stackd, home: Path)
 
 @pytest.mark.parametrize("by", ["name", "path", "environment", "token"])
 def test_cli_connects_to_the_managers_of_a_context_with_its_certificate(
-    stackd: Stackd, home: Path, ann: Context, by: str
+    stackd: CliRunner, home: Path, ann: Context, by: str
 ) -> None:
     managers = ["tcp://10.0.0.1:2377", "tcp://10.0.0.2:2377"]
     match by:
@@ -82,29 +82,29 @@ def test_cli_connects_to_the_managers_of_a_context_with_its_certificate(
     assert stackd.control.material == ann.material(NOW)
 
 
-def test_host_and_context_options_override_the_environment(stackd: Stackd, home: Path) -> None:
+def test_host_and_context_options_override_the_environment(stackd: CliRunner, home: Path) -> None:
     assert hosts(stackd, "--context", "shop", STACKD_HOST=SOCKET)[0] == "tcp://10.0.0.1:2377"
     assert hosts(stackd, "--host", SOCKET, STACKD_CONTEXT="shop") == [SOCKET]
 
 
-def test_tcp_host_uses_the_certificate_of_the_context(stackd: Stackd, home: Path) -> None:
+def test_tcp_host_uses_the_certificate_of_the_context(stackd: CliRunner, home: Path) -> None:
     assert hosts(stackd, "--host", "tcp://10.0.0.9", "--context", "shop") == ["tcp://10.0.0.9"]
     assert stackd.control.material is not None
     assert hosts(stackd, "--host", "tcp://10.0.0.8", STACKD_CONTEXT="shop") == ["tcp://10.0.0.8"]
     assert hosts(stackd, STACKD_HOST="tcp://10.0.0.7", STACKD_CONTEXT="shop") == ["tcp://10.0.0.7"]
 
 
-def test_context_with_a_unix_socket_is_a_usage_error(stackd: Stackd, home: Path) -> None:
+def test_context_with_a_unix_socket_is_a_usage_error(stackd: CliRunner, home: Path) -> None:
     assert stackd("service", "ls", "--host", SOCKET, "--context", "shop").code == 64
 
 
-def test_expired_context_is_rejected_before_connecting(stackd: Stackd, home: Path, ann: Context) -> None:
+def test_expired_context_is_rejected_before_connecting(stackd: CliRunner, home: Path, ann: Context) -> None:
     with pytest.raises(StackdError) as expired:
         ann.material(Instant(NOW + 2 * HOUR))
     assert expired.value.code == "cli.context.expired"
 
 
-def test_load_context_rejects_a_missing_or_invalid_file(stackd: Stackd, home: Path) -> None:
+def test_load_context_rejects_a_missing_or_invalid_file(stackd: CliRunner, home: Path) -> None:
     with pytest.raises(NotFound) as missing:
         load_context("nothing", stackd.environment)
     assert missing.value.code == "cli.context.unknown"
@@ -126,7 +126,7 @@ def test_load_context_rejects_a_truncated_or_corrupt_user_token(ann: Context) ->
         assert token not in str(damaged.value)
 
 
-def test_ca_user_token_decodes_to_a_context_with_a_private_key(stackd: Stackd, ann: Context) -> None:
+def test_ca_user_token_decodes_to_a_context_with_a_private_key(stackd: CliRunner, ann: Context) -> None:
     stackd.control.issued = IssuedUser(certificate=ann.certificate.encode(), roots=b"roots", managers=("10.0.0.3:2377",))
     ended = stackd("cluster", "ca", "user", "ci", "--role", "deployer", "--token")
     context = load_context(ended.out, {})
@@ -134,14 +134,14 @@ def test_ca_user_token_decodes_to_a_context_with_a_private_key(stackd: Stackd, a
     assert NodeKey.load(context.key.encode()).request()
 
 
-def test_context_file_readable_by_other_users_is_rejected(stackd: Stackd, home: Path) -> None:
+def test_context_file_readable_by_other_users_is_rejected(stackd: CliRunner, home: Path) -> None:
     context_path("shop", stackd.environment).chmod(0o644)
     ended = stackd("service", "ls", "--context", "shop")
     assert ended.code == 1
     assert "error[cli.context.open]" in ended.err
 
 
-def test_remote_ca_rotate_replaces_the_context_file_of_the_caller(stackd: Stackd, home: Path) -> None:
+def test_remote_ca_rotate_replaces_the_context_file_of_the_caller(stackd: CliRunner, home: Path) -> None:
     path = context_path("shop", stackd.environment)
     former = read_context(path)
     stackd.control.user_list = [UserView(name="ann", role="viewer", created_at=None)]
@@ -157,7 +157,7 @@ def test_remote_ca_rotate_replaces_the_context_file_of_the_caller(stackd: Stackd
     assert path.stat().st_mode & 0o777 == 0o600
 
 
-def with_a_token(stackd: Stackd, ann: Context, *, host: str = "") -> str:
+def with_a_token(stackd: CliRunner, ann: Context, *, host: str = "") -> str:
     """Put a user token, and optionally a manager address, in the environment, and set up its reissue. Return the token."""
     former = encode_token(ann)
     stackd.environment = {"STACKD_CONTEXT": former} | ({"STACKD_HOST": host} if host else {})
@@ -166,7 +166,7 @@ def with_a_token(stackd: Stackd, ann: Context, *, host: str = "") -> str:
     return former
 
 
-def test_ca_rotate_with_a_user_token_prints_a_replacement_token(stackd: Stackd, ann: Context) -> None:
+def test_ca_rotate_with_a_user_token_prints_a_replacement_token(stackd: CliRunner, ann: Context) -> None:
     former = with_a_token(stackd, ann, host="tcp://10.0.0.1")
     stackd.control.rotations = [a_rotation("n0de5m1q0x8c2z7b4n6a9s1d3"), None]
     ended = stackd("cluster", "ca", "rotate")
@@ -179,7 +179,7 @@ def test_ca_rotate_with_a_user_token_prints_a_replacement_token(stackd: Stackd, 
     assert stackd.control.material == present.material(NOW)  # the wait uses the new certificate, which survives the rotation
 
 
-def test_ca_rotate_json_includes_the_new_token_on_detach_or_timeout(stackd: Stackd, ann: Context) -> None:
+def test_ca_rotate_json_includes_the_new_token_on_detach_or_timeout(stackd: CliRunner, ann: Context) -> None:
     with_a_token(stackd, ann)
     stackd.control.rotations = [a_rotation("n0de5m1q0x8c2z7b4n6a9s1d3")] * 9
     for arguments, code in ((("--detach",), 0), (("--timeout", "1ms"), 4)):

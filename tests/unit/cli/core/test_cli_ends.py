@@ -14,7 +14,7 @@ from stackd.api.control.service import DownProgress, DownRequest
 from stackd.base.errors import NotFound, Position, Refused, StackdError, Unavailable
 from stackd.cli.core.errors import RolledBack, RolloutFailed, RolloutTimedOut, exit_code
 from stackd.cli.main import cli
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 
 
 @pytest.mark.parametrize(
@@ -37,14 +37,14 @@ def test_exit_code_maps_each_error_type(error: BaseException, code: int) -> None
     assert exit_code(error) == code
 
 
-def test_cli_prints_errors_as_text_with_a_hint(stackd: Stackd) -> None:
+def test_cli_prints_errors_as_text_with_a_hint(stackd: CliRunner) -> None:
     stackd.control.failure = Unavailable("api.no_daemon", "no daemon answers", hint="start one with `stackd up DIR`")
     ended = stackd("service", "ls")
     assert (ended.code, ended.out) == (1, "")
     assert ended.err == "error[api.no_daemon]: no daemon answers\n  hint: start one with `stackd up DIR`\n"
 
 
-def test_cli_prints_errors_as_json_with_output_json(stackd: Stackd) -> None:
+def test_cli_prints_errors_as_json_with_output_json(stackd: CliRunner) -> None:
     stackd.control.failure = StackdError("a.b", "no", position=Position("f.yaml", 3, 5), hint="do")
     assert json.loads(stackd("service", "ls", "-o", "json").err) == {
         "apiVersion": "stackd/v1",
@@ -58,30 +58,30 @@ def test_cli_prints_errors_as_json_with_output_json(stackd: Stackd) -> None:
     }
 
 
-def test_cli_prints_usage_errors_as_json_with_output_json(stackd: Stackd) -> None:
+def test_cli_prints_usage_errors_as_json_with_output_json(stackd: CliRunner) -> None:
     ended = stackd("service", "ls", "-o", "json", "--nothing")
     assert ended.code == 64
     assert json.loads(ended.err)["code"] == "cli.usage"
 
 
 @pytest.mark.parametrize("arguments", [("service", "ls", "--nothing"), ("nothing",), ("service", "ls", "-o", "xml"), ()])
-def test_usage_error_exits_with_64(stackd: Stackd, arguments: tuple[str, ...]) -> None:
+def test_usage_error_exits_with_64(stackd: CliRunner, arguments: tuple[str, ...]) -> None:
     ended = stackd(*arguments)
     assert ended.code == 64
     assert "stackd" in ended.err
 
 
-def test_cli_suggests_a_correction_for_a_misspelled_command(stackd: Stackd) -> None:
+def test_cli_suggests_a_correction_for_a_misspelled_command(stackd: CliRunner) -> None:
     assert "Did you mean 'service'?" in stackd("servce", "ls").err
 
 
-def test_host_option_overrides_stackd_host(stackd: Stackd) -> None:
+def test_host_option_overrides_stackd_host(stackd: CliRunner) -> None:
     stackd("service", "ls")
     stackd("service", "ls", "--host", "unix:///elsewhere.sock")
     assert stackd.control.hosts == ["unix:///run/stackd.sock", "unix:///elsewhere.sock"]
 
 
-def test_ctrl_c_exits_with_130_and_says_that_the_rollout_continues(stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ctrl_c_exits_with_130_and_says_that_the_rollout_continues(stackd: CliRunner, monkeypatch: pytest.MonkeyPatch) -> None:
     from tests.support.fakes.control_service import a_service
 
     stackd.control.service_list = (a_service(),)
@@ -95,7 +95,7 @@ def test_ctrl_c_exits_with_130_and_says_that_the_rollout_continues(stackd: Stack
     assert ended.err == "interrupted: the rollout continues; run `stackd status` to check its progress\n"
 
 
-def test_broken_stdout_pipe_exits_with_0(stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_broken_stdout_pipe_exits_with_0(stackd: CliRunner, monkeypatch: pytest.MonkeyPatch) -> None:
     def gone(*_: object, **__: object) -> None:
         raise BrokenPipeError
 
@@ -106,17 +106,17 @@ def test_broken_stdout_pipe_exits_with_0(stackd: Stackd, monkeypatch: pytest.Mon
     assert forgotten == [True]
 
 
-def test_version_does_not_connect_to_the_daemon(stackd: Stackd) -> None:
+def test_version_does_not_connect_to_the_daemon(stackd: CliRunner) -> None:
     assert stackd("version").out == f"stackd {__version__}\n"
     assert stackd.control.hosts == []
 
 
-def test_version_daemon_prints_the_daemon_version(stackd: Stackd) -> None:
+def test_version_daemon_prints_the_daemon_version(stackd: CliRunner) -> None:
     assert stackd("version", "--daemon").out.splitlines()[1] == "daemon 0.1.0 (pid 77, data in /var/lib/stackd)"
     assert json.loads(stackd("version", "--daemon", "-o", "json").out)["daemon"]["pid"] == 77
 
 
-def test_down_stops_the_daemon_of_the_given_data_directory(stackd: Stackd) -> None:
+def test_down_stops_the_daemon_of_the_given_data_directory(stackd: CliRunner) -> None:
     stackd.control.down_progress = (DownProgress(remaining=3), DownProgress(remaining=0, done=True))
     ended = stackd("down", "--data-dir", "/srv/node")
     assert (ended.out, ended.err) == ("Everything is down.\n", "3 tasks left\n")
@@ -124,19 +124,19 @@ def test_down_stops_the_daemon_of_the_given_data_directory(stackd: Stackd) -> No
     assert stackd.control.requests == [DownRequest(remove=True)]
 
 
-def test_down_stops_the_daemon_in_stackd_host(stackd: Stackd) -> None:
+def test_down_stops_the_daemon_in_stackd_host(stackd: CliRunner) -> None:
     stackd.environment["STACKD_HOST"] = "unix:///srv/node/stackd.sock"
     stackd.control.down_progress = (DownProgress(remaining=0, done=True),)
     assert stackd("down").out == "Everything is down.\n"
     assert stackd.control.hosts == ["unix:///srv/node/stackd.sock"]
 
 
-def test_down_reports_a_missing_data_directory(stackd: Stackd, tmp_path: Path) -> None:
+def test_down_reports_a_missing_data_directory(stackd: CliRunner, tmp_path: Path) -> None:
     stackd.control.failure = Unavailable("api.no_daemon", "no daemon answers")
     assert stackd("down", "--data-dir", str(tmp_path / "data")).out == f"No node found: {tmp_path / 'data'} does not exist.\n"
 
 
-def test_down_keep_tasks_stops_only_the_daemon(stackd: Stackd) -> None:
+def test_down_keep_tasks_stops_only_the_daemon(stackd: CliRunner) -> None:
     stackd.control.down_progress = (DownProgress(remaining=3, done=True),)
     assert stackd("down", "--keep-tasks").out == "The daemon has stopped.\n"
     assert stackd.control.requests == [DownRequest(remove=False)]
@@ -152,12 +152,12 @@ def test_down_keep_tasks_stops_only_the_daemon(stackd: Stackd) -> None:
         ("up", "/no/such/directory"),
     ],
 )
-def test_up_rejects_invalid_or_conflicting_options(stackd: Stackd, arguments: tuple[str, ...]) -> None:
+def test_up_rejects_invalid_or_conflicting_options(stackd: CliRunner, arguments: tuple[str, ...]) -> None:
     assert stackd(*arguments).code == 64
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_completion_script_sets_the_completion_variable(stackd: Stackd, shell: str) -> None:
+def test_completion_script_sets_the_completion_variable(stackd: CliRunner, shell: str) -> None:
     ended = stackd("completion", shell)
     assert ended.code == 0
     assert "_STACKD_COMPLETE" in ended.out
@@ -174,7 +174,7 @@ def _commands(group: click.Group, path: tuple[str, ...] = ()) -> Iterator[tuple[
 
 
 @pytest.mark.parametrize("path", list(_commands(cli)), ids=" ".join)
-def test_help_of_every_command_ends_with_an_example(stackd: Stackd, path: tuple[str, ...]) -> None:
+def test_help_of_every_command_ends_with_an_example(stackd: CliRunner, path: tuple[str, ...]) -> None:
     ended = stackd(*path, "--help")
     assert ended.code == 0
     assert ended.out.splitlines()[-1].startswith("    stackd") or 'eval "$(stackd' in ended.out

@@ -10,58 +10,58 @@ import click
 import pytest
 
 from stackd.api.control.service import ApplyRequest, ApplyResponse, ListRequest
-from stackd.cli.core.docker_hints import _INSTEAD, instead_of
+from stackd.cli.core.docker_hints import _HINTS, find_docker_hint
 from stackd.cli.core.docker_run_hint import stack_file_hint
 from stackd.cli.core.options import StackSelection
 from stackd.cli.main import cli
 from stackd.cli.stack_files import read_stacks
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_plan, a_service, a_service_plan
 
 
-def test_stack_deploy_applies_the_file_under_the_given_name(stackd: Stackd, tmp_path: Path) -> None:
+def test_stack_deploy_applies_the_file_under_the_given_name(stackd: CliRunner, tmp_path: Path) -> None:
     file = tmp_path / "compose.yaml"
     file.write_text("services:\n  web:\n    image: nginx\n")
     stackd.control.planned = a_plan(a_service_plan(action="create"))
     stackd.control.apply_response = ApplyResponse(revision="r1", changed=True, services=("shop_web",))
     stackd.control.pushed = ([a_service()],)
     for command in ("deploy", "up"):
-        stackd.control.asked.clear()
+        stackd.control.calls.clear()
         assert stackd("stack", command, "-c", str(file), "shop").code == 0
         (request,) = [request for request in stackd.control.requests if isinstance(request, ApplyRequest)]
         assert [stack.name for stack in request.stacks] == ["shop"]
 
 
-def test_with_registry_auth_is_rejected_with_a_hint(stackd: Stackd) -> None:
+def test_with_registry_auth_is_rejected_with_a_hint(stackd: CliRunner) -> None:
     ended = stackd("stack", "deploy", "--with-registry-auth", "-c", "compose.yaml", "shop")
     assert ended.code == 64
     assert "`stackd registry login HOST`" in ended.err
 
 
-def test_ps_lists_running_tasks_of_all_services(stackd: Stackd) -> None:
+def test_ps_lists_running_tasks_of_all_services(stackd: CliRunner) -> None:
     assert stackd("ps").code == 0
     assert ListRequest(service="", history=False) in stackd.control.requests
 
 
 @pytest.mark.parametrize("words", [("info",), ("swarm", "info"), ("service", "list"), ("stack", "list"), ("node", "list")])
-def test_docker_command_aliases_work(stackd: Stackd, words: tuple[str, ...]) -> None:
+def test_docker_command_aliases_work(stackd: CliRunner, words: tuple[str, ...]) -> None:
     assert stackd(*words, "--host", "unix:///run/stackd.sock").code == 0
 
 
-def test_unknown_command_suggests_the_matching_subcommand_with_its_arguments(stackd: Stackd) -> None:
+def test_unknown_command_suggests_the_matching_subcommand_with_its_arguments(stackd: CliRunner) -> None:
     ended = stackd("scale", "shop_web=3")
     assert ended.code == 64
     assert ended.err == "error: No such command 'scale'.\n  hint: did you mean `stackd service scale shop_web=3`?\n"
 
 
 def test_docker_hint_shell_quotes_arguments() -> None:
-    found = instead_of(("restart",), ["-t", "x; rm -rf /"])
+    found = find_docker_hint(("restart",), ["-t", "x; rm -rf /"])
     assert found is not None
     assert "--force 'x; rm -rf /'`" in found.hint
 
 
 def test_every_command_in_a_docker_hint_exists() -> None:
-    named = [words for one in _INSTEAD.values() for words in re.findall(r"`stackd ([^`]*)`", one.hint)]
+    named = [words for one in _HINTS.values() for words in re.findall(r"`stackd ([^`]*)`", one.hint)]
     assert len(named) > 10
     for words in named:
         command: click.Command | None = cli
@@ -92,13 +92,13 @@ def test_docker_run_hint_suggests_stackd_new_for_unsupported_arguments(typed: st
 
 
 @pytest.mark.parametrize("option", [("-d",), ("-f", "compose.yaml")])
-def test_up_with_compose_options_suggests_apply(stackd: Stackd, option: tuple[str, ...]) -> None:
+def test_up_with_compose_options_suggests_apply(stackd: CliRunner, option: tuple[str, ...]) -> None:
     ended = stackd("up", *option)
     assert ended.code == 64
     assert "`stackd apply -f FILE`" in ended.err
 
 
-def test_stack_deploy_name_overrides_the_name_in_the_file(stackd: Stackd, tmp_path: Path) -> None:
+def test_stack_deploy_name_overrides_the_name_in_the_file(stackd: CliRunner, tmp_path: Path) -> None:
     (tmp_path / "compose.yaml").write_text("name: shop\nservices: {web: {image: nginx}}\n")
     assert stackd("stack", "deploy", "--detach", "-c", str(tmp_path / "compose.yaml"), "staging").code == 0
     assert [stack.name for stack in stackd.control.requests[-1].stacks] == ["staging"]

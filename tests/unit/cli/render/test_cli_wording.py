@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.sizes import format_binary_size, format_short_duration
-from stackd.cli.render.formats import both_ends, shortened, table
-from stackd.cli.render.humanize import about, ago, count, ports
+from stackd.cli.render.formats import table, truncate, truncate_middle
+from stackd.cli.render.humanize import ago, count, human_duration, ports
 from tests.support.fakes.cli_runner import NOW
 from tests.support.fakes.control_service import a_port
 
@@ -31,7 +31,7 @@ from tests.support.fakes.control_service import a_port
     ],
 )
 def test_durations_are_formatted_like_docker(seconds: float, words: str) -> None:
-    assert about(seconds) == words
+    assert human_duration(seconds) == words
 
 
 def test_ago_treats_a_future_time_as_now() -> None:
@@ -64,14 +64,14 @@ def test_table_lines_have_no_trailing_whitespace() -> None:
 
 
 def test_truncated_text_ends_with_an_ellipsis() -> None:
-    assert shortened("one\n two three", 9) == "one two …"
-    assert shortened("one two", 7) == "one two"
+    assert truncate("one\n two three", 9) == "one two …"
+    assert truncate("one two", 7) == "one two"
 
 
 def test_long_error_is_truncated_in_the_middle() -> None:
     text = f"driver failed programming external connectivity {'x' * 90} address already in use"
-    cut = both_ends(text, 60)
+    cut = truncate_middle(text, 60)
     assert len(cut) == 60
     assert cut.startswith("driver failed progra…")
     assert cut.endswith("address already in use")
-    assert both_ends("a\n b", 60) == "a b"
+    assert truncate_middle("a\n b", 60) == "a b"

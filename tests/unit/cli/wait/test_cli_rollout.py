@@ -6,8 +6,8 @@ import pytest
 
 from stackd.api.views import RefusalView, ServiceView
 from stackd.cli.wait.verdict import (
-    Expectation,
-    Standing,
+    RolloutExpectation,
+    RolloutResult,
     latest_change,
     outcome,
     progress_lines,
@@ -17,62 +17,62 @@ from stackd.cli.wait.verdict import (
 )
 from tests.support.fakes.control_service import a_rollout, a_service, an_event
 
-WEB = Expectation(services=("shop_web",))
+WEB = RolloutExpectation(services=("shop_web",))
 
 
-def standing(service: ServiceView, expectation: Expectation = WEB) -> Standing:
+def result_of(service: ServiceView, expectation: RolloutExpectation = WEB) -> RolloutResult:
     return outcome(verdicts([service], expectation))
 
 
 def test_rollout_result_is_converged_for_a_converged_service() -> None:
-    assert standing(a_service()) is Standing.CONVERGED
+    assert result_of(a_service()) is RolloutResult.CONVERGED
 
 
 def test_rollout_result_is_waiting_for_a_service_that_does_not_exist_yet() -> None:
-    assert outcome(verdicts([], WEB)) is Standing.WAITING
+    assert outcome(verdicts([], WEB)) is RolloutResult.WAITING
 
 
 def test_rollout_result_is_waiting_during_an_update() -> None:
-    assert standing(a_service(converged=False, rollout=a_rollout("updating"))) is Standing.WAITING
+    assert result_of(a_service(converged=False, rollout=a_rollout("updating"))) is RolloutResult.WAITING
 
 
 @pytest.mark.parametrize("state", ["paused", "rollback_paused"])
 def test_paused_rollout_counts_as_failed_even_if_tasks_run(state: str) -> None:
-    assert standing(a_service(rollout=a_rollout(state))) is Standing.FAILED
+    assert result_of(a_service(rollout=a_rollout(state))) is RolloutResult.FAILED
 
 
 def test_completed_rollback_counts_as_rolled_back_even_if_tasks_run() -> None:
-    assert standing(a_service(rollout=a_rollout("rollback_completed"))) is Standing.ROLLED_BACK
+    assert result_of(a_service(rollout=a_rollout("rollback_completed"))) is RolloutResult.ROLLED_BACK
 
 
 def test_completed_rollback_ends_the_wait_even_if_the_old_spec_is_unhealthy() -> None:
     service = a_service(converged=False, running=1, rollout=a_rollout("rollback_completed"))
-    assert standing(service) is Standing.ROLLED_BACK
+    assert result_of(service) is RolloutResult.ROLLED_BACK
 
 
 def test_rollout_result_ignores_a_rollback_of_an_earlier_change() -> None:
     before = a_service(rollout=a_rollout("rollback_completed"))
-    expectation = Expectation(services=("shop_web",), earlier_rollouts=rollouts_of([before]))
-    assert standing(before, expectation) is Standing.CONVERGED
+    expectation = RolloutExpectation(services=("shop_web",), earlier_rollouts=rollouts_of([before]))
+    assert result_of(before, expectation) is RolloutResult.CONVERGED
 
 
 def test_rollout_result_detects_a_new_rollback_after_an_earlier_one() -> None:
     before = a_service(rollout=a_rollout("rollback_completed", started_at="2026-05-01T09:00:00.000Z"))
-    expectation = Expectation(services=("shop_web",), earlier_rollouts=rollouts_of([before]))
-    assert standing(a_service(rollout=a_rollout("rollback_completed")), expectation) is Standing.ROLLED_BACK
+    expectation = RolloutExpectation(services=("shop_web",), earlier_rollouts=rollouts_of([before]))
+    assert result_of(a_service(rollout=a_rollout("rollback_completed")), expectation) is RolloutResult.ROLLED_BACK
 
 
-OURS = Expectation(services=("shop_web",), submissions={"shop_web": 5})
+OURS = RolloutExpectation(services=("shop_web",), submissions={"shop_web": 5})
 
 
 def test_rollout_is_superseded_by_a_newer_spec_version_or_a_removal() -> None:
-    assert standing(a_service(spec_version=5), OURS) is Standing.CONVERGED
-    assert standing(a_service(spec_version=6), OURS) is Standing.SUPERSEDED
-    assert outcome(verdicts([], OURS)) is Standing.SUPERSEDED
+    assert result_of(a_service(spec_version=5), OURS) is RolloutResult.CONVERGED
+    assert result_of(a_service(spec_version=6), OURS) is RolloutResult.SUPERSEDED
+    assert outcome(verdicts([], OURS)) is RolloutResult.SUPERSEDED
 
 
 def test_rollback_to_an_older_spec_version_does_not_count_as_superseded() -> None:
-    assert standing(a_service(spec_version=3, rollout=a_rollout("rollback_completed")), OURS) is Standing.ROLLED_BACK
+    assert result_of(a_service(spec_version=3, rollout=a_rollout("rollback_completed")), OURS) is RolloutResult.ROLLED_BACK
 
 
 @pytest.mark.parametrize(
@@ -90,53 +90,53 @@ def test_latest_change_names_the_user_and_the_change(events: list[tuple[str, str
 
 
 def test_requested_rollback_counts_as_converged() -> None:
-    expectation = Expectation(services=("shop_web",), rollback=True)
-    assert standing(a_service(rollout=a_rollout("rollback_completed")), expectation) is Standing.CONVERGED
+    expectation = RolloutExpectation(services=("shop_web",), rollback=True)
+    assert result_of(a_service(rollout=a_rollout("rollback_completed")), expectation) is RolloutResult.CONVERGED
 
 
 def test_rollout_result_is_waiting_during_a_rollback() -> None:
     service = a_service(converged=False, rollout=a_rollout("rollback_started"))
-    assert standing(service) is Standing.WAITING
+    assert result_of(service) is RolloutResult.WAITING
 
 
 def test_frozen_service_counts_as_failed_with_its_reason() -> None:
     (verdict,) = verdicts([a_service(frozen="division by zero")], WEB)
-    assert (verdict.standing, verdict.reason) == (Standing.FAILED, "frozen: division by zero")
+    assert (verdict.result, verdict.reason) == (RolloutResult.FAILED, "frozen: division by zero")
 
 
 def test_service_with_failed_health_counts_as_failed_without_a_rollout() -> None:
-    assert standing(a_service(converged=False, health="failed", message="image not found")) is Standing.FAILED
+    assert result_of(a_service(converged=False, health="failed", message="image not found")) is RolloutResult.FAILED
 
 
 def test_rejected_task_fails_the_rollout_immediately() -> None:
     refused = RefusalView(reason="shop_web.1 rejected: no such image", at="2026-05-01T11:59:00.000Z")
     service = a_service(converged=False, health="degraded", refused=refused)
     (verdict,) = verdicts([service], WEB)
-    assert (verdict.standing, verdict.reason) == (Standing.FAILED, "shop_web.1 rejected: no such image")
+    assert (verdict.result, verdict.reason) == (RolloutResult.FAILED, "shop_web.1 rejected: no such image")
 
 
 def test_rollout_result_ignores_a_task_rejection_from_before_the_command() -> None:
     refused = RefusalView(reason="shop_web.1 rejected: no such image", at="2026-05-01T11:59:00.000Z")
     before = a_service(converged=False, health="degraded", refused=refused)
-    expectation = Expectation(services=("shop_web",), earlier_refusals=refusals_of([before]))
-    assert standing(before, expectation) is Standing.WAITING
+    expectation = RolloutExpectation(services=("shop_web",), earlier_refusals=refusals_of([before]))
+    assert result_of(before, expectation) is RolloutResult.WAITING
     again = a_service(converged=False, refused=RefusalView(reason="still none", at="2026-05-01T11:59:05.000Z"))
-    assert standing(again, expectation) is Standing.FAILED
+    assert result_of(again, expectation) is RolloutResult.FAILED
 
 
 def test_rollout_waits_until_removed_services_are_gone() -> None:
-    expectation = Expectation(services=(), gone=("shop_web",))
-    assert standing(a_service(), expectation) is Standing.WAITING
-    assert outcome(verdicts([], expectation)) is Standing.CONVERGED
+    expectation = RolloutExpectation(services=(), gone=("shop_web",))
+    assert result_of(a_service(), expectation) is RolloutResult.WAITING
+    assert outcome(verdicts([], expectation)) is RolloutResult.CONVERGED
 
 
 def test_overall_rollout_result_waits_for_all_services_and_takes_the_worst() -> None:
-    both = Expectation(services=("shop_web", "shop_db"))
+    both = RolloutExpectation(services=("shop_web", "shop_db"))
     paused = a_service(rollout=a_rollout("paused"))
-    assert outcome(verdicts([paused, a_service("shop_db", converged=False)], both)) is Standing.WAITING
+    assert outcome(verdicts([paused, a_service("shop_db", converged=False)], both)) is RolloutResult.WAITING
     rolled_back = a_service("shop_db", rollout=a_rollout("rollback_completed"))
-    assert outcome(verdicts([paused, rolled_back], both)) is Standing.FAILED
-    assert outcome(verdicts([a_service(), rolled_back], both)) is Standing.ROLLED_BACK
+    assert outcome(verdicts([paused, rolled_back], both)) is RolloutResult.FAILED
+    assert outcome(verdicts([a_service(), rolled_back], both)) is RolloutResult.ROLLED_BACK
 
 
 def test_rollout_progress_has_one_aligned_line_per_service() -> None:
@@ -144,7 +144,7 @@ def test_rollout_progress_has_one_aligned_line_per_service() -> None:
         a_service(converged=False, updated=1, rollout=a_rollout("updating"), message="waiting for shop_web.2"),
         a_service("shop_database"),
     ]
-    lines = progress_lines(verdicts(services, Expectation(services=("shop_web", "shop_database", "shop_new"))), services)
+    lines = progress_lines(verdicts(services, RolloutExpectation(services=("shop_web", "shop_database", "shop_new"))), services)
     assert list(lines.values()) == [
         "shop_web       [###-------] 1/3 up to date, 3 running  updating  waiting for shop_web.2",
         "shop_database  [##########] 3/3 up to date, 3 running  converged",

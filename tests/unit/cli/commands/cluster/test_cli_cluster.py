@@ -33,9 +33,9 @@ from stackd.api.node import (
 from stackd.api.rpc.method import Empty
 from stackd.api.views import UserView
 from stackd.base.errors import Refused, Unavailable
-from stackd.cli.wait import poll as settling
+from stackd.cli.wait import poll
 from stackd.engine.state.values import UserRole
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_cluster, a_local_node, a_node, a_rotation
 
 JOIN = "stackd cluster join --token STKN-1-worker 10.0.0.1:2377"
@@ -43,17 +43,17 @@ JOIN = "stackd cluster join --token STKN-1-worker 10.0.0.1:2377"
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(settling, "POLL_INTERVAL_SECONDS", 0.0)
+    monkeypatch.setattr(poll, "POLL_INTERVAL_SECONDS", 0.0)
 
 
-def test_cluster_init_prints_the_join_command_with_the_base_port(stackd: Stackd) -> None:
+def test_cluster_init_prints_the_join_command_with_the_base_port(stackd: CliRunner) -> None:
     ended = stackd("cluster", "init", "--advertise-addr", "10.0.0.1")
     assert "Cluster initialized: this node (n0de5m1q0x8c2z7b4n6a9s1d3) is now a manager.\n" in ended.out
     assert f"    {JOIN}\n" in ended.out
     assert stackd.control.requests[0] == InitRequest(advertise="10.0.0.1")
 
 
-def test_cluster_init_explains_host_access_restrictions(stackd: Stackd) -> None:
+def test_cluster_init_explains_host_access_restrictions(stackd: CliRunner) -> None:
     assert "deployers" not in stackd("cluster", "init").out
     bound = msgspec.structs.replace(stackd.control.info.cluster, allowed=("/mnt", "/srv"))
     stackd.control.info = msgspec.structs.replace(stackd.control.info, cluster=bound)
@@ -62,13 +62,13 @@ def test_cluster_init_explains_host_access_restrictions(stackd: Stackd) -> None:
     assert "`stackd cluster update --allow-add host`" in said
 
 
-def test_cluster_update_adds_and_removes_allowed_host_paths(stackd: Stackd) -> None:
+def test_cluster_update_adds_and_removes_allowed_host_paths(stackd: CliRunner) -> None:
     ended = stackd("cluster", "update", "--allow-rm", "host", "--allow-add", "/srv", "--allow-add", "/dev/dri")
     assert "Host access:   everything\n" in ended.out
     assert stackd.control.requests[0] == ClusterRequest(allow=("/srv", "/dev/dri"), disallow=("host",))
 
 
-def test_cluster_init_accepts_an_external_root_certificate(stackd: Stackd, tmp_path: Path) -> None:
+def test_cluster_init_accepts_an_external_root_certificate(stackd: CliRunner, tmp_path: Path) -> None:
     (tmp_path / "root.pem").write_bytes(b"root")
     (tmp_path / "root.key").write_bytes(b"key")
     root = ("--ca-cert", str(tmp_path / "root.pem"))
@@ -77,7 +77,7 @@ def test_cluster_init_accepts_an_external_root_certificate(stackd: Stackd, tmp_p
     assert stackd("cluster", "init", "--ca-key", str(tmp_path / "root.key")).code == 64
 
 
-def test_local_only_cluster_commands_reject_a_remote_daemon(stackd: Stackd) -> None:
+def test_local_only_cluster_commands_reject_a_remote_daemon(stackd: CliRunner) -> None:
     for command in (("init",), ("join", "--token", "T", "10.0.0.1"), ("leave",), ("unlock",)):
         stackd.environment = {"STACKD_CONTEXT": "shop"}
         assert stackd("cluster", *command).code == 64
@@ -86,21 +86,21 @@ def test_local_only_cluster_commands_reject_a_remote_daemon(stackd: Stackd) -> N
     assert stackd.control.requests == []
 
 
-def test_cluster_join_prints_progress_and_the_node_role(stackd: Stackd) -> None:
-    stackd.control.here = a_local_node("worker")
+def test_cluster_join_prints_progress_and_the_node_role(stackd: CliRunner) -> None:
+    stackd.control.local_node = a_local_node("worker")
     ended = stackd("cluster", "join", "--token", "STKN-1-t", "--availability", "drain", "10.0.0.1")
     assert ended.out == "This node (n0de5m1q0x8c2z7b4n6a9s1d3) joined the cluster as a worker.\n"
     assert ended.err == "joining the cluster at 10.0.0.1\nworker: ready\n"
     assert stackd.control.requests[0] == JoinClusterRequest(token="STKN-1-t", manager="10.0.0.1", availability="drain")
 
 
-def test_cluster_join_prints_the_daemon_progress_and_then_its_error(stackd: Stackd) -> None:
-    sights = [a_local_node("idle", doing="asking at 10.0.0.1:2379"), a_local_node("worker", doing="it has a place")]
+def test_cluster_join_prints_the_daemon_progress_and_then_its_error(stackd: CliRunner) -> None:
+    states = [a_local_node("idle", doing="asking at 10.0.0.1:2379"), a_local_node("worker", doing="it has a place")]
     seen = threading.Event()
 
     def local_node(_request: Empty) -> LocalNodeView:
-        if sights:
-            return sights.pop(0)
+        if states:
+            return states.pop(0)
         seen.set()
         return a_local_node("worker")
 
@@ -108,7 +108,7 @@ def test_cluster_join_prints_the_daemon_progress_and_then_its_error(stackd: Stac
         assert seen.wait(10)
         raise Unavailable("daemon.changing", "this node is changing its role")
 
-    stackd.control.answers |= {LOCAL_NODE: local_node, JOIN_CLUSTER: join}
+    stackd.control.handlers |= {LOCAL_NODE: local_node, JOIN_CLUSTER: join}
     ended = stackd("cluster", "join", "--token", "STKN-1-t", "10.0.0.1", "-o", "json")
     assert (ended.code, ended.out) == (1, "")
     assert ended.err.splitlines()[:3] == [
@@ -119,29 +119,29 @@ def test_cluster_join_prints_the_daemon_progress_and_then_its_error(stackd: Stac
     assert json.loads(ended.err.splitlines()[-1])["code"] == "daemon.changing"
 
 
-def test_cluster_join_times_out_while_the_node_is_not_ready(stackd: Stackd) -> None:
-    stackd.control.here = a_local_node("worker", message="no manager answers")
+def test_cluster_join_times_out_while_the_node_is_not_ready(stackd: CliRunner) -> None:
+    stackd.control.local_node = a_local_node("worker", message="no manager answers")
     ended = stackd("cluster", "join", "--token", "STKN-1-t", "--timeout", "1ms", "10.0.0.1")
     assert ended.code == 4
     assert "worker: no manager answers\n" in ended.err
 
 
-def test_join_token_prints_the_join_command_or_only_the_token(stackd: Stackd) -> None:
+def test_join_token_prints_the_join_command_or_only_the_token(stackd: CliRunner) -> None:
     assert f"    {JOIN}\n" in stackd("cluster", "join-token", "worker").out
     assert stackd("cluster", "join-token", "-q", "manager").out == "STKN-1-manager\n"
     assert json.loads(stackd("cluster", "join-token", "worker", "-o", "json").out)["token"] == "STKN-1-worker"
-    assert ROTATE_TOKEN not in dict(stackd.control.asked)
+    assert ROTATE_TOKEN not in dict(stackd.control.calls)
     assert stackd("cluster", "join-token", "--rotate", "worker").out.startswith("Rotated the worker join token.\n")
-    assert ROTATE_TOKEN in dict(stackd.control.asked)
+    assert ROTATE_TOKEN in dict(stackd.control.calls)
 
 
-def test_cluster_leave_passes_the_force_flag(stackd: Stackd) -> None:
+def test_cluster_leave_passes_the_force_flag(stackd: CliRunner) -> None:
     assert stackd("cluster", "leave").out == "Node left the cluster.\n"
     stackd("cluster", "leave", "--force")
     assert stackd.control.requests == [LeaveClusterRequest(), LeaveClusterRequest(force=True)]
 
 
-def test_cluster_info_shows_the_local_node_and_the_cluster(stackd: Stackd) -> None:
+def test_cluster_info_shows_the_local_node_and_the_cluster(stackd: CliRunner) -> None:
     page = stackd("cluster", "info").out
     for line in ("This node:       manager", "Leader:          east", "Nodes:           2, 2 ready", "Autolock:        off"):
         assert f"{line}\n" in page
@@ -149,8 +149,8 @@ def test_cluster_info_shows_the_local_node_and_the_cluster(stackd: Stackd) -> No
     assert (document["kind"], document["node"]["state"], document["cluster"]["leader"]) == ("ClusterInfo", "manager", "east")
 
 
-def test_cluster_info_on_a_worker_shows_only_the_local_node(stackd: Stackd) -> None:
-    stackd.control.here = a_local_node("worker")
+def test_cluster_info_on_a_worker_shows_only_the_local_node(stackd: CliRunner) -> None:
+    stackd.control.local_node = a_local_node("worker")
     stackd.control.cluster_failure = Refused("daemon.not_a_manager", "this node is a worker")
     ended = stackd("cluster", "info")
     assert ended.code == 0
@@ -158,7 +158,7 @@ def test_cluster_info_on_a_worker_shows_only_the_local_node(stackd: Stackd) -> N
     assert "Leader" not in ended.out
 
 
-def test_cluster_info_without_a_leader_shows_the_node_and_fails(stackd: Stackd) -> None:
+def test_cluster_info_without_a_leader_shows_the_node_and_fails(stackd: CliRunner) -> None:
     stackd.control.cluster_failure = Unavailable("manager.no_leader", "no manager leads at the moment")
     ended = stackd("cluster", "info")
     assert ended.code == 1
@@ -166,12 +166,12 @@ def test_cluster_info_without_a_leader_shows_the_node_and_fails(stackd: Stackd) 
     assert ended.err.startswith("error[manager.no_leader]: no manager leads at the moment\n  hint: if this persists, restore")
 
 
-def test_cluster_info_exits_with_3_when_access_is_denied(stackd: Stackd) -> None:
+def test_cluster_info_exits_with_3_when_access_is_denied(stackd: CliRunner) -> None:
     stackd.control.cluster_failure = Refused("api.access.denied", "ann may not")
     assert stackd("cluster", "info").code == 3
 
 
-def test_cluster_update_sends_each_setting_in_the_right_request(stackd: Stackd) -> None:
+def test_cluster_update_sends_each_setting_in_the_right_request(stackd: CliRunner) -> None:
     pools = ("--default-addr-pool", "10.64.0.0/12", "--default-addr-pool-mask-length", "22")
     ended = stackd("cluster", "update", "--history", "3", *pools, "--cert-expiry", "720h", "--autolock")
     assert stackd.control.requests == [
@@ -184,7 +184,7 @@ def test_cluster_update_sends_each_setting_in_the_right_request(stackd: Stackd) 
     assert "stackd-unlock-1-new" not in ended.out
 
 
-def test_cluster_update_changes_autolock_only_when_specified(stackd: Stackd) -> None:
+def test_cluster_update_changes_autolock_only_when_specified(stackd: CliRunner) -> None:
     stackd("cluster", "update", "--rebalance", "1")
     assert stackd.control.requests == [ClusterRequest(rebalance=1), CLUSTER_INFO]
     stackd("cluster", "update", "--no-autolock")
@@ -192,7 +192,7 @@ def test_cluster_update_changes_autolock_only_when_specified(stackd: Stackd) -> 
 
 
 def test_cluster_unlock_reads_the_key_from_stdin_and_rejects_it_as_an_argument(
-    stackd: Stackd, monkeypatch: pytest.MonkeyPatch
+    stackd: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("stackd-unlock-1-x\n"))
     assert stackd("cluster", "unlock").out == "Unlocked: this node is a manager.\n"
@@ -200,7 +200,7 @@ def test_cluster_unlock_reads_the_key_from_stdin_and_rejects_it_as_an_argument(
     assert stackd("cluster", "unlock", "stackd-unlock-1-x").code == 64
 
 
-def test_unlock_key_prints_and_rotates_the_key(stackd: Stackd) -> None:
+def test_unlock_key_prints_and_rotates_the_key(stackd: CliRunner) -> None:
     assert "error[cli.autolock.off]" in stackd("cluster", "unlock-key").err
     assert not any(isinstance(request, AutolockRequest) for request in stackd.control.requests)
     stackd.control.key = "stackd-unlock-1-old"
@@ -209,7 +209,7 @@ def test_unlock_key_prints_and_rotates_the_key(stackd: Stackd) -> None:
     assert stackd.control.requests[-1] == AutolockRequest(on=True, rotate=True)
 
 
-def test_ca_rotate_lists_the_nodes_that_it_is_waiting_for(stackd: Stackd) -> None:
+def test_ca_rotate_lists_the_nodes_that_it_is_waiting_for(stackd: CliRunner) -> None:
     stackd.control.node_list = (a_node(),)
     stackd.control.rotations = [a_rotation("n0de5m1q0x8c2z7b4n6a9s1d3", "unknown"), a_rotation(), None]
     ended = stackd("cluster", "ca", "rotate")
@@ -218,7 +218,7 @@ def test_ca_rotate_lists_the_nodes_that_it_is_waiting_for(stackd: Stackd) -> Non
     assert RotateRootRequest() in stackd.control.requests
 
 
-def test_ca_rotate_lists_the_users_whose_contexts_must_be_reissued(stackd: Stackd) -> None:
+def test_ca_rotate_lists_the_users_whose_contexts_must_be_reissued(stackd: CliRunner) -> None:
     stackd.control.user_list = [
         UserView(name=name, role=role, created_at=None) for name, role in (("ann", "admin"), ("bob", "viewer"))
     ]
@@ -226,7 +226,7 @@ def test_ca_rotate_lists_the_users_whose_contexts_must_be_reissued(stackd: Stack
     assert "reissue them for ann (admin), bob (viewer): `stackd cluster ca user NAME --role ROLE`" in ended.err
 
 
-def test_ca_info_shows_the_root_digest_and_pending_nodes(stackd: Stackd) -> None:
+def test_ca_info_shows_the_root_digest_and_pending_nodes(stackd: CliRunner) -> None:
     stackd.control.info = a_cluster(rotation=a_rotation("n0de"))
     page = stackd("cluster", "ca", "info").out
     assert "Root digest:   r00t\n" in page
@@ -235,7 +235,7 @@ def test_ca_info_shows_the_root_digest_and_pending_nodes(stackd: Stackd) -> None
     assert stackd("cluster", "ca", "info").out == "The cluster has no CA.\n"
 
 
-def test_ca_user_generates_the_key_locally_and_sends_only_a_csr(stackd: Stackd) -> None:
+def test_ca_user_generates_the_key_locally_and_sends_only_a_csr(stackd: CliRunner) -> None:
     ended = stackd("cluster", "ca", "user", "ann", "--role", "deployer", "--expiry", "24h")
     (request,) = stackd.control.requests
     assert isinstance(request, IssueUserRequest)
@@ -246,7 +246,7 @@ def test_ca_user_generates_the_key_locally_and_sends_only_a_csr(stackd: Stackd) 
     assert context["key"].startswith("-----BEGIN PRIVATE KEY-----")
 
 
-def test_ca_user_writes_the_context_with_mode_0600_and_never_overwrites(stackd: Stackd, tmp_path: Path) -> None:
+def test_ca_user_writes_the_context_with_mode_0600_and_never_overwrites(stackd: CliRunner, tmp_path: Path) -> None:
     path = tmp_path / "new" / "ann.json"
     asked = ("cluster", "ca", "user", "ann", "--role", "viewer", "--out", str(path))
     assert stackd(*asked).out == f"{path}\n"
@@ -257,7 +257,7 @@ def test_ca_user_writes_the_context_with_mode_0600_and_never_overwrites(stackd: 
     assert len(stackd.control.requests) == before, "no certificate is issued if the context can't be written"
 
 
-def test_ca_users_lists_users_and_ca_user_rm_revokes_one(stackd: Stackd) -> None:
+def test_ca_users_lists_users_and_ca_user_rm_revokes_one(stackd: CliRunner) -> None:
     stackd.control.user_list = (UserView(name="ann", role="viewer", created_at="2026-05-01T11:55:00.000Z"),)
     assert stackd("cluster", "ca", "users").out == "NAME   ROLE     CREATED\nann    viewer   5 minutes ago\n"
     assert stackd("cluster", "ca", "user", "ann", "--rm").out == "ann\n"
@@ -266,8 +266,8 @@ def test_ca_users_lists_users_and_ca_user_rm_revokes_one(stackd: Stackd) -> None
     assert stackd("cluster", "ca", "user", "ann", "--rm", "--role", "viewer").code == 64
 
 
-def test_cluster_backup_writes_a_private_file_and_never_overwrites(stackd: Stackd, tmp_path: Path) -> None:
-    stackd.control.pieces = (b"one", b"two")
+def test_cluster_backup_writes_a_private_file_and_never_overwrites(stackd: CliRunner, tmp_path: Path) -> None:
+    stackd.control.backup_chunks = (b"one", b"two")
     path = tmp_path / "shop.backup"
     assert stackd("cluster", "backup", str(path)).out == f"{path} (6B)\n"
     assert path.read_bytes() == b"onetwo"
@@ -275,19 +275,19 @@ def test_cluster_backup_writes_a_private_file_and_never_overwrites(stackd: Stack
     assert "error[raft.backup.exists]" in stackd("cluster", "backup", str(path)).err
 
 
-def test_cluster_force_new_requires_confirmation(stackd: Stackd, tmp_path: Path) -> None:
+def test_cluster_force_new_requires_confirmation(stackd: CliRunner, tmp_path: Path) -> None:
     ended = stackd("cluster", "force-new", "--data-dir", str(tmp_path))
     assert ended.code == 3
     assert "error[cli.confirm]" in ended.err
     assert list(tmp_path.iterdir()) == []
 
 
-def test_events_audit_flag_is_sent_to_the_daemon(stackd: Stackd) -> None:
+def test_events_audit_flag_is_sent_to_the_daemon(stackd: CliRunner) -> None:
     stackd("events", "--audit")
     assert stackd.control.requests == [EventsRequest(audit=True)]
 
 
-def test_every_cluster_subcommand_has_an_example_in_its_help(stackd: Stackd) -> None:
+def test_every_cluster_subcommand_has_an_example_in_its_help(stackd: CliRunner) -> None:
     listed = stackd("cluster", "--help").out.partition("Commands:\n")[2].partition("\n\n")[0]
     names = [line.split()[0] for line in listed.splitlines() if line[2] != " "]
     assert {"init", "join", "join-token", "leave", "unlock", "unlock-key", "backup", "restore", "force-new"} <= set(names)

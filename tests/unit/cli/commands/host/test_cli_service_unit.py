@@ -8,9 +8,8 @@ import pytest
 
 from stackd.api.control.service import VERSION, VersionResponse
 from stackd.api.rpc.method import Empty
-from stackd.cli.commands.host import service_unit as serviceunit
-from stackd.cli.commands.host import unit_file as unitfile
-from tests.support.fakes.cli_runner import Stackd
+from stackd.cli.commands.host import service_unit, unit_file
+from tests.support.fakes.cli_runner import CliRunner
 
 SHIPPED = Path(__file__).parents[5] / "packaging" / "stackd.service"
 
@@ -25,9 +24,9 @@ class Host:
         self.unknown = "nothing"
         self._program = folder / "bin/systemctl"
         self._program.parent.mkdir()
-        self.says("")
+        self.set_error("")
 
-    def says(self, words: str) -> None:
+    def set_error(self, words: str) -> None:
         failing = f"echo '{words}' >&2; exit 1" if words else ""
         self._program.write_text(f'#!/bin/sh\necho "$@" >> {self._calls}\n{failing}\ntest "$2" != "{self.unknown}"\n')
         self._program.chmod(0o755)
@@ -40,7 +39,7 @@ class Host:
 
 
 @pytest.fixture
-def host(tmp_path: Path, stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> Host:
+def host(tmp_path: Path, stackd: CliRunner, monkeypatch: pytest.MonkeyPatch) -> Host:
     host = Host(tmp_path)
     monkeypatch.setenv("PATH", f"{tmp_path}/bin:/usr/bin:/bin")
     stackd.environment = {"HOME": str(tmp_path)}
@@ -48,34 +47,34 @@ def host(tmp_path: Path, stackd: Stackd, monkeypatch: pytest.MonkeyPatch) -> Hos
 
 
 def test_packaged_unit_file_matches_the_generated_one() -> None:
-    assert SHIPPED.read_text() == unitfile.unit_text(unitfile.ON_THE_PATH), (
+    assert SHIPPED.read_text() == unit_file.unit_text(unit_file.PROGRAM_ON_PATH), (
         "change both: the text is in cli/commands/host/unit_file.py"
     )
 
 
 def test_unit_file_refers_to_stackd_by_its_absolute_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.chdir(tmp_path)
-    assert unitfile.program("bin/stackd", "/opt/python") == (f"{tmp_path}/bin/stackd",)
-    assert unitfile.program("/lib/stackd/cli/__main__.py", "/opt/python") == ("/opt/python", "-P", "-m", "stackd.cli")
-    assert 'ExecStart="/srv/my tools/100%%/stackd" daemon ' in unitfile.unit_text(("/srv/my tools/100%/stackd",))
+    assert unit_file.program("bin/stackd", "/opt/python") == (f"{tmp_path}/bin/stackd",)
+    assert unit_file.program("/lib/stackd/cli/__main__.py", "/opt/python") == ("/opt/python", "-P", "-m", "stackd.cli")
+    assert 'ExecStart="/srv/my tools/100%%/stackd" daemon ' in unit_file.unit_text(("/srv/my tools/100%/stackd",))
 
 
 @pytest.mark.parametrize(
     "options", [("--log-level", "debug"), ("--data-dir", '/srv/a "b" $c\\d `e'), ("--data-dir", "it's"), ()]
 )
 def test_daemon_options_round_trip_through_the_environment_file(options: tuple[str, ...]) -> None:
-    assert unitfile.options_in(unitfile.with_options("", options)) == options
+    assert unit_file.options_in(unit_file.with_options("", options)) == options
 
 
 def test_with_options_replaces_only_the_stackd_options_line() -> None:
     before = '# proxies\nHTTPS_PROXY=http://proxy:3128\nSTACKD_OPTIONS="--log-level \\\n  debug"\nMORE_STACKD_OPTIONS=x'
-    after = unitfile.with_options(before, ("--metrics-addr", "10.0.0.1:9323"))
+    after = unit_file.with_options(before, ("--metrics-addr", "10.0.0.1:9323"))
     assert after == (
         '# proxies\nHTTPS_PROXY=http://proxy:3128\nMORE_STACKD_OPTIONS=x\nSTACKD_OPTIONS="--metrics-addr 10.0.0.1:9323"\n'
     )
 
 
-def test_service_unit_install_starts_the_service_and_prints_the_daemon_pid(stackd: Stackd, host: Host) -> None:
+def test_service_unit_install_starts_the_service_and_prints_the_daemon_pid(stackd: CliRunner, host: Host) -> None:
     ended = stackd("service-unit", "install", "--user", "--metrics-addr", "127.0.0.1:9323")
     assert ended.code == 0, ended.err
     assert "is running as a service (pid " in ended.out
@@ -90,7 +89,7 @@ def test_service_unit_install_starts_the_service_and_prints_the_daemon_pid(stack
     ]
 
 
-def test_service_unit_reinstall_keeps_options_and_restarts_only_on_a_change(stackd: Stackd, host: Host) -> None:
+def test_service_unit_reinstall_keeps_options_and_restarts_only_on_a_change(stackd: CliRunner, host: Host) -> None:
     stackd("service-unit", "install", "--user", "--log-level", "debug")
     host.calls()
     assert stackd("service-unit", "install", "--user").code == 0
@@ -103,9 +102,9 @@ def test_service_unit_reinstall_keeps_options_and_restarts_only_on_a_change(stac
     assert host.unit.with_name("stackd.service~").read_text() == "[Service]\nExecStart=/bin/mine\n"
 
 
-def test_service_unit_install_refuses_while_a_manually_started_daemon_runs(stackd: Stackd, host: Host) -> None:
+def test_service_unit_install_refuses_while_a_manually_started_daemon_runs(stackd: CliRunner, host: Host) -> None:
     host.unknown = "is-active"
-    host.says("")
+    host.set_error("")
     ended = stackd("service-unit", "install", "--user")
     assert ended.code == 3
     assert "error[cli.unit.second]: a daemon is already running on " in ended.err
@@ -115,14 +114,14 @@ def test_service_unit_install_refuses_while_a_manually_started_daemon_runs(stack
 
 @pytest.mark.parametrize("wrong", [["--log-level", "loud"], ["--nothing"], ["--data-dir", "here"], ["word"]])
 def test_service_unit_install_rejects_invalid_daemon_options_before_writing_files(
-    stackd: Stackd, host: Host, wrong: list[str]
+    stackd: CliRunner, host: Host, wrong: list[str]
 ) -> None:
     assert stackd("service-unit", "install", "--user", *wrong).code == 64
     assert (host.unit.exists(), host.options.exists(), host.calls()) == (False, False, [])
 
 
-def test_service_unit_install_without_systemd_writes_nothing_and_gives_a_hint(stackd: Stackd, host: Host) -> None:
-    host.says("System has not been booted with systemd")
+def test_service_unit_install_without_systemd_writes_nothing_and_gives_a_hint(stackd: CliRunner, host: Host) -> None:
+    host.set_error("System has not been booted with systemd")
     ended = stackd("service-unit", "install", "--user")
     assert ended.code == 1
     assert "error[cli.unit.no_systemd]" in ended.err
@@ -131,23 +130,23 @@ def test_service_unit_install_without_systemd_writes_nothing_and_gives_a_hint(st
 
 
 def test_service_unit_install_points_to_the_journal_if_the_daemon_does_not_respond(
-    stackd: Stackd, host: Host, monkeypatch: pytest.MonkeyPatch
+    stackd: CliRunner, host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(serviceunit, "START_SECONDS", 0.0)
-    stackd.control.answers[VERSION] = _nobody
+    monkeypatch.setattr(service_unit, "START_SECONDS", 0.0)
+    stackd.control.handlers[VERSION] = _unavailable
     ended = stackd("service-unit", "install", "--user", "--data-dir", "/srv/elsewhere")
     assert ended.code == 1
     assert "the daemon on /srv/elsewhere is not responding" in ended.err
     assert "journalctl --user --unit stackd.service" in ended.err
 
 
-def _nobody(_request: Empty) -> VersionResponse:
+def _unavailable(_request: Empty) -> VersionResponse:
     from stackd.base.errors import Unavailable
 
     raise Unavailable("api.no_daemon", "no daemon answers")
 
 
-def test_service_unit_dry_run_prints_the_unit_and_changes_nothing(stackd: Stackd, host: Host) -> None:
+def test_service_unit_dry_run_prints_the_unit_and_changes_nothing(stackd: CliRunner, host: Host) -> None:
     ended = stackd("service-unit", "install", "--dry-run", "--root", str(host.unit.parents[4]))
     assert (ended.code, ended.err) == (0, "")
     assert "WantedBy=multi-user.target" in ended.out
@@ -155,7 +154,7 @@ def test_service_unit_dry_run_prints_the_unit_and_changes_nothing(stackd: Stackd
 
 
 def test_service_unit_install_with_root_enables_the_unit_without_starting_it(
-    stackd: Stackd, host: Host, tmp_path: Path
+    stackd: CliRunner, host: Host, tmp_path: Path
 ) -> None:
     root = tmp_path / "image"
     root.mkdir()
@@ -165,7 +164,7 @@ def test_service_unit_install_with_root_enables_the_unit_without_starting_it(
     assert host.calls() == [f"--root {root} --version", f"--root {root} enable stackd.service"]
 
 
-def test_service_unit_remove_stops_the_service_and_is_idempotent(stackd: Stackd, host: Host) -> None:
+def test_service_unit_remove_stops_the_service_and_is_idempotent(stackd: CliRunner, host: Host) -> None:
     stackd("service-unit", "install", "--user")
     host.calls()
     assert stackd("service-unit", "remove", "--user").out == f"Removed {host.unit}.\n"

@@ -10,14 +10,14 @@ import pytest
 from stackd.api.control.registries import LOG_IN, LOG_OUT, REGISTRIES, LoginRequest, LogoutRequest, Registries, RegistryView
 from stackd.api.rpc.method import Empty
 from stackd.images.logins import RegistryLogin
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 
 SHOP = RegistryView(name="shop.test:5000", user="ann", credentials=("password",), changed_at="2026-05-01T11:55:00.000Z")
 
 
 @pytest.fixture(autouse=True)
-def _answers(stackd: Stackd) -> None:
-    stackd.control.answers |= {
+def _answers(stackd: CliRunner) -> None:
+    stackd.control.handlers |= {
         LOG_IN: lambda _: SHOP,
         LOG_OUT: lambda _: Empty(),
         REGISTRIES: lambda _: Registries(items=(SHOP,)),
@@ -29,7 +29,7 @@ def piped(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
 
 
 def test_registry_login_reads_the_password_from_stdin_and_never_prints_it(
-    stackd: Stackd, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    stackd: CliRunner, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     (tmp_path / "ca.pem").write_text("a certificate")
     piped(monkeypatch, "s3cret\n")
@@ -41,7 +41,7 @@ def test_registry_login_reads_the_password_from_stdin_and_never_prints_it(
 
 
 def test_registry_login_accepts_a_token_or_a_ca_without_a_username(
-    stackd: Stackd, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    stackd: CliRunner, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     piped(monkeypatch, "t0k3n\n")
     assert stackd("registry", "login", "shop.test", "--token", "--no-check").code == 0
@@ -54,12 +54,14 @@ def test_registry_login_accepts_a_token_or_a_ca_without_a_username(
 
 
 @pytest.mark.parametrize("options", [(), ("-u", "ann", "--token")])
-def test_registry_login_with_missing_or_conflicting_options_is_a_usage_error(stackd: Stackd, options: tuple[str, ...]) -> None:
+def test_registry_login_with_missing_or_conflicting_options_is_a_usage_error(
+    stackd: CliRunner, options: tuple[str, ...]
+) -> None:
     assert stackd("registry", "login", "shop.test", *options).code == 64
     assert stackd.control.requests == []
 
 
-def test_registry_ls_lists_logins_and_logout_removes_one(stackd: Stackd) -> None:
+def test_registry_ls_lists_logins_and_logout_removes_one(stackd: CliRunner) -> None:
     assert stackd("registry", "ls").out == (
         "REGISTRY         USER   CREDENTIALS   CHANGED\nshop.test:5000   ann    password      5 minutes ago\n"
     )

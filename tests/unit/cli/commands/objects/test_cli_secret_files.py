@@ -14,18 +14,18 @@ from stackd.api.views import FileKeyView
 from stackd.base.errors import Unavailable
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 
 CLUSTER, MINE = age.new_identity(), age.new_identity()
 PLAIN = "db:\n  password: hunter2  # of the shop\n  port: 5432\n"
 
 
 @pytest.fixture
-def keeper(stackd: Stackd, tmp_path: Path) -> Stackd:
+def keeper(stackd: CliRunner, tmp_path: Path) -> CliRunner:
     """Return a CLI runner for a cluster that has an age key, and a user who has none."""
     keys = FileKeys(items=(FileKeyView(recipient=age.recipient_of(CLUSTER), created_at="2026-05-01T11:00:00.000Z"),))
-    stackd.control.answers[FILE_KEYS] = stackd.control.answers[ADD_FILE_KEY] = lambda _: keys
-    stackd.control.answers[OPEN_FILE_KEY] = lambda asked: OpenedFileKey(key=age.decrypt(asked.messages, [CLUSTER]) or b"")
+    stackd.control.handlers[FILE_KEYS] = stackd.control.handlers[ADD_FILE_KEY] = lambda _: keys
+    stackd.control.handlers[OPEN_FILE_KEY] = lambda asked: OpenedFileKey(key=age.decrypt(asked.messages, [CLUSTER]) or b"")
     stackd.environment |= {"HOME": str(tmp_path / "home"), "PATH": os.environ["PATH"]}
     return stackd
 
@@ -45,7 +45,7 @@ def opened(path: Path, identity: str = CLUSTER) -> str:
     return file.open(key).content.decode()
 
 
-def test_secret_keygen_prints_the_public_key_and_creates_one_only_if_missing(keeper: Stackd) -> None:
+def test_secret_keygen_prints_the_public_key_and_creates_one_only_if_missing(keeper: CliRunner) -> None:
     key = age.recipient_of(CLUSTER)
     assert keeper("secret", "keygen").out == f"{key}\n"
     assert keeper("secret", "keygen", "--new").out == f"{key}\n"
@@ -56,14 +56,14 @@ def test_secret_keygen_prints_the_public_key_and_creates_one_only_if_missing(kee
     assert keeper("secret", "keygen", "--show", "--new").code == 64
 
 
-def test_secret_keygen_show_without_a_key_fails_with_a_hint(keeper: Stackd) -> None:
-    keeper.control.answers[FILE_KEYS] = lambda _: FileKeys(items=())
+def test_secret_keygen_show_without_a_key_fails_with_a_hint(keeper: CliRunner) -> None:
+    keeper.control.handlers[FILE_KEYS] = lambda _: FileKeys(items=())
     ended = keeper("secret", "keygen", "--show")
     assert (ended.code, ended.out) == (3, "")
     assert "run `stackd secret keygen` to create one" in ended.err
 
 
-def test_secret_keygen_imports_private_keys_from_a_file(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_keygen_imports_private_keys_from_a_file(keeper: CliRunner, tmp_path: Path) -> None:
     keys = tmp_path / "keys.txt"
     keys.write_text(f"# created: today\n# public key: {age.recipient_of(MINE)}\n{MINE}\n")
     assert keeper("secret", "keygen", "--import", str(keys)).code == 0
@@ -73,7 +73,7 @@ def test_secret_keygen_imports_private_keys_from_a_file(keeper: Stackd, tmp_path
     assert (ended.code, "no age private key" in ended.err) == (1, True)
 
 
-def test_secret_encrypt_encrypts_in_place_for_the_cluster_and_extra_recipients(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_encrypt_encrypts_in_place_for_the_cluster_and_extra_recipients(keeper: CliRunner, tmp_path: Path) -> None:
     file = tmp_path / "db.yaml"
     file.write_text(PLAIN)
     file.chmod(0o640)
@@ -85,14 +85,14 @@ def test_secret_encrypt_encrypts_in_place_for_the_cluster_and_extra_recipients(k
     assert [one.name for one in tmp_path.iterdir()] == ["db.yaml"]
 
 
-def test_secret_encrypt_keeps_a_neighbouring_file_with_the_suffix_new(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_encrypt_keeps_a_neighbouring_file_with_the_suffix_new(keeper: CliRunner, tmp_path: Path) -> None:
     source, target = tmp_path / "db.yaml.new", tmp_path / "db.yaml"
     source.write_text(PLAIN)
     assert keeper("secret", "encrypt", str(source), "--to", str(target)).code == 0
     assert source.read_text() == opened(target) == PLAIN
 
 
-def test_secret_encrypt_leaves_the_file_unchanged_on_error(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_encrypt_leaves_the_file_unchanged_on_error(keeper: CliRunner, tmp_path: Path) -> None:
     file = tmp_path / "db.yaml"
     file.write_text("- a\n- b\n")
     ended = keeper("secret", "encrypt", str(file))
@@ -101,7 +101,7 @@ def test_secret_encrypt_leaves_the_file_unchanged_on_error(keeper: Stackd, tmp_p
     assert file.read_text() == "- a\n- b\n"
 
 
-def test_secret_encrypt_takes_recipients_and_rules_from_sops_yaml(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_encrypt_takes_recipients_and_rules_from_sops_yaml(keeper: CliRunner, tmp_path: Path) -> None:
     (tmp_path / ".sops.yaml").write_text(
         f"""keys: [&me {age.recipient_of(MINE)}]
 creation_rules:
@@ -124,7 +124,7 @@ creation_rules:
     assert (ended.code, "uses pgp keys" in ended.err) == (1, True)
 
 
-def test_secret_encrypt_reencrypts_only_when_the_recipients_change(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_encrypt_reencrypts_only_when_the_recipients_change(keeper: CliRunner, tmp_path: Path) -> None:
     file = tmp_path / "db.yaml"
     file.write_text(PLAIN)
     keeper("secret", "encrypt", str(file))
@@ -141,7 +141,7 @@ def test_secret_encrypt_reencrypts_only_when_the_recipients_change(keeper: Stack
     assert opened(file) == PLAIN
 
 
-def test_secret_edit_keeps_the_ciphertext_of_unchanged_values(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_edit_keeps_the_ciphertext_of_unchanged_values(keeper: CliRunner, tmp_path: Path) -> None:
     file = tmp_path / "db.yaml"
     file.write_text(PLAIN)
     keeper("secret", "encrypt", str(file))
@@ -158,7 +158,7 @@ def test_secret_edit_keeps_the_ciphertext_of_unchanged_values(keeper: Stackd, tm
     assert not Path(path).parent.exists()
 
 
-def test_secret_edit_with_a_local_age_key_needs_no_cluster(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_edit_with_a_local_age_key_needs_no_cluster(keeper: CliRunner, tmp_path: Path) -> None:
     file = tmp_path / "db.env"
     file.write_text("A=1\n")
     keeper("secret", "encrypt", str(file), "--for", age.recipient_of(MINE))
@@ -168,7 +168,7 @@ def test_secret_edit_with_a_local_age_key_needs_no_cluster(keeper: Stackd, tmp_p
     assert opened(file) == "A=1\nB=2\n"
 
 
-def test_secret_edit_writes_nothing_without_changes_or_if_the_editor_fails(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_edit_writes_nothing_without_changes_or_if_the_editor_fails(keeper: CliRunner, tmp_path: Path) -> None:
     file = tmp_path / "db.yaml"
     file.write_text(PLAIN)
     keeper("secret", "encrypt", str(file))
@@ -182,7 +182,7 @@ def test_secret_edit_writes_nothing_without_changes_or_if_the_editor_fails(keepe
     assert "cannot start editor" in keeper("secret", "edit", str(file)).err
 
 
-def test_secret_edit_creates_a_missing_file(keeper: Stackd, tmp_path: Path) -> None:
+def test_secret_edit_creates_a_missing_file(keeper: CliRunner, tmp_path: Path) -> None:
     file = tmp_path / "new.yaml"
     keeper.environment["EDITOR"] = an_editor(tmp_path, 'echo "a: 1" > "$1"')
     assert keeper("secret", "edit", str(file)).code == 0

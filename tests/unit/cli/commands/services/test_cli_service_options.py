@@ -9,8 +9,8 @@ import pytest
 
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest, DockerResponse
 from stackd.api.control.service import ApplyRequest, ApplyResponse
-from stackd.cli.commands.services.option_table import applied
-from tests.support.fakes.cli_runner import Stackd
+from stackd.cli.commands.services.option_table import apply_options
+from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_service
 
 SPEC: dict[str, Any] = {
@@ -32,7 +32,7 @@ SPEC: dict[str, Any] = {
 }
 
 
-def created(stackd: Stackd, *options: str) -> Any:
+def created(stackd: CliRunner, *options: str) -> Any:
     """Run `service create` with the given options, and return the service spec that it deploys."""
     stackd.control.apply_response = ApplyResponse(revision="r1", changed=True, services=("web",))
     stackd.control.service_list = (a_service("web"),)
@@ -46,7 +46,7 @@ def created(stackd: Stackd, *options: str) -> Any:
     return service
 
 
-def test_service_create_builds_the_spec_from_its_options(stackd: Stackd) -> None:
+def test_service_create_builds_the_spec_from_its_options(stackd: CliRunner) -> None:
     stackd.environment["HERE"] = "yes"
     options = "--replicas 2 -e A=1 -e HERE -e GONE -p 8080:80 --limit-cpu 0.5 --update-delay 10s --tty=true --read-only=false"
     service = created(stackd, *options.split(), "nginx:1", "sh", "-c", "echo $HOME")
@@ -81,7 +81,7 @@ def test_service_create_builds_the_spec_from_its_options(stackd: Stackd) -> None
     ],
 )
 def test_service_create_maps_each_option_to_its_task_spec_field(
-    stackd: Stackd, options: tuple[str, ...], key: str, value: object
+    stackd: CliRunner, options: tuple[str, ...], key: str, value: object
 ) -> None:
     current: Any = created(stackd, *options, "nginx").task
     for part in key.split("."):
@@ -102,12 +102,12 @@ def test_service_create_maps_each_option_to_its_task_spec_field(
         ("--limit-memory", "much"),
     ],
 )
-def test_service_create_with_an_invalid_option_is_a_usage_error(stackd: Stackd, options: tuple[str, ...]) -> None:
+def test_service_create_with_an_invalid_option_is_a_usage_error(stackd: CliRunner, options: tuple[str, ...]) -> None:
     assert stackd("service", "create", *options, "nginx").code == 64
     assert stackd.control.requests == []
 
 
-def test_service_create_print_stack_prints_the_file_without_deploying(stackd: Stackd) -> None:
+def test_service_create_print_stack_prints_the_file_without_deploying(stackd: CliRunner) -> None:
     ended = stackd("service", "create", "--print-stack", "-p", "8080:80", "registry.example.org/shop/web:1", "echo", "$HOME")
     assert ended.out == (
         "name: web\nservices:\n  web:\n    image: registry.example.org/shop/web:1\n    command:\n      - echo\n"
@@ -116,7 +116,7 @@ def test_service_create_print_stack_prints_the_file_without_deploying(stackd: St
     assert stackd.control.requests == []
 
 
-def test_service_update_sends_docker_options_through_the_docker_api(stackd: Stackd) -> None:
+def test_service_update_sends_docker_options_through_the_docker_api(stackd: CliRunner) -> None:
     stackd.control.service_list = (a_service("web"),)
     job = {**SPEC, "Mode": {"ReplicatedJob": {"TotalCompletions": 4, "MaxConcurrent": 4}}}
     networks = [{"Id": "n1", "Name": "front"}]
@@ -130,7 +130,7 @@ def test_service_update_sends_docker_options_through_the_docker_api(stackd: Stac
         sent.append(request)
         return DockerResponse(status=200 if len(sent) == 1 else 400, body=b'{"message":"no"}')
 
-    stackd.control.answers |= {READ_DOCKER: read, WRITE_DOCKER: write}
+    stackd.control.handlers |= {READ_DOCKER: read, WRITE_DOCKER: write}
     options = ("--max-concurrent", "2", "--args", "echo a", "--log-opt", "a=b", "--no-resolve-image", "--detach")
     assert stackd("service", "update", "web", *options).code == 0
     spec = msgspec.json.decode(sent[0].body)
@@ -154,12 +154,12 @@ def test_apply_options_adds_replaces_and_removes_entries() -> None:
         "constraint_rm": ("node.role==worker",),
         "update_parallelism": "0",
     }
-    changed = applied(SPEC, said)
+    changed = apply_options(SPEC, said)
     container = changed["TaskTemplate"]["ContainerSpec"]
     assert (container["Env"], container["Hosts"]) == (["A=9", "C=3"], [])
     assert [mount["Source"] for mount in container["Mounts"]] == ["new"]
     assert [port["PublishedPort"] for port in changed["EndpointSpec"]["Ports"]] == [8080, 8081]
     assert (changed["TaskTemplate"]["Networks"], changed["TaskTemplate"]["Placement"]["Constraints"]) == ([], [])
     assert (changed["Labels"], changed["UpdateConfig"]) == ({"a": "b"}, {"Parallelism": 0})
-    assert applied(changed, {"publish_rm": ("80",)})["EndpointSpec"]["Ports"] == []
-    assert applied(SPEC, {}) == SPEC
+    assert apply_options(changed, {"publish_rm": ("80",)})["EndpointSpec"]["Ports"] == []
+    assert apply_options(SPEC, {}) == SPEC

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from stackd.api.control.why import WHY, NodeVerdictView, StepView, WaitingView, WhyView
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_problem
 
 FOUND = WhyView(
@@ -50,8 +50,8 @@ FOUND = WhyView(
 )
 
 
-def test_why_shows_rejected_nodes_with_fixes_and_the_task_history(stackd: Stackd) -> None:
-    stackd.control.answers[WHY] = lambda asked: FOUND if asked.name == "shop_web" else None
+def test_why_shows_rejected_nodes_with_fixes_and_the_task_history(stackd: CliRunner) -> None:
+    stackd.control.handlers[WHY] = lambda asked: FOUND if asked.name == "shop_web" else None
     assert stackd("why", "shop_web").out == (
         "problem: shop_web.1 failed 3 times: task: non-zero exit (1) (about a minute ago)\n"
         "  now: 2 of 3 tasks run\n"
@@ -68,8 +68,8 @@ def test_why_shows_rejected_nodes_with_fixes_and_the_task_history(stackd: Stackd
     )
 
 
-def test_why_json_includes_all_rejection_reasons(stackd: Stackd) -> None:
-    stackd.control.answers[WHY] = lambda _: FOUND
+def test_why_json_includes_all_rejection_reasons(stackd: CliRunner) -> None:
+    stackd.control.handlers[WHY] = lambda _: FOUND
     document = json.loads(stackd("why", "shop_web", "-o", "json").out)
     assert document["kind"] == "Why"
     assert document["waiting"][0]["nodes"][1] == {"node": "west", "reasons": ["it is down", "it is small"], "change": ""}

@@ -6,11 +6,11 @@ import json
 
 from stackd.api.control.revisions import EvidenceView
 from stackd.api.control.service import HISTORY, HistoryRequest
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_revision
 
 
-def test_history_lists_revisions_with_their_results(stackd: Stackd) -> None:
+def test_history_lists_revisions_with_their_results(stackd: CliRunner) -> None:
     rolling = a_revision(result="rolling", finished_at=None, duration_seconds=None, commit="1ce9ea75932b5a95e19d")
     stackd.control.revision_list = (rolling, a_revision(result="rolled_back"))
     assert stackd("history", "--source", "main", "--limit", "2").out == (
@@ -18,10 +18,10 @@ def test_history_lists_revisions_with_their_results(stackd: Stackd) -> None:
         "1ce9ea75932b   main     2 minutes ago   rolling              ann      shop: web 1.26\n"
         "8c0d2e1f9a7b   main     2 minutes ago   rolled back   7.0s   ann      shop: web 1.26\n"
     )
-    assert stackd.control.asked == [(HISTORY, HistoryRequest(source="main", limit=2, passed=True))]
+    assert stackd.control.calls == [(HISTORY, HistoryRequest(source="main", limit=2, passed=True))]
 
 
-def test_history_includes_rejected_and_superseded_commits(stackd: Stackd) -> None:
+def test_history_includes_rejected_and_superseded_commits(stackd: CliRunner) -> None:
     nothing = {"id": "", "principal": "", "finished_at": None, "duration_seconds": None, "stacks": (), "changes": ()}
     refused = a_revision(commit="1ce9ea75932b5a95", result="refused", message="shop.yaml:3:5: unknown key", **nothing)
     passed = a_revision(commit="5a95e19d1ce9ea75", result="overtaken", newer="8c0d2e1f9a7b4c5d6e7f", message="late", **nothing)
@@ -37,14 +37,14 @@ def test_history_includes_rejected_and_superseded_commits(stackd: Stackd) -> Non
     assert "Previously:    failed 2 minutes ago\n" in stackd("history", "8c0d").out
 
 
-def test_history_wide_shows_the_approver(stackd: Stackd) -> None:
+def test_history_wide_shows_the_approver(stackd: CliRunner) -> None:
     stackd.control.revision_list = (a_revision(approved_by="local-user:ben"),)
     head, row = stackd("history", "-o", "wide").out.splitlines()
     assert head.split()[-3:] == ["APPROVED", "BY", "STACKS"]
     assert row.split()[-2:] == ["local-user:ben", "shop"]
 
 
-def test_history_of_one_revision_shows_its_changes_with_line_numbers(stackd: Stackd) -> None:
+def test_history_of_one_revision_shows_its_changes_with_line_numbers(stackd: CliRunner) -> None:
     stackd.control.revision_list = (a_revision(), a_revision(commit="8c0d", subject="an earlier one"))
     out = stackd("history", "8c0d2e").out
     assert "Subject:" in out
@@ -53,7 +53,7 @@ def test_history_of_one_revision_shows_its_changes_with_line_numbers(stackd: Sta
     assert json.loads(stackd("history", "8c0d2e", "-o", "json").out)["changes"][0]["line"] == 6
 
 
-def test_history_of_a_failed_revision_shows_the_last_log_lines(stackd: Stackd) -> None:
+def test_history_of_a_failed_revision_shows_the_last_log_lines(stackd: CliRunner) -> None:
     failed = EvidenceView(
         task="shop_web.1",
         node="host1",
@@ -68,12 +68,12 @@ def test_history_of_a_failed_revision_shows_the_last_log_lines(stackd: Stackd) -
     )
 
 
-def test_history_finds_a_revision_by_the_id_prefix_that_apply_prints(stackd: Stackd) -> None:
+def test_history_finds_a_revision_by_the_id_prefix_that_apply_prints(stackd: CliRunner) -> None:
     stackd.control.revision_list = (a_revision(), a_revision(id="n15ipl8t1nlk3x7yq0w2c9d4e", subject="by hand"))
     assert "by hand" in stackd("history", "n15ipl8t1nlk").out
 
 
-def test_history_fails_for_an_unknown_revision(stackd: Stackd) -> None:
+def test_history_fails_for_an_unknown_revision(stackd: CliRunner) -> None:
     ended = stackd("history", "beef")
     assert ended.code == 1
     assert "error[revision.unknown]" in ended.err

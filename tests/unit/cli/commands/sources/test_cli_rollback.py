@@ -13,7 +13,7 @@ from stackd.api.control.revisions import (
     RollbackRevisionRequest,
     RollbackRevisionResponse,
 )
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_revision, a_service
 
 NEWER = "3f2a91c0aa7b4c5d6e7f"
@@ -23,13 +23,13 @@ def gone_back(*services: str, **fields: object) -> RollbackRevisionResponse:
     return RollbackRevisionResponse(revision=a_revision(back_from=NEWER), left=NEWER, changed=True, services=services, **fields)
 
 
-def pushed(stackd: Stackd, snapshots: Sequence[object]) -> None:
+def pushed(stackd: CliRunner, snapshots: Sequence[object]) -> None:
     stackd.control.pushed = [snapshots]
 
 
-def test_diff_prints_one_line_per_change(stackd: Stackd) -> None:
+def test_diff_prints_one_line_per_change(stackd: CliRunner) -> None:
     before, after = a_revision(), a_revision(commit=NEWER)
-    stackd.control.answers[DIFF] = lambda _: DiffView(before=before, after=after, changes=before.changes)
+    stackd.control.handlers[DIFF] = lambda _: DiffView(before=before, after=after, changes=before.changes)
     assert stackd("diff", "8c0d", "3f2a").out == (
         "8c0d2e1f9a7b -> 3f2a91c0aa7b: 2 changes\n"
         " ~ shop_web  image: nginx:1.25 -> nginx:1.26  (shop/stack.yaml:6)\n"
@@ -39,8 +39,8 @@ def test_diff_prints_one_line_per_change(stackd: Stackd) -> None:
     assert len(json.loads(stackd("diff", "8c0d", "-o", "json").out)["changes"]) == 2
 
 
-def test_rollback_reports_the_source_hold_and_waits_for_convergence(stackd: Stackd) -> None:
-    stackd.control.answers[ROLLBACK_REVISION] = lambda _: gone_back("shop_web", submissions=(7,))
+def test_rollback_reports_the_source_hold_and_waits_for_convergence(stackd: CliRunner) -> None:
+    stackd.control.handlers[ROLLBACK_REVISION] = lambda _: gone_back("shop_web", submissions=(7,))
     pushed(stackd, (a_service(spec_version=7),))
     done = stackd("rollback", "8c0d")
     assert done.code == 0, done.err
@@ -49,14 +49,14 @@ def test_rollback_reports_the_source_hold_and_waits_for_convergence(stackd: Stac
     assert RollbackRevisionRequest(revision="8c0d") in stackd.control.requests
 
 
-def test_rollback_fails_if_another_change_supersedes_it(stackd: Stackd) -> None:
-    stackd.control.answers[ROLLBACK_REVISION] = lambda _: gone_back("shop_web", submissions=(7,))
+def test_rollback_fails_if_another_change_supersedes_it(stackd: CliRunner) -> None:
+    stackd.control.handlers[ROLLBACK_REVISION] = lambda _: gone_back("shop_web", submissions=(7,))
     pushed(stackd, (a_service(spec_version=8),))
     assert stackd("rollback").code != 0
     assert stackd("rollback", "--detach").code == 0
 
 
-def test_history_shows_the_commit_that_a_rollback_reverted(stackd: Stackd) -> None:
+def test_history_shows_the_commit_that_a_rollback_reverted(stackd: CliRunner) -> None:
     stackd.control.revision_list = (a_revision(back_from=NEWER),)
     assert "(rollback of 3f2a91c0aa7b) shop: web 1.26" in stackd("history").out
     assert f"Rollback of: {NEWER}" in " ".join(stackd("history", "8c0d").out.split())

@@ -27,7 +27,7 @@ from stackd.api.views import SuspensionView, WaitView
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR
 from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_local_node, a_service, a_source, a_status
 
 SUSPENDED = SuspensionView(
@@ -35,8 +35,8 @@ SUSPENDED = SuspensionView(
 )
 
 
-def with_sources(stackd: Stackd, *sources: object) -> None:
-    stackd.control.answers |= {
+def with_sources(stackd: CliRunner, *sources: object) -> None:
+    stackd.control.handlers |= {
         SOURCES: lambda _: SourcesView(items=sources),
         PUT_SOURCE: lambda _: sources[0],
         SUSPEND_SOURCE: lambda _: sources[0],
@@ -44,7 +44,7 @@ def with_sources(stackd: Stackd, *sources: object) -> None:
     }
 
 
-def test_source_ls_and_inspect_show_location_and_state(stackd: Stackd) -> None:
+def test_source_ls_and_inspect_show_location_and_state(stackd: CliRunner) -> None:
     with_sources(stackd, a_source(), a_source(name="site", path="", ref="", standing="suspended", suspended=SUSPENDED))
     assert stackd("source", "ls").out == (
         "NAME   KIND   LOCATION                                      REVISION       STATE       LAST LOOK\n"
@@ -57,7 +57,7 @@ def test_source_ls_and_inspect_show_location_and_state(stackd: Stackd) -> None:
     assert stackd("source", "inspect", "nothing").code == 1
 
 
-def test_source_add_reads_credentials_from_files_and_syncs(stackd: Stackd, tmp_path: Path) -> None:
+def test_source_add_reads_credentials_from_files_and_syncs(stackd: CliRunner, tmp_path: Path) -> None:
     with_sources(stackd, a_source(credentials=("token",)))
     (tmp_path / "token").write_text("t0k3n\n")
     url = "https://git.example.org/ops.git"
@@ -69,19 +69,19 @@ def test_source_add_reads_credentials_from_files_and_syncs(stackd: Stackd, tmp_p
     assert "t0k3n" not in done.out + done.err
 
 
-def test_source_add_fails_if_the_first_sync_fails_but_keeps_the_source(stackd: Stackd) -> None:
+def test_source_add_fails_if_the_first_sync_fails_but_keeps_the_source(stackd: CliRunner) -> None:
     def fail(_: object) -> None:
         raise StackdError("source.git.failed", "permission denied")
 
     with_sources(stackd, a_source())
-    stackd.control.answers[SYNC] = fail
+    stackd.control.handlers[SYNC] = fail
     done = stackd("source", "add", "main", "--git", "https://git.example.org/ops.git")
     assert done.code == 1
     assert "source main was saved, but cannot be deployed yet: permission denied" in done.err
     assert stackd("source", "add", "main", "--git", "https://git.example.org/ops.git", "--detach").code == 0
 
 
-def test_source_update_suspend_and_rm_send_the_given_options(stackd: Stackd) -> None:
+def test_source_update_suspend_and_rm_send_the_given_options(stackd: CliRunner) -> None:
     with_sources(stackd, a_source())
     assert stackd("source", "update", "main", "--no-credentials", "--ref", "live", "--detach").code == 0
     assert stackd("source", "suspend", "main", "--until", "2h", "--reason", "moving").code == 0
@@ -93,7 +93,7 @@ def test_source_update_suspend_and_rm_send_the_given_options(stackd: Stackd) -> 
     ]
 
 
-def test_source_update_sets_and_resets_allowed_host_paths(stackd: Stackd) -> None:
+def test_source_update_sets_and_resets_allowed_host_paths(stackd: CliRunner) -> None:
     with_sources(stackd, a_source())
     assert stackd("source", "update", "main", "--allow", "/srv/", "--allow", "env:TAG", "--detach").code == 0
     assert stackd("source", "update", "main", "--no-allow", "--detach").code == 0
@@ -105,7 +105,7 @@ def test_source_update_sets_and_resets_allowed_host_paths(stackd: Stackd) -> Non
     ]
 
 
-def test_source_commands_reject_missing_or_conflicting_options(stackd: Stackd) -> None:
+def test_source_commands_reject_missing_or_conflicting_options(stackd: CliRunner) -> None:
     with_sources(stackd, a_source())
     for arguments in (
         ("source", "update", "main"),
@@ -117,16 +117,16 @@ def test_source_commands_reject_missing_or_conflicting_options(stackd: Stackd) -
     assert stackd.control.requests == []
 
 
-def test_cluster_init_with_git_is_refused_if_the_main_source_exists(stackd: Stackd) -> None:
+def test_cluster_init_with_git_is_refused_if_the_main_source_exists(stackd: CliRunner) -> None:
     with_sources(stackd, a_source())
-    stackd.control.here = a_local_node("alone")
+    stackd.control.local_node = a_local_node("alone")
     done = stackd("cluster", "init", "--git", "https://git.example.org/other.git")
     assert done.code == 3
     assert "`stackd source update main --git URL`" in done.err
     assert not [one for one in stackd.control.requests if isinstance(one, InitRequest | PutSourceRequest)]
 
 
-def test_cluster_init_with_git_adds_the_main_source(stackd: Stackd) -> None:
+def test_cluster_init_with_git_adds_the_main_source(stackd: CliRunner) -> None:
     with_sources(stackd, a_source())
     assert stackd("cluster", "init", "--git", "ext::sh").code != 0
     assert stackd.control.requests == [], "an invalid repository must not create a cluster"
@@ -138,7 +138,7 @@ def test_cluster_init_with_git_adds_the_main_source(stackd: Stackd) -> None:
     assert msgspec.json.decode(stackd("source", "inspect", "main", "-o", "json").out)["items"][0]["name"] == "main"
 
 
-def test_sync_wait_waits_for_the_services_of_the_source_and_reports_failures(stackd: Stackd) -> None:
+def test_sync_wait_waits_for_the_services_of_the_source_and_reports_failures(stackd: CliRunner) -> None:
     running, other = a_service(spec_version=7), a_service("blog_web", stack="blog", converged=False)
     stackd.control.service_list = (running, other)
     stackd.control.pushed = [(msgspec.structs.replace(running, converged=False),), (running,)]
@@ -160,9 +160,9 @@ def test_sync_wait_waits_for_the_services_of_the_source_and_reports_failures(sta
     assert (done.code, "source main: blog is waiting to be deployed" in done.err) == (3, True)
 
 
-def test_approve_sends_the_exact_pending_commit(stackd: Stackd) -> None:
+def test_approve_sends_the_exact_pending_commit(stackd: CliRunner) -> None:
     with_sources(stackd, a_source(awaits="3f2a91c0aa7b4c5d", standing="awaiting-approval"), a_source(name="other"))
-    stackd.control.answers[APPROVE_SOURCE] = lambda _: a_source()
+    stackd.control.handlers[APPROVE_SOURCE] = lambda _: a_source()
     assert stackd("approve", "main", "8c0d").code == 3
     assert stackd("approve", "other").code == 1
     done = stackd("approve", "--detach")
@@ -174,7 +174,7 @@ def test_approve_sends_the_exact_pending_commit(stackd: Stackd) -> None:
     ]
 
 
-def test_source_inspect_shows_why_and_since_when_stacks_are_waiting(stackd: Stackd) -> None:
+def test_source_inspect_shows_why_and_since_when_stacks_are_waiting(stackd: CliRunner) -> None:
     waits = (
         WaitView(stack="shop", reason="approval", since="2026-01-01T00:00:00.000Z", until=None),
         WaitView(stack="blog", reason="window", since="2026-01-01T00:00:00.000Z", until="2026-01-01T22:00:00.000Z"),
@@ -185,19 +185,19 @@ def test_source_inspect_shows_why_and_since_when_stacks_are_waiting(stackd: Stac
     assert "blog for its window at 2026-01-01T22:00:00.000Z (since " in page
 
 
-def test_approve_bypasses_a_deployment_window_only_with_now(stackd: Stackd) -> None:
+def test_approve_bypasses_a_deployment_window_only_with_now(stackd: CliRunner) -> None:
     wait = WaitView(stack="blog", reason="window", since=None, until=None)
     with_sources(stackd, a_source(standing="waiting", waits=(wait,), seen="3f2a91c0aa7b4c5d"))
-    stackd.control.answers[APPROVE_SOURCE] = lambda _: a_source()
+    stackd.control.handlers[APPROVE_SOURCE] = lambda _: a_source()
     refused = stackd("approve")
     assert (refused.code, "use --now to deploy" in refused.err) == (1, True)
     assert stackd("approve", "--now", "--detach").code == 0
     assert ApproveSourceRequest(name="main", commit="3f2a91c0aa7b4c5d", at_once=True) in stackd.control.requests
 
 
-def test_source_update_reads_signers_from_a_file_and_rejects_an_empty_one(stackd: Stackd, tmp_path: Path) -> None:
+def test_source_update_reads_signers_from_a_file_and_rejects_an_empty_one(stackd: CliRunner, tmp_path: Path) -> None:
     with_sources(stackd, a_source())
-    stackd.control.answers[PUT_SOURCE] = lambda _: a_source(needs_signature=True)
+    stackd.control.handlers[PUT_SOURCE] = lambda _: a_source(needs_signature=True)
     signers = tmp_path / "signers"
     signers.write_text("\n")
     assert stackd("source", "update", "main", "--signers", str(signers)).code == 64
@@ -208,16 +208,16 @@ def test_source_update_reads_signers_from_a_file_and_rejects_an_empty_one(stackd
     assert PutSourceRequest(name="main", signers="") in stackd.control.requests
 
 
-def test_source_on_failure_revert_is_shown_and_can_be_set(stackd: Stackd) -> None:
+def test_source_on_failure_revert_is_shown_and_can_be_set(stackd: CliRunner) -> None:
     with_sources(stackd, a_source(reverts=True))
     assert "revert to the last converged commit" in stackd("source", "inspect", "main").out
     stackd("source", "update", "main", "--on-failure", "revert", "--detach")
     assert stackd.control.requests[-1] == PutSourceRequest(name="main", reverts=True)
 
 
-def test_source_notify_exits_with_1_if_a_notification_fails(stackd: Stackd) -> None:
+def test_source_notify_exits_with_1_if_a_notification_fails(stackd: CliRunner) -> None:
     broken = NotificationResultView(name="pager", error='there is no secret "pager"', error_code="news.secret", hint="make one")
-    stackd.control.answers[SEND_TEST_NOTIFICATION] = lambda _: NotificationTestView(
+    stackd.control.handlers[SEND_TEST_NOTIFICATION] = lambda _: NotificationTestView(
         items=(NotificationResultView(name="chat"), broken)
     )
     ended = stackd("source", "notify", "main")

@@ -13,8 +13,8 @@ from stackd.api.control.service import LOGS, EventsRequest, LogsRequest, SyncReq
 from stackd.api.views import EventView, HoldView, LogLineView, WarningView
 from stackd.base.errors import Unavailable
 from stackd.base.time import MILLISECOND, MINUTE, SECOND
-from stackd.cli.core import reconnect as lasting
-from tests.support.fakes.cli_runner import NOW, Stackd
+from stackd.cli.core import reconnect
+from tests.support.fakes.cli_runner import NOW, CliRunner
 from tests.support.fakes.control_service import a_problem, a_revision, a_service, a_source, a_stack, a_status
 
 EVENT = EventView(
@@ -33,7 +33,7 @@ def a_line(line: str, **fields: str) -> LogLineView:
     return LogLineView(line=line, **given)  # type: ignore[arg-type]  # all values are strings
 
 
-def test_status_prints_the_summary_sources_and_stacks(stackd: Stackd) -> None:
+def test_status_prints_the_summary_sources_and_stacks(stackd: CliRunner) -> None:
     assert stackd("status").out == (
         "Cluster    c1uster (1 node, 1 ready, leader east)\n"
         "Sync       synced\n"
@@ -48,7 +48,7 @@ def test_status_prints_the_summary_sources_and_stacks(stackd: Stackd) -> None:
     )
 
 
-def test_status_json_reports_convergence_per_stack(stackd: Stackd) -> None:
+def test_status_json_reports_convergence_per_stack(stackd: CliRunner) -> None:
     stackd.control.state = a_status(stacks=(a_stack(), a_stack("blog", converged=False)))
     document = json.loads(stackd("status", "-o", "json").out)
     assert document["kind"] == "Status"
@@ -56,7 +56,7 @@ def test_status_json_reports_convergence_per_stack(stackd: Stackd) -> None:
     assert {"sync", "health", "sources"} <= document.keys()
 
 
-def test_status_prints_problems_first_with_log_lines_and_a_hint(stackd: Stackd) -> None:
+def test_status_prints_problems_first_with_log_lines_and_a_hint(stackd: CliRunner) -> None:
     failing = a_problem(revision="8c0d2e1f9a7b4c5d", file="shop/stack.yaml", line=6)
     known = a_problem(level="know", kind="warning", what="services are apart", why="", since=None, evidence=(), next="")
     stackd.control.state = a_status(problems=(failing, known))
@@ -71,7 +71,7 @@ def test_status_prints_problems_first_with_log_lines_and_a_hint(stackd: Stackd) 
     assert warning == "warning: services are apart"
 
 
-def test_status_prints_only_the_first_ten_problems(stackd: Stackd) -> None:
+def test_status_prints_only_the_first_ten_problems(stackd: CliRunner) -> None:
     stackd.control.state = a_status(problems=(a_problem(),) * 14)
     out = stackd("status").out
     assert out.count("problem: shop_web.1") == 10
@@ -79,7 +79,7 @@ def test_status_prints_only_the_first_ten_problems(stackd: Stackd) -> None:
     assert len(json.loads(stackd("status", "-o", "json").out)["problems"]) == 14
 
 
-def test_status_derives_problems_for_an_older_manager(stackd: Stackd) -> None:
+def test_status_derives_problems_for_an_older_manager(stackd: CliRunner) -> None:
     source = a_source(
         error="stack.yaml has 1 error",
         error_code="spec.key.unknown",
@@ -95,7 +95,7 @@ def test_status_derives_problems_for_an_older_manager(stackd: Stackd) -> None:
     assert out.endswith("No stacks are deployed.\n")
 
 
-def test_status_shows_held_back_removals_in_the_summary_and_the_source_row(stackd: Stackd) -> None:
+def test_status_shows_held_back_removals_in_the_summary_and_the_source_row(stackd: CliRunner) -> None:
     source = a_source(held_prune=("blog",), standing="held-back", moved=True)
     stackd.control.state = a_status(sources=(source,), sync="out-of-sync", converged=False, held_back=("blog",))
     head, note, sources, _ = stackd("status").out.split("\n\n")
@@ -104,14 +104,14 @@ def test_status_shows_held_back_removals_in_the_summary_and_the_source_row(stack
     assert note.startswith("problem: source main points to a new location, which lacks blog: the removal is held back")
 
 
-def test_sync_requests_one_source_and_prints_the_status(stackd: Stackd) -> None:
+def test_sync_requests_one_source_and_prints_the_status(stackd: CliRunner) -> None:
     ended = stackd("sync", "main", "--approve-prune")
     assert ended.code == 0
     assert stackd.control.requests == [SyncRequest(source="main", approve_prune=True)]
     assert ended.out.startswith("Cluster    c1uster")
 
 
-def test_sync_wait_exits_with_6_if_the_commit_is_reverted(stackd: Stackd) -> None:
+def test_sync_wait_exits_with_6_if_the_commit_is_reverted(stackd: CliRunner) -> None:
     stackd.control.state = a_status(sources=(a_source(seen="bad", reverts=True),))
     stackd.control.service_list = (a_service(spec_version=5),)
     stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
@@ -129,26 +129,26 @@ def test_sync_wait_exits_with_6_if_the_commit_is_reverted(stackd: Stackd) -> Non
     assert "bad was rolled back, and the source was reverted to good" in ended.err
 
 
-def test_sync_fails_if_the_source_has_an_error(stackd: Stackd) -> None:
+def test_sync_fails_if_the_source_has_an_error(stackd: CliRunner) -> None:
     stackd.control.state = a_status(sources=(a_source(error="no such ref", error_code="git.ref.unknown"),))
     ended = stackd("sync")
     assert ended.code == 1
     assert "error[git.ref.unknown]: source main: no such ref" in ended.err
 
 
-def test_events_prints_one_line_per_event(stackd: Stackd) -> None:
+def test_events_prints_one_line_per_event(stackd: CliRunner) -> None:
     stackd.control.event_list = (EVENT,)
     ended = stackd("events", "--stack", "shop", "--limit", "5")
     assert ended.out == ("2026-05-01T11:59:00.000Z  rollout.paused              shop_web  1 of 3 tasks failed  (source:main)\n")
     assert stackd.control.requests == [EventsRequest(limit=5, stack="shop")]
 
 
-def test_events_shows_the_file_and_line_that_caused_an_event(stackd: Stackd) -> None:
+def test_events_shows_the_file_and_line_that_caused_an_event(stackd: CliRunner) -> None:
     stackd.control.event_list = (msgspec.structs.replace(EVENT, file="shop/stack.yaml", line=6),)
     assert stackd("events").out.endswith("3 tasks failed  (source:main, shop/stack.yaml:6)\n")
 
 
-def test_events_since_omits_earlier_events(stackd: Stackd) -> None:
+def test_events_since_omits_earlier_events(stackd: CliRunner) -> None:
     later = msgspec.structs.replace(EVENT, at="2026-05-01T11:59:30.000Z", kind="rollout.resumed")
     stackd.control.event_list = (EVENT, later)
     ended = stackd("events", "--since", "2026-05-01T11:59:10Z")
@@ -156,47 +156,47 @@ def test_events_since_omits_earlier_events(stackd: Stackd) -> None:
     assert stackd.control.requests == [EventsRequest(limit=1_000)]
 
 
-def test_events_follow_prints_one_json_object_per_line(stackd: Stackd) -> None:
+def test_events_follow_prints_one_json_object_per_line(stackd: CliRunner) -> None:
     stackd.control.event_list = (EVENT, EVENT)
     lines = stackd("events", "--follow", "-o", "json").out.splitlines()
     assert [json.loads(line)["kind"] for line in lines] == ["rollout.paused", "rollout.paused"]
 
 
-def test_events_without_follow_prints_a_json_list(stackd: Stackd) -> None:
+def test_events_without_follow_prints_a_json_list(stackd: CliRunner) -> None:
     stackd.control.event_list = (EVENT,)
     document = json.loads(stackd("events", "-o", "json").out)
     assert (document["kind"], len(document["items"])) == ("EventList", 1)
 
 
-def test_service_logs_prefixes_lines_with_task_and_node(stackd: Stackd) -> None:
+def test_service_logs_prefixes_lines_with_task_and_node(stackd: CliRunner) -> None:
     stackd.control.log_lines = (a_line("up"), a_line("oh", task="shop_web.12", stream="stderr"), a_line("ready"))
     ended = stackd("service", "logs", "shop_web")
     assert ended.out == "shop_web.1@east | up\nshop_web.1@east  | ready\n"
     assert ended.err == "shop_web.12@east | oh\n"
 
 
-def test_service_logs_timestamps_prefixes_lines_with_their_time(stackd: Stackd) -> None:
+def test_service_logs_timestamps_prefixes_lines_with_their_time(stackd: CliRunner) -> None:
     stackd.control.log_lines = (a_line("up"),)
     out = stackd("service", "logs", "shop_web", "--timestamps").out
     assert out == "2026-05-01T11:59:00.000Z shop_web.1@east | up\n"
 
 
-def test_service_logs_prints_a_warning_for_an_unreachable_node(stackd: Stackd) -> None:
+def test_service_logs_prints_a_warning_for_an_unreachable_node(stackd: CliRunner) -> None:
     stackd.control.log_lines = (a_line("", warning="the node is away"), a_line("up"))
     ended = stackd("service", "logs", "shop_web")
     assert ended.err == "warning: shop_web.1@east: the node is away\n"
     assert ended.out == "shop_web.1@east | up\n"
 
 
-def test_service_logs_accepts_single_lines_from_an_older_daemon(stackd: Stackd) -> None:
-    stackd.control.answers[LOGS] = lambda _: (a_line("one"), a_line("two"))
+def test_service_logs_accepts_single_lines_from_an_older_daemon(stackd: CliRunner) -> None:
+    stackd.control.handlers[LOGS] = lambda _: (a_line("one"), a_line("two"))
     assert stackd("service", "logs", "shop_web").out == "shop_web.1@east | one\nshop_web.1@east | two\n"
 
 
 def test_service_logs_follow_resumes_after_a_lost_connection_without_duplicates(
-    stackd: Stackd, monkeypatch: pytest.MonkeyPatch
+    stackd: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(lasting, "RETRY_SECONDS", 0.001)
+    monkeypatch.setattr(reconnect, "RETRY_SECONDS", 0.001)
     first, second = a_line("tick"), a_line("tick", at="2026-05-01T11:59:01.500Z")
     third = a_line("tock", at="2026-05-01T11:59:01.500Z")
     asked: list[LogsRequest] = []
@@ -208,22 +208,22 @@ def test_service_logs_follow_resumes_after_a_lost_connection_without_duplicates(
             raise Unavailable("api.no_daemon", "no daemon answers")
         yield [second, second, third]
 
-    stackd.control.answers[LOGS] = logs
+    stackd.control.handlers[LOGS] = logs
     ended = stackd("service", "logs", "shop_web", "--follow", "--tail", "2")
     assert [line.partition(" | ")[2] for line in ended.out.splitlines()] == ["tick", "tick", "tick", "tock"]
     since = int(datetime(2026, 5, 1, 11, 59, 1, 500_000, UTC).timestamp() * 1000) * MILLISECOND
     assert asked[1] == LogsRequest(name="shop_web", follow=True, tail=-1, since_ns=since, blocks=True)
 
 
-def test_service_logs_follow_fails_immediately_without_a_daemon(stackd: Stackd) -> None:
+def test_service_logs_follow_fails_immediately_without_a_daemon(stackd: CliRunner) -> None:
     def logs(_request: LogsRequest) -> Iterator[list[LogLineView]]:
         raise Unavailable("api.no_daemon", "no daemon answers")
 
-    stackd.control.answers[LOGS] = logs
+    stackd.control.handlers[LOGS] = logs
     assert stackd("service", "logs", "shop_web", "--follow").code == 1
 
 
-def test_service_logs_since_accepts_a_duration_or_a_timestamp(stackd: Stackd) -> None:
+def test_service_logs_since_accepts_a_duration_or_a_timestamp(stackd: CliRunner) -> None:
     stackd("service", "logs", "shop_web", "--since", "10m", "--tail", "5", "--follow")
     stackd("service", "logs", "shop_web", "--since", "2026-05-01T11:59:00Z")
     ten_minutes, a_time = stackd.control.requests
@@ -232,7 +232,7 @@ def test_service_logs_since_accepts_a_duration_or_a_timestamp(stackd: Stackd) ->
     assert stackd("service", "logs", "shop_web", "--since", "yesterday").code == 64
 
 
-def test_status_shows_a_warning_of_a_healthy_stack_with_its_hint(stackd: Stackd) -> None:
+def test_status_shows_a_warning_of_a_healthy_stack_with_its_hint(stackd: CliRunner) -> None:
     warning = WarningView(message="services are apart", hint="keep them together")
     stackd.control.state = a_status(stacks=(a_stack(warnings=(warning,)),))
     assert "\n\nwarning: services are apart\n  hint: keep them together\n" in stackd("status").out

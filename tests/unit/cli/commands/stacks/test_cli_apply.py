@@ -11,7 +11,7 @@ import pytest
 from stackd.api.control.service import ApplyRequest, ApplyResponse
 from stackd.api.views import ViolationView
 from stackd.base.errors import Refused
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import (
     a_plan,
     a_revision,
@@ -27,7 +27,7 @@ SHOP = "name: shop\nservices:\n  web:\n    image: nginx:1.25\n"
 
 
 @pytest.fixture
-def shop(stackd: Stackd, tmp_path: Path) -> str:
+def shop(stackd: CliRunner, tmp_path: Path) -> str:
     """Write a stack file, and set up the fake daemon to accept it and converge immediately."""
     path = tmp_path / "shop.yaml"
     path.write_text(SHOP)
@@ -37,11 +37,11 @@ def shop(stackd: Stackd, tmp_path: Path) -> str:
     return str(path)
 
 
-def applied(stackd: Stackd) -> list[ApplyRequest]:
+def applied(stackd: CliRunner) -> list[ApplyRequest]:
     return [request for request in stackd.control.requests if isinstance(request, ApplyRequest)]
 
 
-def test_apply_waits_until_all_services_converge(stackd: Stackd, shop: str) -> None:
+def test_apply_waits_until_all_services_converge(stackd: CliRunner, shop: str) -> None:
     stackd.control.pushed = ([], [a_service(converged=False, updated=0, running=0)], [a_service()])
     ended = stackd("apply", "-f", shop)
     assert ended.code == 0
@@ -54,7 +54,7 @@ def test_apply_waits_until_all_services_converge(stackd: Stackd, shop: str) -> N
     ]
 
 
-def test_apply_sends_the_stack_and_its_file_path(stackd: Stackd, shop: str) -> None:
+def test_apply_sends_the_stack_and_its_file_path(stackd: CliRunner, shop: str) -> None:
     stackd("apply", "-f", shop)
     (request,) = applied(stackd)
     assert [stack.name for stack in request.stacks] == ["shop"]
@@ -62,13 +62,13 @@ def test_apply_sends_the_stack_and_its_file_path(stackd: Stackd, shop: str) -> N
     assert request.base_version == 0
 
 
-def test_apply_does_not_repeat_unchanged_progress_lines(stackd: Stackd, shop: str) -> None:
+def test_apply_does_not_repeat_unchanged_progress_lines(stackd: CliRunner, shop: str) -> None:
     waiting = a_service(converged=False, updated=1)
     stackd.control.pushed = ([waiting], [waiting, a_service("other")], [a_service()])
     assert stackd("apply", "-f", shop).err.count("1/3 up to date") == 1
 
 
-def test_apply_exits_with_5_if_the_rollout_pauses(stackd: Stackd, shop: str) -> None:
+def test_apply_exits_with_5_if_the_rollout_pauses(stackd: CliRunner, shop: str) -> None:
     stackd.control.pushed = ([a_service(rollout=a_rollout("paused", message="1 of 3 tasks failed"))],)
     ended = stackd("apply", "-f", shop)
     assert ended.code == 5
@@ -76,12 +76,12 @@ def test_apply_exits_with_5_if_the_rollout_pauses(stackd: Stackd, shop: str) -> 
     assert "stackd service ps shop_web" in ended.err
 
 
-def test_apply_exits_with_6_if_the_rollout_is_rolled_back(stackd: Stackd, shop: str) -> None:
+def test_apply_exits_with_6_if_the_rollout_is_rolled_back(stackd: CliRunner, shop: str) -> None:
     stackd.control.pushed = ([a_service(rollout=a_rollout("rollback_completed"))],)
     assert stackd("apply", "-f", shop).code == 6
 
 
-def test_superseded_apply_exits_with_7_and_names_the_other_user(stackd: Stackd, shop: str) -> None:
+def test_superseded_apply_exits_with_7_and_names_the_other_user(stackd: CliRunner, shop: str) -> None:
     stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
     stackd.control.pushed = ([a_service(spec_version=5, converged=False)], [a_service(spec_version=6, revision="r3")])
     change = an_event(
@@ -95,13 +95,13 @@ def test_superseded_apply_exits_with_7_and_names_the_other_user(stackd: Stackd, 
     assert error["message"].endswith("shop_web: changed again before it converged by local-user:bob: image: app:1 -> app:2")
 
 
-def test_apply_mentions_unrelated_removals_that_are_held_back(stackd: Stackd, shop: str) -> None:
+def test_apply_mentions_unrelated_removals_that_are_held_back(stackd: CliRunner, shop: str) -> None:
     assert "held back" not in stackd("apply", "-f", shop).err
     stackd.control.state = a_status(held_back=("blog",))
     assert "Removal held back: blog; run `stackd status` for details." in stackd("apply", "-f", shop).err
 
 
-def test_apply_timeout_exits_with_4_and_says_that_the_rollout_continues(stackd: Stackd, shop: str) -> None:
+def test_apply_timeout_exits_with_4_and_says_that_the_rollout_continues(stackd: CliRunner, shop: str) -> None:
     stackd.control.pushed = ([a_service(converged=False)],)
     stackd.control.silent = True
     ended = stackd("apply", "-f", shop, "--timeout", "50ms")
@@ -109,20 +109,20 @@ def test_apply_timeout_exits_with_4_and_says_that_the_rollout_continues(stackd: 
     assert "the rollout continues" in ended.err
 
 
-def test_apply_fails_if_the_daemon_closes_the_watch(stackd: Stackd, shop: str) -> None:
+def test_apply_fails_if_the_daemon_closes_the_watch(stackd: CliRunner, shop: str) -> None:
     stackd.control.pushed = ([a_service(converged=False)],)
     ended = stackd("apply", "-f", shop)
     assert ended.code == 1
     assert "cli.watch.ended" in ended.err
 
 
-def test_apply_detach_returns_without_waiting(stackd: Stackd, shop: str) -> None:
+def test_apply_detach_returns_without_waiting(stackd: CliRunner, shop: str) -> None:
     stackd.control.pushed = ()
     ended = stackd("apply", "-f", shop, "--detach")
     assert (ended.code, ended.out) == (0, "Revision r2: deploying 1 service.\n")
 
 
-def test_apply_waits_for_convergence_even_without_changes(stackd: Stackd, shop: str) -> None:
+def test_apply_waits_for_convergence_even_without_changes(stackd: CliRunner, shop: str) -> None:
     stackd.control.apply_response = ApplyResponse(revision="", changed=False, services=("shop_web",))
     stackd.control.pushed = ([a_service(rollout=a_rollout("paused"))],)
     ended = stackd("apply", "-f", shop)
@@ -130,7 +130,7 @@ def test_apply_waits_for_convergence_even_without_changes(stackd: Stackd, shop: 
     assert "No changes" in ended.err
 
 
-def test_apply_prints_its_result_as_json(stackd: Stackd, shop: str) -> None:
+def test_apply_prints_its_result_as_json(stackd: CliRunner, shop: str) -> None:
     ended = stackd("apply", "-f", shop, "-o", "json")
     assert json.loads(ended.out) == {
         "apiVersion": "stackd/v1",
@@ -142,7 +142,7 @@ def test_apply_prints_its_result_as_json(stackd: Stackd, shop: str) -> None:
     }
 
 
-def test_non_interactive_apply_refuses_removals_without_yes(stackd: Stackd, shop: str) -> None:
+def test_non_interactive_apply_refuses_removals_without_yes(stackd: CliRunner, shop: str) -> None:
     stackd.control.planned = a_plan(a_service_plan("shop_cron", "remove"))
     ended = stackd("apply", "-f", shop)
     assert ended.code == 3
@@ -151,7 +151,7 @@ def test_non_interactive_apply_refuses_removals_without_yes(stackd: Stackd, shop
     assert not applied(stackd)
 
 
-def test_apply_yes_removes_services_and_waits_until_they_are_gone(stackd: Stackd, shop: str) -> None:
+def test_apply_yes_removes_services_and_waits_until_they_are_gone(stackd: CliRunner, shop: str) -> None:
     stackd.control.planned = a_plan(a_service_plan("shop_cron", "remove"))
     stackd.control.pushed = ([a_service(), a_service("shop_cron")], [a_service()])
     ended = stackd("apply", "-f", shop, "--yes")
@@ -160,7 +160,7 @@ def test_apply_yes_removes_services_and_waits_until_they_are_gone(stackd: Stackd
 
 
 def test_interactive_apply_changes_nothing_if_the_user_declines(
-    stackd: Stackd, shop: str, monkeypatch: pytest.MonkeyPatch
+    stackd: CliRunner, shop: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stackd.control.planned = a_plan(a_service_plan("shop_cron", "remove"))
     stackd.interactive = True
@@ -171,7 +171,9 @@ def test_interactive_apply_changes_nothing_if_the_user_declines(
     assert not applied(stackd)
 
 
-def test_confirmed_apply_sends_the_base_version_of_its_plan(stackd: Stackd, shop: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_confirmed_apply_sends_the_base_version_of_its_plan(
+    stackd: CliRunner, shop: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     stackd.control.planned = a_plan(a_service_plan("shop_cron", "remove"))
     stackd.control.pushed = ([a_service()],)
     stackd.interactive = True
@@ -180,7 +182,7 @@ def test_confirmed_apply_sends_the_base_version_of_its_plan(stackd: Stackd, shop
     assert applied(stackd)[0].base_version == 42
 
 
-def test_apply_adopt_requires_confirmation(stackd: Stackd, shop: str) -> None:
+def test_apply_adopt_requires_confirmation(stackd: CliRunner, shop: str) -> None:
     stackd.control.stack_list = (a_stack(),)
     ended = stackd("apply", "-f", shop, "--adopt")
     assert ended.code == 3
@@ -189,7 +191,7 @@ def test_apply_adopt_requires_confirmation(stackd: Stackd, shop: str) -> None:
     assert applied(stackd)[0].adopt
 
 
-def test_apply_is_not_sent_if_its_plan_is_refused(stackd: Stackd, shop: str) -> None:
+def test_apply_is_not_sent_if_its_plan_is_refused(stackd: CliRunner, shop: str) -> None:
     stackd.control.planned = a_plan(refused="stack shop belongs to source main", refused_hint="edit shop/stack.yaml")
     ended = stackd("apply", "-f", shop)
     assert ended.code == 3
@@ -205,7 +207,7 @@ shop.yaml:4:12: error[policy.path]: shop_web has an image
 
 
 @pytest.mark.parametrize("command", ["apply", "plan"])
-def test_policy_violation_is_shown_at_its_position_in_the_stack_file(stackd: Stackd, shop: str, command: str) -> None:
+def test_policy_violation_is_shown_at_its_position_in_the_stack_file(stackd: CliRunner, shop: str, command: str) -> None:
     found = ViolationView(
         code="policy.path", message="shop_web has an image", hint="ask ann", stack="shop", key="services.web.image"
     )
@@ -216,18 +218,18 @@ def test_policy_violation_is_shown_at_its_position_in_the_stack_file(stackd: Sta
     assert not applied(stackd)
 
 
-def test_apply_exits_with_3_if_the_daemon_refuses(stackd: Stackd, shop: str) -> None:
+def test_apply_exits_with_3_if_the_daemon_refuses(stackd: CliRunner, shop: str) -> None:
     stackd.control.failure = Refused("plan.stale", "the cluster has changed since the plan was made")
     assert stackd("apply", "-f", shop).code == 3
 
 
-def test_apply_without_files_is_a_usage_error(stackd: Stackd) -> None:
+def test_apply_without_files_is_a_usage_error(stackd: CliRunner) -> None:
     ended = stackd("apply")
     assert ended.code == 64
     assert "stackd apply -f stack.yaml" in ended.err
 
 
-def test_apply_sends_nothing_for_an_invalid_stack_file(stackd: Stackd, tmp_path: Path) -> None:
+def test_apply_sends_nothing_for_an_invalid_stack_file(stackd: CliRunner, tmp_path: Path) -> None:
     path = tmp_path / "shop.yaml"
     path.write_text(SHOP + "    replcas: 2\n")
     ended = stackd("apply", "-f", str(path))
@@ -236,7 +238,7 @@ def test_apply_sends_nothing_for_an_invalid_stack_file(stackd: Stackd, tmp_path:
     assert stackd.control.requests == []
 
 
-def test_apply_on_failure_revert_exits_with_6_after_a_revert(stackd: Stackd, shop: str) -> None:
+def test_apply_on_failure_revert_exits_with_6_after_a_revert(stackd: CliRunner, shop: str) -> None:
     stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
     stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
     failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image", source="")

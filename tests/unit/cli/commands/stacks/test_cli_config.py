@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 
 FILE = """\
 services:
@@ -27,7 +27,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_config_prints_a_stack_file_in_canonical_form(stackd: Stackd, folder: Path) -> None:
+def test_config_prints_a_stack_file_in_canonical_form(stackd: CliRunner, folder: Path) -> None:
     ended = stackd("config", "-f", str(folder / "shop.yaml"))
     assert ended.code == 0
     assert (
@@ -55,12 +55,12 @@ configs:
     )
 
 
-def test_config_prints_the_canonical_form_as_json(stackd: Stackd, folder: Path) -> None:
+def test_config_prints_the_canonical_form_as_json(stackd: CliRunner, folder: Path) -> None:
     document = json.loads(stackd("config", "-f", str(folder / "shop.yaml"), "-o", "json").out)
     assert document["services"]["web"]["image"] == "nginx:1.27"
 
 
-def test_config_output_docker_prints_the_docker_api_requests(stackd: Stackd, folder: Path) -> None:
+def test_config_output_docker_prints_the_docker_api_requests(stackd: CliRunner, folder: Path) -> None:
     bodies = json.loads(stackd("config", "-f", str(folder / "shop.yaml"), "-n", "s", "-o", "docker").out)
     assert list(bodies) == ["networks", "secrets", "configs", "services"]
     assert [network["Name"] for network in bodies["networks"]] == ["s_default"]
@@ -68,7 +68,7 @@ def test_config_output_docker_prints_the_docker_api_requests(stackd: Stackd, fol
     assert bodies["services"][0]["TaskTemplate"]["ContainerSpec"]["Image"] == "nginx:1.27"
 
 
-def test_config_merges_several_files_into_one_stack(stackd: Stackd, folder: Path) -> None:
+def test_config_merges_several_files_into_one_stack(stackd: CliRunner, folder: Path) -> None:
     (folder / "more.yaml").write_text("services: {web: {environment: {B: 2}}}\n")
     paths = ("-f", str(folder / "shop.yaml"), "-f", str(folder / "more.yaml"))
     document = json.loads(stackd("config", *paths, "-o", "json").out)
@@ -77,14 +77,14 @@ def test_config_merges_several_files_into_one_stack(stackd: Stackd, folder: Path
     assert "2 files" in stackd("validate", *paths).out
 
 
-def test_config_rejects_a_directory_with_several_stacks(stackd: Stackd, folder: Path) -> None:
+def test_config_rejects_a_directory_with_several_stacks(stackd: CliRunner, folder: Path) -> None:
     (folder / "other.yaml").write_text(FILE)
     ended = stackd("config", "-f", str(folder))
     assert ended.code == 64
     assert "has 2 stack files" in ended.err
 
 
-def test_config_prints_a_well_formed_file_even_if_it_cannot_be_deployed(stackd: Stackd, folder: Path) -> None:
+def test_config_prints_a_well_formed_file_even_if_it_cannot_be_deployed(stackd: CliRunner, folder: Path) -> None:
     (folder / "shop.yaml").write_text("services: {web: {build: ., volumes: ['data:/data']}}\n")
     path = str(folder / "shop.yaml")
     assert stackd("config", "-f", path).code == 0
@@ -95,14 +95,14 @@ def test_config_prints_a_well_formed_file_even_if_it_cannot_be_deployed(stackd: 
     assert "spec.reference.undefined" in refused.err
 
 
-def test_config_rejects_a_malformed_file_with_the_error_position(stackd: Stackd, folder: Path) -> None:
+def test_config_rejects_a_malformed_file_with_the_error_position(stackd: CliRunner, folder: Path) -> None:
     (folder / "shop.yaml").write_text("services: {web: {imag: x}}\n")
     ended = stackd("config", "-f", str(folder / "shop.yaml"))
     assert ended.code == 1
     assert 'shop.yaml:1:18: error[spec.key.unknown]: unknown key "imag"' in ended.err
 
 
-def test_config_output_deploys_identically_from_another_directory(stackd: Stackd, folder: Path) -> None:
+def test_config_output_deploys_identically_from_another_directory(stackd: CliRunner, folder: Path) -> None:
     text = """\
 services:
   web:
@@ -130,6 +130,6 @@ x-note: costs $5
     assert "PRICE=$5" in first.out
 
 
-def test_config_json_does_not_escape_dollar_signs(stackd: Stackd, folder: Path) -> None:
+def test_config_json_does_not_escape_dollar_signs(stackd: CliRunner, folder: Path) -> None:
     (folder / "shop.yaml").write_text("services: {web: {image: nginx, user: a$$b}}\n")
     assert json.loads(stackd("config", "-f", str(folder / "shop.yaml"), "-o", "json").out)["services"]["web"]["user"] == "a$b"

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from stackd.spec.schema import schema_text
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_new_writes_a_valid_stack_file_that_refers_to_its_schema(stackd: Stackd, folder: Path) -> None:
+def test_new_writes_a_valid_stack_file_that_refers_to_its_schema(stackd: CliRunner, folder: Path) -> None:
     ended = stackd("new", "shop")
     assert (ended.code, ended.out) == (0, "shop/stack.yaml\n")
     assert (folder / "shop/stack.yaml").read_text().startswith("# yaml-language-server: $schema=./stack.schema.json\n")
@@ -30,7 +30,7 @@ def test_new_writes_a_valid_stack_file_that_refers_to_its_schema(stackd: Stackd,
     assert stackd("validate", "-f", "shop").out == "1 file, no errors\n"
 
 
-def test_starter_stack_serves_http_without_docker_or_root(stackd: Stackd, folder: Path) -> None:
+def test_starter_stack_serves_http_without_docker_or_root(stackd: CliRunner, folder: Path) -> None:
     stackd("new", "shop")
     (web,) = json.loads(stackd("config", "-f", "shop", "-o", "json").out)["services"].values()
     assert "resources" not in web["deploy"]
@@ -57,12 +57,12 @@ def answer(port: int) -> bytes:
             time.sleep(0.05)
 
 
-def test_new_writes_to_the_given_directory(stackd: Stackd, folder: Path) -> None:
+def test_new_writes_to_the_given_directory(stackd: CliRunner, folder: Path) -> None:
     assert stackd("new", "shop", "--directory", "stacks/front").code == 0
     assert "name: shop\n" in (folder / "stacks/front/stack.yaml").read_text()
 
 
-def test_new_does_not_overwrite_an_existing_file(stackd: Stackd, folder: Path) -> None:
+def test_new_does_not_overwrite_an_existing_file(stackd: CliRunner, folder: Path) -> None:
     (folder / "shop").mkdir()
     (folder / "shop/stack.yaml").write_text("mine")
     ended = stackd("new", "shop")
@@ -72,21 +72,21 @@ def test_new_does_not_overwrite_an_existing_file(stackd: Stackd, folder: Path) -
     assert not (folder / "shop/stack.schema.json").exists()
 
 
-def test_new_rejects_an_invalid_stack_name(stackd: Stackd, folder: Path) -> None:
+def test_new_rejects_an_invalid_stack_name(stackd: CliRunner, folder: Path) -> None:
     ended = stackd("new", "Shop!")
     assert ended.code == 1
     assert "spec.name.bad" in ended.err
     assert list(folder.iterdir()) == []
 
 
-def test_new_reports_an_unwritable_path(stackd: Stackd, folder: Path) -> None:
+def test_new_reports_an_unwritable_path(stackd: CliRunner, folder: Path) -> None:
     (folder / "shop").write_text("a file")
     ended = stackd("new", "shop")
     assert ended.code == 1
     assert "error[cli.new.unwritable]: cannot write shop/stack.yaml" in ended.err
 
 
-def test_schema_prints_the_bundled_json_schema(stackd: Stackd, folder: Path) -> None:
+def test_schema_prints_the_bundled_json_schema(stackd: CliRunner, folder: Path) -> None:
     ended = stackd("schema")
     assert ended.out == schema_text()
     assert json.loads(ended.out)["$schema"] == "http://json-schema.org/draft-07/schema#"

@@ -10,7 +10,7 @@ import pytest
 from stackd.api.control.service import PlanRequest
 from stackd.api.control.sources import SOURCES, SourcesView
 from stackd.api.views import ChangeView, PlanStepView, PlanView
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_plan, a_service_plan, a_source
 
 SHOP = """\
@@ -80,14 +80,14 @@ Plan: 1 to create, 1 to update, 1 to remove, 1 unchanged.
 """
 
 
-def test_plan_shows_changes_with_line_numbers_and_rollout_steps(stackd: Stackd, shop: str) -> None:
+def test_plan_shows_changes_with_line_numbers_and_rollout_steps(stackd: CliRunner, shop: str) -> None:
     stackd.control.planned = a_rolling_plan()
     ended = stackd("plan", "-f", shop)
     assert ended.code == 0
     assert ended.out == GOLDEN
 
 
-def test_plan_shows_all_steps_only_in_wide_output(stackd: Stackd, shop: str) -> None:
+def test_plan_shows_all_steps_only_in_wide_output(stackd: CliRunner, shop: str) -> None:
     steps = tuple(
         PlanStepView(at_seconds=float(second), action="running", task=f"shop_web.{second}", node="east", reason="")
         for second in range(20)
@@ -99,7 +99,7 @@ def test_plan_shows_all_steps_only_in_wide_output(stackd: Stackd, shop: str) -> 
     assert "more steps" not in wide
 
 
-def test_plan_exits_with_2_for_changes_only_with_the_exit_code_option(stackd: Stackd, shop: str) -> None:
+def test_plan_exits_with_2_for_changes_only_with_the_exit_code_option(stackd: CliRunner, shop: str) -> None:
     stackd.control.planned = a_rolling_plan()
     assert stackd("plan", "-f", shop, "--exit-code").code == 2
     assert stackd("plan", "-f", shop).code == 0
@@ -107,12 +107,12 @@ def test_plan_exits_with_2_for_changes_only_with_the_exit_code_option(stackd: St
     assert stackd("plan", "-f", shop, "--exit-code").code == 0
 
 
-def test_plan_without_changes_prints_one_line(stackd: Stackd, shop: str) -> None:
+def test_plan_without_changes_prints_one_line(stackd: CliRunner, shop: str) -> None:
     stackd.control.planned = a_plan(a_service_plan(action="unchanged"))
     assert stackd("plan", "-f", shop).out == "No changes: 1 unchanged.\n"
 
 
-def test_plan_json_has_stack_file_keys_and_positions(stackd: Stackd, shop: str) -> None:
+def test_plan_json_has_stack_file_keys_and_positions(stackd: CliRunner, shop: str) -> None:
     stackd.control.planned = a_rolling_plan()
     document = json.loads(stackd("plan", "-f", shop, "-o", "json").out)
     assert document["kind"] == "Plan"
@@ -120,14 +120,14 @@ def test_plan_json_has_stack_file_keys_and_positions(stackd: Stackd, shop: str) 
     assert (change["field"], change["file"], change["line"], change["column"]) == ("image", "shop.yaml", 4, 12)
 
 
-def test_plan_markdown_starts_with_the_summary(stackd: Stackd, shop: str) -> None:
+def test_plan_markdown_starts_with_the_summary(stackd: CliRunner, shop: str) -> None:
     stackd.control.planned = a_rolling_plan()
     lines = stackd("plan", "-f", shop, "-o", "markdown").out.splitlines()
     assert lines[0] == "**Plan: 1 to create, 1 to update, 1 to remove, 1 unchanged.**"
     assert "#### ~ update shop_web" in lines
 
 
-def test_plan_exits_with_3_if_tasks_cannot_be_scheduled(stackd: Stackd, shop: str) -> None:
+def test_plan_exits_with_3_if_tasks_cannot_be_scheduled(stackd: CliRunner, shop: str) -> None:
     stackd.control.planned = a_plan(a_service_plan(blocked="no suitable node (insufficient memory on 1 node)"))
     ended = stackd("plan", "-f", shop)
     assert ended.code == 3
@@ -135,19 +135,19 @@ def test_plan_exits_with_3_if_tasks_cannot_be_scheduled(stackd: Stackd, shop: st
     assert "error[plan.blocked]: shop_web: no suitable node" in ended.err
 
 
-def test_plan_exits_with_3_if_the_change_would_be_refused(stackd: Stackd, shop: str) -> None:
+def test_plan_exits_with_3_if_the_change_would_be_refused(stackd: CliRunner, shop: str) -> None:
     stackd.control.planned = a_plan(refused="stack shop belongs to source main", refused_hint="edit shop/stack.yaml")
     ended = stackd("plan", "-f", shop)
     assert (ended.code, ended.out) == (3, "Refused: stack shop belongs to source main\n")
     assert "hint: edit shop/stack.yaml" in ended.err
 
 
-def test_plan_treats_read_only_mounts_of_a_git_stack_as_repository_content(stackd: Stackd, shop: str) -> None:
+def test_plan_treats_read_only_mounts_of_a_git_stack_as_repository_content(stackd: CliRunner, shop: str) -> None:
     """The mount must not be planned as a local directory, because stacks from git may not bind-mount those."""
     Path("html").mkdir()
     Path("html/index.html").write_text("hello")
     Path(shop).write_text(f"{SHOP}    volumes: ['./html:/www:ro', './data:/data']\n")
-    stackd.control.answers[SOURCES] = lambda _: SourcesView(items=(a_source(stacks=("shop",)),))
+    stackd.control.handlers[SOURCES] = lambda _: SourcesView(items=(a_source(stacks=("shop",)),))
     stackd("plan", "-f", shop)
     request = stackd.control.requests[-1]
     assert isinstance(request, PlanRequest)
@@ -155,6 +155,6 @@ def test_plan_treats_read_only_mounts_of_a_git_stack_as_repository_content(stack
     assert (site.source, len(site.content)) == ("./html", 64)
     assert (data.source, data.content) == (str(Path("data").resolve()), "")
 
-    stackd.control.answers[SOURCES] = lambda _: SourcesView(items=())
+    stackd.control.handlers[SOURCES] = lambda _: SourcesView(items=())
     stackd("plan", "-f", shop)
     assert not any(mount.content for mount in stackd.control.requests[-1].stacks[0].services[0].task.container.mounts)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stackd.cli.commands.takeover.compose_file import own_file
+from stackd.cli.commands.takeover.compose_file import with_original_compose_file
 from stackd.takeover.answers import decode_response
 from stackd.takeover.compose import import_project
 from stackd.takeover.containers import Engine
@@ -21,7 +21,7 @@ def taken(folder: Path, files: str = "compose.yaml", environment: dict[str, str]
     config = {"Image": "a", "Labels": {f"com.docker.compose.{name}": value for name, value in own.items()}}
     container = {"Id": "1" * 64, "Name": "/shop-web-1", "Image": "i", "State": {"Running": True}, "Config": config}
     engine = decode_response({"containers": [container]}, Engine)
-    return own_file(engine, import_project(engine, "shop"), environment or {})
+    return with_original_compose_file(engine, import_project(engine, "shop"), environment or {})
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

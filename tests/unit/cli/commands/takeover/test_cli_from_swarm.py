@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from stackd.api.control.service import TASKS, Tasks
 from stackd.api.control.swarm_migration import SWARM, SwarmRequest, SwarmServiceView, SwarmTaskView, SwarmView, SwarmViews
 from stackd.base.errors import Refused
-from stackd.cli.commands.takeover.from_swarm import SwarmMove, SwarmReturn
+from stackd.cli.commands.takeover.from_swarm import SwarmMigration, SwarmRelease
 from stackd.cli.stack_files import StackFile
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
@@ -50,8 +50,8 @@ class Nodes:
             self.views[0] = replace(self.views[0], manages=True, services=tuple(services))
         self.steps: list[tuple[str, tuple[str, ...]]] = []
         self.daemon = MemoryDaemon()
-        self.daemon.answers[SWARM] = self.answer
-        self.daemon.answers[TASKS] = lambda _: Tasks(items=())
+        self.daemon.handlers[SWARM] = self.answer
+        self.daemon.handlers[TASKS] = lambda _: Tasks(items=())
 
     def answer(self, asked: SwarmRequest) -> SwarmViews:
         if asked.step != "look":
@@ -64,7 +64,7 @@ def files(text: str = FILE) -> list[StackFile]:
 
 
 def test_swarm_migration_replaces_stateful_services_and_overlaps_stateless_ones() -> None:
-    move = SwarmMove(Nodes().daemon, files())
+    move = SwarmMigration(Nodes().daemon, files())
     fates = {(one.service, one.node): one.fate for one in move.containers}
     assert fates == {
         ("shop_web", "w1"): "followed",
@@ -72,48 +72,50 @@ def test_swarm_migration_replaces_stateful_services_and_overlaps_stateless_ones(
         ("shop_files", "w1"): "replaced",
         ("shop_db", "w2"): "replaced",
     }
-    assert [(one.volume, one.service, one.slot, one.node_id) for one in move.homes] == [("shop_data", "shop_db", 1, "n2")]
+    assert [(one.volume, one.service, one.slot, one.node_id) for one in move.volume_affinities] == [
+        ("shop_data", "shop_db", 1, "n2")
+    ]
 
 
 def test_swarm_migration_stops_services_with_ports_first_if_ports_cannot_be_redirected() -> None:
-    move = SwarmMove(Nodes(ports=False).daemon, files())
+    move = SwarmMigration(Nodes(ports=False).daemon, files())
     assert {one.service for one in move.containers if one.fate == "followed"} == {"shop_proxy"}
 
 
 def test_swarm_migration_is_refused_without_a_swarm_manager_in_the_cluster() -> None:
     with pytest.raises(Refused, match="no node in this cluster is a manager of the swarm"):
-        SwarmMove(Nodes(manages=False).daemon, files())
+        SwarmMigration(Nodes(manages=False).daemon, files())
 
 
 def test_swarm_migration_is_refused_if_a_service_runs_on_a_host_outside_the_cluster() -> None:
     nodes = Nodes()
     nodes.views[0] = replace(nodes.views[0], services=(a_service("shop_web", "s1", "s9"),))
     with pytest.raises(Refused, match="shop_web also runs on hosts that are not in this cluster"):
-        SwarmMove(nodes.daemon, files())
+        SwarmMigration(nodes.daemon, files())
 
 
 def test_swarm_migration_does_not_finish_if_a_host_mode_port_would_be_lost() -> None:
     nodes = Nodes()
     with pytest.raises(Refused, match="shop_web has no task on w1"):
-        SwarmMove(nodes.daemon, files()).finish()
+        SwarmMigration(nodes.daemon, files()).finish()
     assert nodes.steps == []
 
 
 def test_swarm_migration_is_undone_if_the_deployment_is_refused() -> None:
     nodes = Nodes()
-    with pytest.raises(Refused), SwarmMove(nodes.daemon, files()).agreed():
+    with pytest.raises(Refused), SwarmMigration(nodes.daemon, files()).register_successors():
         raise Refused("x", "no")
     assert [step for step, _ in nodes.steps] == ["take", "forget"]
 
 
 def test_interrupted_swarm_migration_can_be_released() -> None:
     nodes = Nodes()
-    assert SwarmReturn(nodes.daemon, "shop").services == ()
+    assert SwarmRelease(nodes.daemon, "shop").services == ()
     nodes.views[1] = replace(nodes.views[1], beside=("shop_web",))
-    back = SwarmReturn(nodes.daemon, "shop")
+    back = SwarmRelease(nodes.daemon, "shop")
     assert back.services == ("shop_web",)
     back.begin()
-    assert back.go_on() == ()
+    assert back.advance() == ()
     assert nodes.steps == [("forget", ())]
 
 
@@ -122,9 +124,9 @@ def test_release_restarts_a_swarm_service_after_its_last_stackd_task_stops() -> 
     silent = tuple(a_service(name, "s1", silent=True) for name in ("shop_db", "shop_web"))
     nodes.views = [SwarmView(node="w1", node_id="n1", swarm_node="s1", manages=True, services=silent)]
     nodes.views = [replace(nodes.views[0], own=("shop_db.1.x", "shop_web.1.x"), running=("shop_db.1.x",))]
-    back = SwarmReturn(nodes.daemon, "shop")
+    back = SwarmRelease(nodes.daemon, "shop")
     assert back.services == ("shop_db", "shop_web")
-    assert back.go_on() == ("shop_db.1.x", "shop_web.1.x")
+    assert back.advance() == ("shop_db.1.x", "shop_web.1.x")
     nodes.views = [replace(nodes.views[0], own=(), running=())]
-    assert back.go_on() == ()
+    assert back.advance() == ()
     assert nodes.steps == [("wake", ("shop_web",)), ("wake", ("shop_db", "shop_web")), ("forget", ())]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.node import ContainerView
-from stackd.cli.commands.takeover.from_compose import in_place_lines, replaced
+from stackd.cli.commands.takeover.from_compose import in_place_lines, replaced_names
 from tests.support.fakes.cli_runner import NOW
 
 
@@ -37,4 +37,4 @@ def test_in_place_plan_describes_the_outcome_for_each_container() -> None:
         "= shop_api.1  starts alongside shop_api-there on w2 and takes over its traffic; no requests are lost",
         "? shop_web    no task needs shop_web-there: it keeps running, unmanaged by stackd",
     ]
-    assert replaced(containers) == ["shop_db-there", "shop_agent-there"]
+    assert replaced_names(containers) == ["shop_db-there", "shop_agent-there"]

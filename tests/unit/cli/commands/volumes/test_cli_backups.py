@@ -28,7 +28,7 @@ from stackd.api.control.backups import (
 )
 from stackd.api.views import BackupView
 from stackd.backup.repository import Repository
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 
 AT = "2026-05-01T11:55:00.000Z"
 NAS = BackupTargetView(name="nas", location="/mnt/nas", credentials=("password",), changed_at=AT)
@@ -47,9 +47,9 @@ MADE = BackupView(
 
 
 @pytest.fixture(autouse=True)
-def _answers(stackd: Stackd) -> None:
+def _answers(stackd: CliRunner) -> None:
     restored = RestoredView(volume="shop_data", node="east", snapshot="5f3a2b1c", at=AT, kept="shop_data.before-5f3a2b1c")
-    stackd.control.answers |= {
+    stackd.control.handlers |= {
         ADD_BACKUP_TARGET: lambda _: NAS,
         BACKUP_TARGETS: lambda _: BackupTargets(items=(NAS,)),
         BACK_UP_VOLUME: lambda _: [BackupProgress(step="reads the volume: 40%"), BackupProgress(backup=MADE)],
@@ -61,7 +61,7 @@ def _answers(stackd: Stackd) -> None:
 
 
 def test_backup_target_add_reads_the_password_from_stdin_or_a_file_and_never_prints_it(
-    stackd: Stackd, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    stackd: CliRunner, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"s3 cret\n")))
     done = stackd("backup", "target", "add", "nas", "/mnt/nas")
@@ -79,12 +79,12 @@ def test_backup_target_add_reads_the_password_from_stdin_or_a_file_and_never_pri
     assert "s3 cret" not in repr(stackd.control.requests)
 
 
-def test_backup_target_add_for_s3_without_credentials_is_a_usage_error(stackd: Stackd) -> None:
+def test_backup_target_add_for_s3_without_credentials_is_a_usage_error(stackd: CliRunner) -> None:
     assert stackd("backup", "target", "add", "offsite", "s3:https://s3.test/b").code == 64
     assert stackd.control.requests == []
 
 
-def test_backup_target_ls_lists_targets_and_rm_removes_one(stackd: Stackd) -> None:
+def test_backup_target_ls_lists_targets_and_rm_removes_one(stackd: CliRunner) -> None:
     assert stackd("backup", "target", "ls").out == (
         "NAME   LOCATION   CREDENTIALS   CHANGED\nnas    /mnt/nas   password      5 minutes ago\n"
     )
@@ -92,7 +92,7 @@ def test_backup_target_ls_lists_targets_and_rm_removes_one(stackd: Stackd) -> No
     assert stackd.control.requests[-1] == TargetRequest(name="nas")
 
 
-def test_volume_backup_prints_the_snapshot_and_the_pause_duration(stackd: Stackd) -> None:
+def test_volume_backup_prints_the_snapshot_and_the_pause_duration(stackd: CliRunner) -> None:
     done = stackd("volume", "backup", "shop_data", "--to", "nas", "--stop")
     assert done.out == "shop_data: snapshot 5f3a2b1c in nas (384MiB, 6MiB new, paused for 1.8s)\n"
     assert stackd.control.requests == [BackupRequest(volume="shop_data", to="nas", stops=True)]
@@ -100,7 +100,7 @@ def test_volume_backup_prints_the_snapshot_and_the_pause_duration(stackd: Stackd
     assert stackd("volume", "backup", "shop_data", "--stop", "--before", "sync").code == 64
 
 
-def test_volume_restore_says_where_the_previous_content_is_kept(stackd: Stackd) -> None:
+def test_volume_restore_says_where_the_previous_content_is_kept(stackd: CliRunner) -> None:
     assert stackd("volume", "snapshots", "shop_data", "-o", "name").out == "5f3a2b1c\n"
     done = stackd("volume", "restore", "shop_data", "--to", "west", "--snapshot", "5f3a")
     assert done.out == "shop_data on east: snapshot 5f3a2b1c, made 5 minutes ago\n"

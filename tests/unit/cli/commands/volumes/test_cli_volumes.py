@@ -6,7 +6,7 @@ import json
 
 from stackd.api.control.service import ReleaseVolumeRequest, RemoveVolumeRequest
 from stackd.api.views import VolumeView
-from tests.support.fakes.cli_runner import Stackd
+from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_node
 
 
@@ -15,7 +15,7 @@ def a_copy(node: str = "east", **fields: object) -> VolumeView:
     return VolumeView(node=node, node_id=node * 5, **given)
 
 
-def test_volume_ls_shows_each_copy_with_its_node_and_tasks(stackd: Stackd) -> None:
+def test_volume_ls_shows_each_copy_with_its_node_and_tasks(stackd: CliRunner) -> None:
     stackd.control.volume_list = (a_copy(node_state="down"), a_copy("west", state="stale", used_by=()))
     assert stackd("volume", "ls").out == (
         "NAME        NODE          STATE     USED BY     WRITTEN SINCE   LAST BACKUP\n"
@@ -29,13 +29,13 @@ def test_volume_ls_shows_each_copy_with_its_node_and_tasks(stackd: Stackd) -> No
     ]
 
 
-def test_volume_inspect_fails_for_an_unknown_volume(stackd: Stackd) -> None:
+def test_volume_inspect_fails_for_an_unknown_volume(stackd: CliRunner) -> None:
     ended = stackd("volume", "inspect", "nothing")
     assert ended.code == 1
     assert "no volume named" in ended.err
 
 
-def test_volume_release_and_rm_send_the_given_options(stackd: Stackd) -> None:
+def test_volume_release_and_rm_send_the_given_options(stackd: CliRunner) -> None:
     assert stackd("volume", "release", "shop_data", "--to", "west").code == 0
     assert stackd("volume", "rm", "shop_data", "--node", "east").code == 0
     assert stackd.control.requests[-2:] == [
@@ -44,7 +44,7 @@ def test_volume_release_and_rm_send_the_given_options(stackd: Stackd) -> None:
     ]
 
 
-def test_node_drain_warns_about_tasks_with_volumes_on_the_node(stackd: Stackd) -> None:
+def test_node_drain_warns_about_tasks_with_volumes_on_the_node(stackd: CliRunner) -> None:
     west, away = a_node(id="west" * 5, hostname="west"), a_node(id="away" * 5, hostname="away", state="down")
     stackd.control.node_list = (a_node(id="east" * 5, hostname="east"), away, west)
     other, theirs = a_copy(name="shop_mail", used_by=("shop_mail.1", "shop_mail.2")), a_copy("west", used_by=("shop_db.2",))
