@@ -15,7 +15,7 @@ from pathlib import Path
 from tests.support.pki.certificates import Authority
 from tests.support.raft.process_cluster import CallFailed, Channel, until
 
-HOW_TO_GET_IT = """cannot find etcd, which this benchmark compares with. To install it on Debian:
+INSTALL_INSTRUCTIONS = """cannot find etcd, which this benchmark compares with. To install it on Debian:
     apt-get install etcd-server
 or, without installing it:
     apt-get download etcd-server && dpkg -x etcd-server_*.deb /tmp/etcd
@@ -26,7 +26,7 @@ def find_etcd() -> str:
     """Return the path of the etcd executable. Raises SystemExit with installation instructions if it is missing."""
     found = shutil.which("etcd")
     if found is None:
-        raise SystemExit(HOW_TO_GET_IT)
+        raise SystemExit(INSTALL_INSTRUCTIONS)
     return found
 
 
@@ -49,7 +49,7 @@ class EtcdMember:
         flags += ["listen-peer-urls", _url(peer), "initial-advertise-peer-urls", _url(peer)]
         flags += ["listen-client-urls", _url(client), "advertise-client-urls", _url(client)]
         flags += ["initial-cluster", ",".join(f"{other}={_url(port)}" for other, (port, _) in ports.items())]
-        flags += [*tls, *(f"peer-{word}" if place % 2 == 0 else word for place, word in enumerate(tls))]
+        flags += [*tls, *(f"peer-{word}" if index % 2 == 0 else word for index, word in enumerate(tls))]
         command = [program, "--client-cert-auth", "--peer-client-cert-auth"]
         self._command = command + [f"--{flag}={value}" for flag, value in zip(flags[::2], flags[1::2], strict=True)]
         self._log = directory / f"etcd-{name}.log"
@@ -64,21 +64,21 @@ class EtcdMember:
         self._process.kill()
         self._process.wait()
 
-    async def leads(self) -> bool:
+    async def is_leader(self) -> bool:
         try:
-            status = _fields(await self.channel.call("/etcdserverpb.Maintenance/Status", b""))
+            status = _decode_fields(await self.channel.call("/etcdserverpb.Maintenance/Status", b""))
         except CallFailed:
             return False
         header = status.get(1, b"")
-        return isinstance(header, bytes) and bool(status.get(4)) and _fields(header).get(2) == status.get(4)
+        return isinstance(header, bytes) and bool(status.get(4)) and _decode_fields(header).get(2) == status.get(4)
 
     async def put(self, changes: Sequence[tuple[str, bytes]]) -> None:
         """Write all key-value pairs in one transaction."""
-        puts = [_field(1, key.encode()) + _field(2, value) for key, value in changes]
+        puts = [_encode_field(1, key.encode()) + _encode_field(2, value) for key, value in changes]
         if len(puts) == 1:
             await self.channel.call("/etcdserverpb.KV/Put", puts[0])
         else:
-            await self.channel.call("/etcdserverpb.KV/Txn", b"".join(_field(2, _field(2, put)) for put in puts))
+            await self.channel.call("/etcdserverpb.KV/Txn", b"".join(_encode_field(2, _encode_field(2, put)) for put in puts))
 
 
 @contextmanager
@@ -98,22 +98,22 @@ def etcd_cluster(
 async def etcd_leader(members: Sequence[EtcdMember], seconds: float = 20.0) -> EtcdMember:
     """Wait until the etcd cluster has a leader, and return it. Raises TimeoutError."""
 
-    async def look() -> EtcdMember | None:
-        leads = [member for member in members if await member.leads()]
-        return leads[0] if leads else None
+    async def find_leader() -> EtcdMember | None:
+        leaders = [member for member in members if await member.is_leader()]
+        return leaders[0] if leaders else None
 
-    return await until(look, seconds, lambda: "the etcd cluster has no leader")
+    return await until(find_leader, seconds, lambda: "the etcd cluster has no leader")
 
 
 def _url(port: int) -> str:
     return f"https://127.0.0.1:{port}"
 
 
-def _field(number: int, content: bytes) -> bytes:
-    return _varint(number << 3 | 2) + _varint(len(content)) + content
+def _encode_field(number: int, content: bytes) -> bytes:
+    return _encode_varint(number << 3 | 2) + _encode_varint(len(content)) + content
 
 
-def _varint(value: int) -> bytes:
+def _encode_varint(value: int) -> bytes:
     encoded = bytearray()
     while value > 127:
         encoded.append(value & 127 | 128)
@@ -122,26 +122,26 @@ def _varint(value: int) -> bytes:
     return bytes(encoded)
 
 
-def _fields(message: bytes) -> dict[int, int | bytes]:
+def _decode_fields(message: bytes) -> dict[int, int | bytes]:
     """Decode a protobuf message into values by field number. A repeated field keeps its last value."""
     found: dict[int, int | bytes] = {}
-    at = 0
-    while at < len(message):
-        tag, at = _read_varint(message, at)
-        value, at = _read_varint(message, at)
+    offset = 0
+    while offset < len(message):
+        tag, offset = _read_varint(message, offset)
+        value, offset = _read_varint(message, offset)
         if tag & 7 == 2:
-            found[tag >> 3] = message[at : at + value]
-            at += value
+            found[tag >> 3] = message[offset : offset + value]
+            offset += value
         else:
             found[tag >> 3] = value
     return found
 
 
-def _read_varint(message: bytes, at: int) -> tuple[int, int]:
+def _read_varint(message: bytes, offset: int) -> tuple[int, int]:
     value = shift = 0
     while True:
-        byte = message[at]
+        byte = message[offset]
         value |= (byte & 127) << shift
-        shift, at = shift + 7, at + 1
+        shift, offset = shift + 7, offset + 1
         if byte < 128:
-            return value, at
+            return value, offset

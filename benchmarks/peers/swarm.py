@@ -28,15 +28,15 @@ COMMAND = ("/bin/sh", "-c", "trap 'exit 0' TERM; sleep 1000000 & wait")
 GRACE_SECONDS = 2
 KILLS = 5
 POLL_SECONDS = 0.05
-LIMIT_SECONDS = 180.0
-CALL_SECONDS = 120
+TIMEOUT_SECONDS = 180.0
+CALL_TIMEOUT_SECONDS = 120
 
 Figures = dict[str, float]
 
 
 def measure_floor(url: str, image: str, parallel: Iterable[int] = (1, 4, 8)) -> Figures:
     """Time how long the Docker Engine API takes to start and to remove TASKS containers, for each concurrency in `parallel`."""
-    client = APIClient(base_url=url, timeout=CALL_SECONDS)
+    client = APIClient(base_url=url, timeout=CALL_TIMEOUT_SECONDS)
     figures: Figures = {}
     for connections in parallel:
         with ThreadPoolExecutor(connections) as pool:
@@ -51,7 +51,7 @@ def measure_floor(url: str, image: str, parallel: Iterable[int] = (1, 4, 8)) -> 
 
 def measure_floor_roll(url: str, image: str) -> Figures:
     """Time the sequential replacement of TASKS containers through the Docker Engine API: stop, remove, create, start."""
-    client = APIClient(base_url=url, timeout=CALL_SECONDS)
+    client = APIClient(base_url=url, timeout=CALL_TIMEOUT_SECONDS)
     containers = [_run_container(client, image) for _ in range(TASKS)]
     began = time.monotonic()
     replaced = [_replace_container(client, image, container) for container in containers]
@@ -66,7 +66,7 @@ def measure_swarm(url: str, image: str, *, briefly: bool = False) -> Figures:
 
     With `briefly`, time only the creation and one update at parallelism 1.
     """
-    client = APIClient(base_url=url, timeout=CALL_SECONDS)
+    client = APIClient(base_url=url, timeout=CALL_TIMEOUT_SECONDS)
     client.init_swarm(advertise_addr="127.0.0.1", listen_addr="127.0.0.1")
     service = SwarmService(client, image)
     figures: Figures = {}
@@ -94,7 +94,7 @@ class SwarmService:
     def create(self) -> float:
         began = time.monotonic()
         self._id = self._client.create_service(name="bench", **self._spec(1, "stop-first"))["ID"]
-        return _until(self._all_run, began)
+        return _wait_until(self._all_running, began)
 
     def roll(self, *, parallelism: int, order: str) -> float:
         """Replace every task with a rolling update."""
@@ -102,23 +102,25 @@ class SwarmService:
         version = self._client.inspect_service(self._id)["Version"]["Index"]
         began = time.monotonic()
         self._client.update_service(self._id, version, name="bench", **self._spec(parallelism, order))
-        took = _until(self._all_run, began)
-        _until(lambda: len(self._containers()) == TASKS, began)
-        return took
+        elapsed = _wait_until(self._all_running, began)
+        _wait_until(lambda: len(self._containers()) == TASKS, began)
+        return elapsed
 
     def kill_one(self) -> float:
         """Kill one container, and wait until its replacement is running."""
         victim = self._containers()[0]
         began = time.monotonic()
         self._client.kill(victim)
-        took = _until(lambda: victim not in (now := self._containers()) and len(now) == TASKS and self._all_run(), began)
+        elapsed = _wait_until(
+            lambda: victim not in (now := self._containers()) and len(now) == TASKS and self._all_running(), began
+        )
         time.sleep(0.5)  # let the swarm settle, so that cleanup doesn't affect the next measurement
-        return took
+        return elapsed
 
     def remove(self) -> float:
         began = time.monotonic()
         self._client.remove_service(self._id)
-        return _until(lambda: not self._containers(), began)
+        return _wait_until(lambda: not self._containers(), began)
 
     def _spec(self, parallelism: int, order: str) -> dict[str, Any]:
         container = ContainerSpec(self._image, command=list(COMMAND), stop_grace_period=GRACE_SECONDS * 1_000_000_000)
@@ -130,10 +132,10 @@ class SwarmService:
             "update_config": UpdateConfig(parallelism=parallelism, delay=0, monitor=1, order=order),
         }
 
-    def _all_run(self) -> bool:
+    def _all_running(self) -> bool:
         tasks = self._client.tasks(filters={"service": self._id, "desired-state": "running"})
-        ours = [task for task in tasks if task["Spec"].get("ForceUpdate", 0) == self._round]
-        return [task["Status"]["State"] for task in ours].count("running") == TASKS
+        current = [task for task in tasks if task["Spec"].get("ForceUpdate", 0) == self._round]
+        return [task["Status"]["State"] for task in current].count("running") == TASKS
 
     def _containers(self) -> list[str]:
         running = self._client.containers(filters={"label": f"com.docker.swarm.service.id={self._id}"})
@@ -159,10 +161,10 @@ def _replace_container(client: APIClient, image: str, container: str) -> str:
     return _run_container(client, image)
 
 
-def _until(done: Callable[[], bool], began: float) -> float:
+def _wait_until(done: Callable[[], bool], began: float) -> float:
     while not done():
-        if time.monotonic() - began > LIMIT_SECONDS:
-            raise TimeoutError(f"timed out after {LIMIT_SECONDS:.0f} s")
+        if time.monotonic() - began > TIMEOUT_SECONDS:
+            raise TimeoutError(f"timed out after {TIMEOUT_SECONDS:.0f} s")
         time.sleep(POLL_SECONDS)
     return time.monotonic() - began
 

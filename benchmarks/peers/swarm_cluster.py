@@ -14,10 +14,10 @@ from docker.errors import APIError
 from docker.types import ContainerSpec, RestartPolicy, ServiceMode, TaskTemplate, UpdateConfig
 from requests import RequestException
 
-from benchmarks.support.cluster_testbed import MANAGERS, TASKS, Engines, command_of, wait
+from benchmarks.support.cluster_testbed import MANAGERS, TASKS, DockerHosts, command_of, wait
 
 NAME = "bench"
-MANY = "many"
+BULK_PREFIX = "many"
 """Name prefix of the services that `create_many` creates."""
 
 
@@ -26,7 +26,7 @@ class Swarm:
 
     name = "swarm"
 
-    def __init__(self, engines: Engines) -> None:
+    def __init__(self, engines: DockerHosts) -> None:
         self._engines = engines
         self._service = ""
         self._round = 0
@@ -84,9 +84,9 @@ class Swarm:
         spec = {**node["Spec"], "Availability": availability}
         client.update_node(node["ID"], node["Version"]["Index"], spec)
 
-    def write(self, asked: int) -> bool:
+    def write(self, via: int) -> bool:
         """Send a write to the given manager. Return True if it was accepted."""
-        client = self._engines.clients[asked]
+        client = self._engines.clients[via]
         self._round += 1
         try:
             client.create_config(f"write{self._round}", b"x")
@@ -103,24 +103,24 @@ class Swarm:
     def pids(self, number: int) -> list[int]:
         return [self._engines.engines[number].pid]
 
-    def create_many(self, number: int, asked: int) -> float:
+    def create_many(self, number: int, via: int) -> float:
         """Create `number` services without replicas, one at a time, and return the elapsed seconds."""
-        client = self._engines.clients[asked]
+        client = self._engines.clients[via]
         began = time.monotonic()
-        for place in range(number):
+        for index in range(number):
             client.create_service(
-                name=f"{MANY}{place}", **{**self._spec("1", 1, "stop-first"), "mode": ServiceMode("replicated", 0)}
+                name=f"{BULK_PREFIX}{index}", **{**self._spec("1", 1, "stop-first"), "mode": ServiceMode("replicated", 0)}
             )
         return time.monotonic() - began
 
-    def list_services(self, asked: int) -> int:
-        return len(self._engines.clients[asked].services(filters=None, status=True))
+    def list_services(self, via: int) -> int:
+        return len(self._engines.clients[via].services(filters=None, status=True))
 
-    def remove_many(self, asked: int) -> None:
+    def remove_many(self, via: int) -> None:
         """Remove the services that `create_many` created."""
-        client = self._engines.clients[asked]
+        client = self._engines.clients[via]
         for service in client.services():
-            if service["Spec"]["Name"].startswith(MANY):
+            if service["Spec"]["Name"].startswith(BULK_PREFIX):
                 client.remove_service(service["ID"])
 
     def close(self) -> None:
@@ -130,9 +130,9 @@ class Swarm:
         wait(lambda: self._engines.running().total == 0)
         self._engines.remove_containers()
 
-    def _nodes(self, asked: int) -> list[Any]:
+    def _nodes(self, via: int) -> list[Any]:
         try:
-            nodes: list[Any] = self._engines.clients[asked].nodes()
+            nodes: list[Any] = self._engines.clients[via].nodes()
         except (APIError, RequestException):
             return []
         return nodes
@@ -157,7 +157,7 @@ class Swarm:
 
 
 @contextlib.contextmanager
-def swarm_cluster(engines: Engines) -> Iterator[Swarm]:
+def swarm_cluster(engines: DockerHosts) -> Iterator[Swarm]:
     swarm = Swarm(engines)
     try:
         yield swarm

@@ -25,11 +25,11 @@ from tests.support.hosts.namespaces import Host
 
 PROCESSES = 4
 IDLE_SECONDS = 20.0
-LIMIT_SECONDS = 300.0
+TIMEOUT_SECONDS = 300.0
 ROOT = Path(__file__).parents[2]
 
 
-class Crowd:
+class AgentProcess:
     """A subprocess that runs many simulated agents and reports how many have a session with a manager."""
 
     def __init__(self, host: Host, token: str, address: str, name: str, number: int) -> None:
@@ -37,14 +37,14 @@ class Crowd:
         self._process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, cwd=ROOT
         )
-        self.welcomed = 0
+        self.connected = 0
         self._reader = threading.Thread(target=self._read)
         self._reader.start()
 
     def _read(self) -> None:
         assert self._process.stdout is not None
         for line in self._process.stdout:
-            self.welcomed = json.loads(line)["welcomed"]
+            self.connected = json.loads(line)["welcomed"]
 
     def close(self) -> None:
         self._process.kill()
@@ -53,32 +53,32 @@ class Crowd:
 
 
 @contextlib.contextmanager
-def crowds(cluster: Cluster, number: int) -> Iterator[list[Crowd]]:
+def simulated_agents(cluster: Cluster, number: int) -> Iterator[list[AgentProcess]]:
     """Start `number` simulated agents on a separate host, and join them to the cluster."""
     host = cluster.network.add_host(len(cluster.nodes))
     token, address = cluster.token(Role.WORKER), cluster[0].join_address
-    started = [Crowd(host, token, address, f"crowd{place}-", number // PROCESSES) for place in range(PROCESSES)]
+    started = [AgentProcess(host, token, address, f"crowd{index}-", number // PROCESSES) for index in range(PROCESSES)]
     try:
         yield started
     finally:
-        for crowd in started:
-            crowd.close()
+        for process in started:
+            process.close()
 
 
-def seconds_until(is_so: Callable[[], bool], what: str) -> float:
+def seconds_until(condition: Callable[[], bool], what: str) -> float:
     began = time.monotonic()
-    while not is_so():
-        if time.monotonic() - began > LIMIT_SECONDS:
-            raise TimeoutError(f"timed out after {LIMIT_SECONDS:.0f} s waiting until {what}")
+    while not condition():
+        if time.monotonic() - began > TIMEOUT_SECONDS:
+            raise TimeoutError(f"timed out after {TIMEOUT_SECONDS:.0f} s waiting until {what}")
         time.sleep(0.02)
     return time.monotonic() - began
 
 
-def idle(leader: ClusterNode, follower: ClusterNode, number: int) -> None:
+def measure_idle(leader: ClusterNode, follower: ClusterNode, number: int) -> None:
     before = [cpu_seconds(node.pid) for node in (leader, follower)]
     time.sleep(IDLE_SECONDS)
-    for name, node, then in zip(("leader", "follower"), (leader, follower), before, strict=True):
-        share = 100 * (cpu_seconds(node.pid) - then) / IDLE_SECONDS
+    for name, node, cpu_before in zip(("leader", "follower"), (leader, follower), before, strict=True):
+        share = 100 * (cpu_seconds(node.pid) - cpu_before) / IDLE_SECONDS
         figure(f"{name}_idle_cpu_percent", share, "%", agents=number)
         figure(f"{name}_rss_mb", resident_megabytes(node.pid), "MiB", agents=number)
 
@@ -101,17 +101,25 @@ def main(arguments: Sequence[str] = ()) -> int:
     with cluster_of(3) as cluster:
         cluster.form(3)
         leader = cluster.leader()
-        with crowds(cluster, number) as started:
+        with simulated_agents(cluster, number) as started:
 
-            def welcomed() -> int:
-                return sum(crowd.welcomed for crowd in started)
+            def count_connected() -> int:
+                return sum(process.connected for process in started)
 
-            figure("agents_joined_s", seconds_until(lambda: welcomed() == number, "all agents have joined"), "s", agents=number)
-            idle(leader, next(node for node in cluster.nodes if node is not leader), number)
-            leader.kill()
-            seconds_until(lambda: welcomed() < number, "an agent has lost its session")
             figure(
-                "reconnected_s", seconds_until(lambda: welcomed() == number, "all agents have reconnected"), "s", agents=number
+                "agents_joined_s",
+                seconds_until(lambda: count_connected() == number, "all agents have joined"),
+                "s",
+                agents=number,
+            )
+            measure_idle(leader, next(node for node in cluster.nodes if node is not leader), number)
+            leader.kill()
+            seconds_until(lambda: count_connected() < number, "an agent has lost its session")
+            figure(
+                "reconnected_s",
+                seconds_until(lambda: count_connected() == number, "all agents have reconnected"),
+                "s",
+                agents=number,
             )
             next_leader = cluster.leader()
             views = next_leader.nodes().values()

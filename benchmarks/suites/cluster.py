@@ -19,21 +19,21 @@ from typing import Any, Protocol
 
 from benchmarks.peers.swarm_cluster import swarm_cluster
 from benchmarks.suites.agents import cpu_seconds, resident_megabytes
-from benchmarks.support.cluster_testbed import HOSTS, MANAGERS, TASKS, Engines, Running, engines_on_hosts, wait, watch
+from benchmarks.support.cluster_testbed import HOSTS, MANAGERS, TASKS, DockerHosts, TaskCounts, docker_hosts, wait, watch
 from benchmarks.support.figures import figure
-from benchmarks.support.stackd_cluster import our_cluster
+from benchmarks.support.stackd_cluster import stackd_cluster
 
 WORKER = HOSTS - 1
 IDLE_SECONDS = 30.0
-MANY = 300
-MANY_ROUNDS = 5
+BULK_SERVICES = 300
+BULK_ROUNDS = 5
 LISTS = 20
 WRITE_POLL_SECONDS = 0.05
 
 Figures = dict[str, float]
 
 
-class Side(Protocol):
+class Orchestrator(Protocol):
     """The operations that the benchmark needs from Swarm and stackd. Nodes are host indexes; `via` is the manager to call."""
 
     name: str
@@ -55,22 +55,22 @@ class Side(Protocol):
     def rollout(self, asked: int = 0) -> str: ...
     def remove(self) -> None: ...
     def set_availability(self, number: int, availability: str) -> None: ...
-    def write(self, asked: int) -> bool: ...
+    def write(self, via: int) -> bool: ...
     def kill_manager(self, number: int) -> None: ...
     def restart_manager(self, number: int) -> None: ...
     def pids(self, number: int) -> list[int]: ...
-    def create_many(self, number: int, asked: int) -> float: ...
-    def list_services(self, asked: int) -> int: ...
-    def remove_many(self, asked: int) -> None: ...
+    def create_many(self, number: int, via: int) -> float: ...
+    def list_services(self, via: int) -> int: ...
+    def remove_many(self, via: int) -> None: ...
 
 
-class Rows:
+class Scenarios:
     """Runs the benchmark scenarios on one orchestrator. Every scenario except the removal leaves 40 tasks of the latest release
     spread over all nodes.
     """
 
-    def __init__(self, side: Side, engines: Engines) -> None:
-        self._side = side
+    def __init__(self, orchestrator: Orchestrator, engines: DockerHosts) -> None:
+        self._orchestrator = orchestrator
         self._engines = engines
         self._releases = iter(range(1, 1000))
         self._release = ""
@@ -85,28 +85,28 @@ class Rows:
                 measure(self)
         return self.figures
 
-    def _note(self, name: str, value: float, unit: str = "s") -> None:
+    def _record(self, name: str, value: float, unit: str = "s") -> None:
         self.figures[name] = value
-        figure(f"{self._side.name}_{name}", value, unit)
+        figure(f"{self._orchestrator.name}_{name}", value, unit)
 
     def _form(self) -> None:
         began = time.monotonic()
-        self._side.form()
-        self._note("form_ready", wait(lambda: self._side.ready() == HOSTS, began))
+        self._orchestrator.form()
+        self._record("form_ready", wait(lambda: self._orchestrator.ready() == HOSTS, began))
 
     def _deploy(self, **settings: Any) -> float:
         """Deploy the next release, and return the monotonic start time."""
         self._release = str(next(self._releases))
         began = time.monotonic()
-        self._side.deploy(self._release, **settings)
+        self._orchestrator.deploy(self._release, **settings)
         return began
 
-    def _is_rolled_out(self, running: Running) -> bool:
+    def _is_rolled_out(self, running: TaskCounts) -> bool:
         return running.by_release == {self._release: TASKS}
 
     def _create(self) -> None:
         began = self._deploy()
-        self._note("create_40", watch(self._engines, self._is_rolled_out, began).seconds)
+        self._record("create_40", watch(self._engines, self._is_rolled_out, began).seconds)
 
     def _rolling_updates(self) -> None:
         for order in ("stop-first", "start-first"):
@@ -117,12 +117,12 @@ class Rows:
         began = self._deploy(parallelism=parallelism, order=order)
         seen = watch(self._engines, self._is_rolled_out, began)
         name = f"roll_{order}_{parallelism}"
-        self._note(name, seen.seconds)
+        self._record(name, seen.seconds)
         if order == "stop-first":
-            self._note(f"{name}_lowest", seen.lowest, "tasks")
+            self._record(f"{name}_lowest", seen.lowest, "tasks")
         else:
-            self._note(f"{name}_highest", seen.highest, "tasks")
-        wait(lambda: self._side.rollout() == "completed")
+            self._record(f"{name}_highest", seen.highest, "tasks")
+        wait(lambda: self._orchestrator.rollout() == "completed")
 
     def _failed_updates(self) -> None:
         self._fail_and_pause()
@@ -131,56 +131,56 @@ class Rows:
     def _deploy_bad(self, action: str) -> float:
         """Start an update to a failing release at parallelism 4, and return the monotonic start time."""
         began = time.monotonic()
-        self._side.deploy("bad", parallelism=4, monitor=2.0, failure_action=action)
+        self._orchestrator.deploy("bad", parallelism=4, monitor=2.0, failure_action=action)
         return began
 
     def _fail_and_pause(self) -> None:
         began = self._deploy_bad("pause")
-        self._note("failed_update_paused", wait(lambda: self._side.rollout() == "paused", began))
-        self._note("failed_update_broken", TASKS - self._engines.running().total, "tasks")
+        self._record("failed_update_paused", wait(lambda: self._orchestrator.rollout() == "paused", began))
+        self._record("failed_update_broken", TASKS - self._engines.running().total, "tasks")
         self._spread()
 
     def _fail_and_roll_back(self) -> None:
         began, rolled_back = self._deploy_bad("rollback"), 0.0
 
-        def is_undone(running: Running) -> bool:
+        def is_undone(running: TaskCounts) -> bool:
             nonlocal rolled_back
-            if not rolled_back and self._side.rollout() == "rollback_completed":
+            if not rolled_back and self._orchestrator.rollout() == "rollback_completed":
                 rolled_back = time.monotonic() - began
             return rolled_back > 0 and self._is_rolled_out(running)
 
         seen = watch(self._engines, is_undone, began)
-        self._note("failed_update_rolled_back", rolled_back)
-        self._note("failed_update_all_old_running", seen.seconds)
-        self._note("failed_update_lowest", seen.lowest, "tasks")
+        self._record("failed_update_rolled_back", rolled_back)
+        self._record("failed_update_all_old_running", seen.seconds)
+        self._record("failed_update_lowest", seen.lowest, "tasks")
 
     def _drain(self) -> None:
-        had = self._engines.running().by_host[WORKER]
+        task_count = self._engines.running().by_host[WORKER]
         began = time.monotonic()
-        self._side.set_availability(WORKER, "drain")
-        self._note("drain_gone", watch(self._engines, lambda seen: seen.by_host[WORKER] == 0, began).seconds)
-        self._note("drain_replaced", watch(self._engines, self._is_rolled_out, began).seconds)
-        figure(f"{self._side.name}_drained", had, "tasks")
-        self._side.set_availability(WORKER, "active")
+        self._orchestrator.set_availability(WORKER, "drain")
+        self._record("drain_gone", watch(self._engines, lambda seen: seen.by_host[WORKER] == 0, began).seconds)
+        self._record("drain_replaced", watch(self._engines, self._is_rolled_out, began).seconds)
+        figure(f"{self._orchestrator.name}_drained", task_count, "tasks")
+        self._orchestrator.set_availability(WORKER, "active")
         self._spread()
 
     def _spread(self) -> None:
         """Redeploy the service so that every node has tasks again."""
         began = self._deploy(parallelism=10)
         watch(self._engines, self._is_rolled_out, began)
-        wait(lambda: self._side.rollout() == "completed")
+        wait(lambda: self._orchestrator.rollout() == "completed")
 
     def _partition_worker(self) -> None:
         host = self._engines.hosts[WORKER]
         began = time.monotonic()
         self._engines.network.disconnect(host)
-        self._note("cut_down", wait(lambda: self._side.is_down(WORKER), began))
+        self._record("cut_down", wait(lambda: self._orchestrator.is_down(WORKER), began))
         elsewhere = watch(self._engines, lambda seen: seen.total - seen.by_host[WORKER] == TASKS, began)
-        self._note("cut_40_elsewhere", elsewhere.seconds)
+        self._record("cut_40_elsewhere", elsewhere.seconds)
         began = time.monotonic()
         self._engines.network.reconnect(host)
-        self._note("healed_ready", wait(lambda: self._side.ready() == HOSTS, began))
-        self._note("healed_duplicates_gone", watch(self._engines, self._is_rolled_out, began).seconds)
+        self._record("healed_ready", wait(lambda: self._orchestrator.ready() == HOSTS, began))
+        self._record("healed_duplicates_gone", watch(self._engines, self._is_rolled_out, began).seconds)
         self._spread()
 
     def _kill_dockerd(self) -> None:
@@ -189,66 +189,68 @@ class Rows:
         began = time.monotonic()
         engine.kill()
         elsewhere = watch(self._engines, lambda seen: seen.total - seen.by_host[WORKER] == TASKS, began)
-        self._note("engine_dead_to_tasks_elsewhere_s", elsewhere.seconds)
+        self._record("engine_dead_to_tasks_elsewhere_s", elsewhere.seconds)
         engine.start()
-        wait(lambda: self._side.ready() == HOSTS)
+        wait(lambda: self._orchestrator.ready() == HOSTS)
         watch(self._engines, self._is_rolled_out)
         self._spread()
 
     def _kill_leader(self) -> None:
         """Measure recovery after the leader gets SIGKILL during a rolling update."""
-        leader = self._side.leader()
-        asked = next(number for number in range(MANAGERS) if number != leader)
+        leader = self._orchestrator.leader()
+        via = next(number for number in range(MANAGERS) if number != leader)
         self._deploy(parallelism=1, order="stop-first")
         watch(self._engines, lambda seen: seen.by_release[self._release] >= TASKS // 4)
         began = time.monotonic()
-        self._side.kill_manager(leader)
-        self._note("leader_killed_next_write", wait(lambda: self._side.write(asked), began, WRITE_POLL_SECONDS))
-        self._note("leader_killed_node_down", wait(lambda: self._side.is_down(leader, asked), began))
+        self._orchestrator.kill_manager(leader)
+        self._record("leader_killed_next_write", wait(lambda: self._orchestrator.write(via), began, WRITE_POLL_SECONDS))
+        self._record("leader_killed_node_down", wait(lambda: self._orchestrator.is_down(leader, via), began))
 
-        def elsewhere(seen: Running) -> bool:
+        def elsewhere(seen: TaskCounts) -> bool:
             return seen.total - seen.by_host[leader] == TASKS
 
-        self._note("leader_killed_40_elsewhere", watch(self._engines, elsewhere, began).seconds)
-        self._note("leader_killed_update_completed", wait(lambda: self._side.rollout(asked) == "completed", began))
+        self._record("leader_killed_40_elsewhere", watch(self._engines, elsewhere, began).seconds)
+        self._record("leader_killed_update_completed", wait(lambda: self._orchestrator.rollout(via) == "completed", began))
         began = time.monotonic()
-        self._side.restart_manager(leader)
-        self._note("leader_restarted_all_ready", wait(lambda: self._side.ready(asked) == HOSTS, began))
+        self._orchestrator.restart_manager(leader)
+        self._record("leader_restarted_all_ready", wait(lambda: self._orchestrator.ready(via) == HOSTS, began))
         watch(self._engines, self._is_rolled_out)
         self._spread()
 
     def _lose_quorum(self) -> None:
         """Kill two of the three managers. The third must refuse writes, and all tasks should keep running."""
-        leader = self._side.leader()
+        leader = self._orchestrator.leader()
         dead = [number for number in range(MANAGERS) if number != leader]
         for number in dead:
-            self._side.kill_manager(number)
+            self._orchestrator.kill_manager(number)
         began = time.monotonic()
-        accepted = self._side.write(leader)
-        self._note("no_quorum_refused_after", time.monotonic() - began)
+        accepted = self._orchestrator.write(leader)
+        self._record("no_quorum_refused_after", time.monotonic() - began)
         if accepted:
             raise AssertionError("a write was accepted without a quorum")
-        self._note("no_quorum_running", self._engines.running().total, "tasks")
+        self._record("no_quorum_running", self._engines.running().total, "tasks")
         began = time.monotonic()
         with ThreadPoolExecutor(len(dead)) as pool:
-            list(pool.map(self._side.restart_manager, dead))
-        self._note("quorum_back_next_write", wait(lambda: self._side.write(leader), began, WRITE_POLL_SECONDS))
-        wait(lambda: self._side.ready(leader) == HOSTS)
+            list(pool.map(self._orchestrator.restart_manager, dead))
+        self._record("quorum_back_next_write", wait(lambda: self._orchestrator.write(leader), began, WRITE_POLL_SECONDS))
+        wait(lambda: self._orchestrator.ready(leader) == HOSTS)
         watch(self._engines, self._is_rolled_out)
 
     def _idle(self) -> None:
-        places = {"leader": 0, "follower": 1, "worker": WORKER}
-        pids = {place: self._side.pids(number) for place, number in places.items()}
-        before = {place: sum(map(cpu_seconds, of)) for place, of in pids.items()}
+        roles = {"leader": 0, "follower": 1, "worker": WORKER}
+        pids = {role: self._orchestrator.pids(number) for role, number in roles.items()}
+        before = {role: sum(map(cpu_seconds, role_pids)) for role, role_pids in pids.items()}
         time.sleep(IDLE_SECONDS)
-        for place, of in pids.items():
-            self._note(f"idle_cpu_{place}", (sum(map(cpu_seconds, of)) - before[place]) * 60 / IDLE_SECONDS, "CPU s a minute")
-            self._note(f"idle_rss_{place}", sum(map(resident_megabytes, of)), "MiB")
+        for role, role_pids in pids.items():
+            self._record(
+                f"idle_cpu_{role}", (sum(map(cpu_seconds, role_pids)) - before[role]) * 60 / IDLE_SECONDS, "CPU s a minute"
+            )
+            self._record(f"idle_rss_{role}", sum(map(resident_megabytes, role_pids)), "MiB")
 
     def _remove(self) -> None:
         began = time.monotonic()
-        self._side.remove()
-        self._note("remove_40", wait(lambda: not self._engines.running().total and not self._engines.containers(), began))
+        self._orchestrator.remove()
+        self._record("remove_40", wait(lambda: not self._engines.running().total and not self._engines.containers(), began))
 
     def _many_services(self) -> None:
         """Measure creating and listing 300 services on the leader and through a follower, which forwards each call.
@@ -256,25 +258,25 @@ class Rows:
         The two alternate, so that other load on the machine affects both equally. The figures are medians over the rounds.
         """
         created, listed = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
-        for _ in range(MANY_ROUNDS):
-            leader = self._side.leader()
-            for role, asked in (("leader", leader), ("follower", (leader + 1) % MANAGERS)):
-                created[role].append(self._side.create_many(MANY, asked))
-                listed[role] += [self._list_time(asked) for _ in range(LISTS)]
-                self._side.remove_many(asked)
+        for _ in range(BULK_ROUNDS):
+            leader = self._orchestrator.leader()
+            for role, via in (("leader", leader), ("follower", (leader + 1) % MANAGERS)):
+                created[role].append(self._orchestrator.create_many(BULK_SERVICES, via))
+                listed[role] += [self._list_time(via) for _ in range(LISTS)]
+                self._orchestrator.remove_many(via)
         for role in created:
-            self._note(f"create_300_services_by_{role}", statistics.median(created[role]))
-            self._note(f"list_300_services_by_{role}", statistics.median(listed[role]))
+            self._record(f"create_300_services_by_{role}", statistics.median(created[role]))
+            self._record(f"list_300_services_by_{role}", statistics.median(listed[role]))
 
-    def _list_time(self, asked: int) -> float:
+    def _list_time(self, via: int) -> float:
         began = time.monotonic()
-        found = self._side.list_services(asked)
+        found = self._orchestrator.list_services(via)
         took = time.monotonic() - began
-        if found < MANY:
-            raise AssertionError(f"expected {MANY} services in the list, found {found}")
+        if found < BULK_SERVICES:
+            raise AssertionError(f"expected {BULK_SERVICES} services in the list, found {found}")
         return took
 
-    _scenarios: Mapping[str, Callable[[Rows], None]] = {
+    _scenarios: Mapping[str, Callable[[Scenarios], None]] = {
         "idle": _idle,
         "rolls": _rolling_updates,
         "fails": _failed_updates,
@@ -293,15 +295,15 @@ def main(arguments: Sequence[str] = ()) -> int:
     """Measure Swarm, then stackd, and print one JSON line per figure."""
     parser = argparse.ArgumentParser(prog="cluster", description=__doc__)
     parser.add_argument("--ours-only", action="store_true", help="skip Swarm, and print stackd's figures without ratios")
-    parser.add_argument("--rows", nargs="+", choices=Rows.names, default=Rows.names, help="run only these scenarios")
+    parser.add_argument("--rows", nargs="+", choices=Scenarios.names, default=Scenarios.names, help="run only these scenarios")
     options = parser.parse_args(arguments)
     peer: Figures = {}
-    with engines_on_hosts() as engines:
+    with docker_hosts() as engines:
         if not options.ours_only:
             with swarm_cluster(engines) as swarm:
-                peer = Rows(swarm, engines).run(options.rows)
-        with our_cluster(engines) as side:
-            ours = Rows(side, engines).run(options.rows)
+                peer = Scenarios(swarm, engines).run(options.rows)
+        with stackd_cluster(engines) as orchestrator:
+            ours = Scenarios(orchestrator, engines).run(options.rows)
     for name in ours:
         if peer.get(name):
             figure(f"{name}_over_swarm", ours[name] / peer[name], "ratio", ours=ours[name], base=peer[name])

@@ -37,7 +37,7 @@ Put = Callable[[Sequence[Change]], Awaitable[object]]
 
 NAMES = "abc"
 ROUNDS = 5
-NEVER = 1 << 40
+NO_SNAPSHOTS = 1 << 40
 """Snapshot threshold, in log entries, that is high enough to disable automatic snapshots."""
 
 
@@ -48,7 +48,7 @@ def free_port() -> int:
 
 
 @contextlib.asynccontextmanager
-async def our_cluster(directory: Path, authority: Authority, names: str = NAMES) -> AsyncIterator[Cluster]:
+async def stackd_cluster(directory: Path, authority: Authority, names: str = NAMES) -> AsyncIterator[Cluster]:
     addresses = {name: f"127.0.0.1:{free_port()}" for name in names}
     members = []
     for name in names:
@@ -62,7 +62,7 @@ async def our_cluster(directory: Path, authority: Authority, names: str = NAMES)
             authority=str(authority.certificate),
             certificate=str(certificate),
             key=str(key),
-            snapshot_entries=NEVER,
+            snapshot_entries=NO_SNAPSHOTS,
         )
         members.append(MemberProcess(settings, authority))
     async with Cluster(members) as cluster:
@@ -82,7 +82,7 @@ async def latencies(put: Put, changes: Sequence[Change], count: int) -> list[flo
     return seconds
 
 
-async def rate(put: Put, changes: Sequence[Change], count: int, clients: int) -> float:
+async def write_rate(put: Put, changes: Sequence[Change], count: int, clients: int) -> float:
     """Return the writes per second that `clients` concurrent clients achieve."""
     left = iter(range(count))
 
@@ -95,20 +95,20 @@ async def rate(put: Put, changes: Sequence[Change], count: int, clients: int) ->
     return count / (time.perf_counter() - began)
 
 
-def changes_of(count: int, size: int) -> list[Change]:
-    chance = random.Random(1)
-    return [(f"key{number}", chance.randbytes(size)) for number in range(count)]
+def random_changes(count: int, size: int) -> list[Change]:
+    rng = random.Random(1)
+    return [(f"key{number}", rng.randbytes(size)) for number in range(count)]
 
 
 # -- Comparison with etcd
 
 
-async def beside_etcd(directory: Path, authority: Authority) -> None:
+async def compare_with_etcd(directory: Path, authority: Authority) -> None:
     """Measure write_p50_over_etcd, changes_per_s_over_etcd and write_60kb_over_etcd."""
     program = find_etcd()
-    one, hundred, big = changes_of(1, 256), changes_of(100, 256), changes_of(1, 60_000)
+    one, hundred, big = random_changes(1, 256), random_changes(100, 256), random_changes(1, 60_000)
     ports = {name: (free_port(), free_port()) for name in NAMES}
-    async with our_cluster(directory, authority) as cluster:
+    async with stackd_cluster(directory, authority) as cluster:
         with etcd_cluster(program, ports, directory, authority) as members:
             ours, theirs = (await cluster.leader()).kv.put, (await etcd_leader(members)).put
             peer = f"etcd {version(program)}"
@@ -116,15 +116,15 @@ async def beside_etcd(directory: Path, authority: Authority) -> None:
             changes: list[tuple[float, float]] = []
             large: list[tuple[float, float]] = []
             for _ in range(ROUNDS + 1):
-                p50.append(await both(lambda put: _p50(put, one), ours, theirs))
-                changes.append(await both(lambda put: rate(put, hundred, 120, 8), ours, theirs))
-                large.append(await both(lambda put: rate(put, big, 120, 8), ours, theirs))
+                p50.append(await measure_both(lambda put: _p50(put, one), ours, theirs))
+                changes.append(await measure_both(lambda put: write_rate(put, hundred, 120, 8), ours, theirs))
+                large.append(await measure_both(lambda put: write_rate(put, big, 120, 8), ours, theirs))
     report("write_p50_over_etcd", p50, 1000, "ms", peer)
     report("changes_per_s_over_etcd", changes, 100, "1/s", peer)
     report("write_60kb_over_etcd", large, 1, "1/s", peer)
 
 
-async def both(measure: Callable[[Put], Awaitable[float]], ours: Put, theirs: Put) -> tuple[float, float]:
+async def measure_both(measure: Callable[[Put], Awaitable[float]], ours: Put, theirs: Put) -> tuple[float, float]:
     return await measure(ours), await measure(theirs)
 
 
@@ -144,7 +144,7 @@ def report(name: str, rounds: list[tuple[float, float]], scale: float, unit: str
 async def failover(directory: Path, authority: Authority) -> None:
     """Measure failover_p50_s: the time from the leader's SIGKILL until a client's write succeeds."""
     seconds = []
-    async with our_cluster(directory, authority) as cluster:
+    async with stackd_cluster(directory, authority) as cluster:
         for _ in range(9):
             leader = await cluster.leader()
             await cluster.agreed()
@@ -169,7 +169,7 @@ async def _write_to_any(members: Sequence[MemberProcess]) -> bool | None:
 async def replay(directory: Path, authority: Authority) -> None:
     """Measure replay_100k_s: the time for a member to replay 100,000 log entries of 256 B at startup and become leader."""
     write_log(directory / "a", 100_000)
-    async with our_cluster(directory, authority, "a") as cluster:
+    async with stackd_cluster(directory, authority, "a") as cluster:
         began = time.monotonic()
         await cluster.leader(60.0)
         with_start = time.monotonic() - began
@@ -183,10 +183,10 @@ def write_log(data_dir: Path, count: int) -> None:
     identity = RaftIdentity(CLUSTER, "a")
     disk = open_directory(data_dir / "raft", keys.log, identity).disk
     log = WriteAheadLog.resume(disk, keys.log, identity, read_log(disk, keys.log, identity))
-    chance = random.Random(1)
+    rng = random.Random(1)
     for first in range(1, count + 1, 500):
         entries = [
-            (index, msgspec.msgpack.encode([(f"key{index}", chance.randbytes(256))])) for index in range(first, first + 500)
+            (index, msgspec.msgpack.encode([(f"key{index}", rng.randbytes(256))])) for index in range(first, first + 500)
         ]
         log.write([FileRecord(Kind.ENTRY, index, 1, data) for index, data in entries])
     log.append([FileRecord(Kind.VOTE, term=1), FileRecord(Kind.COMMIT, count)])
@@ -195,22 +195,22 @@ def write_log(data_dir: Path, count: int) -> None:
 
 async def catch_up(directory: Path, authority: Authority) -> None:
     """Measure catch_up_20k_s: the time for a restarted follower to apply the 20,000 entries of 256 B that it missed."""
-    async with our_cluster(directory, authority) as cluster:
+    async with stackd_cluster(directory, authority) as cluster:
         leader = await cluster.leader()
         follower = next(member for member in cluster.members if member is not leader)
         follower.kill()
-        await rate(leader.kv.put, changes_of(1, 256), 20_000, 200)
+        await write_rate(leader.kv.put, random_changes(1, 256), 20_000, 200)
         goal = (await leader.kv.status()).applied
         began = time.monotonic()
         follower.start()
-        await until(lambda: _up(follower), 20.0, lambda: "the follower did not start")
+        await until(lambda: _is_up(follower), 20.0, lambda: "the follower did not start")
         started = time.monotonic()
         await until(lambda: _has_applied(follower, goal), 60.0, lambda: "the follower did not catch up")
         ended = time.monotonic()
     figure("catch_up_20k_s", ended - began, "s", of_it_starting_the_process=started - began)
 
 
-async def _up(member: MemberProcess) -> bool | None:
+async def _is_up(member: MemberProcess) -> bool | None:
     return await status_of(member) is not None or None
 
 
@@ -221,13 +221,13 @@ async def _has_applied(member: MemberProcess, index: int) -> bool | None:
 
 async def snapshot(directory: Path, authority: Authority) -> None:
     """Measure snapshot_write_p99_ratio: write latency while the leader saves a 100 MB snapshot, relative to normal latency."""
-    async with our_cluster(directory, authority) as cluster:
+    async with stackd_cluster(directory, authority) as cluster:
         leader = await cluster.leader()
-        fill = [(number, changes_of(1000, 256)) for number in range(400)]
+        fill = [(number, random_changes(1000, 256)) for number in range(400)]
         for number, changes in fill:
             await leader.kv.put([(f"{number}-{key}", value) for key, value in changes], 10.0)
         before = await leader.kv.status()
-        calm = await _load(leader, 6.0)
+        baseline = await _load(leader, 6.0)
         await leader.kv.do(ControlRequest(snapshot=True))
         busy: list[float] = []
         while not busy or (await leader.kv.status()).snapshotting:
@@ -235,22 +235,22 @@ async def snapshot(directory: Path, authority: Authority) -> None:
         after = await leader.kv.status()
     if (before.term, before.leads) != (after.term, after.leads):
         raise SystemExit("leadership was lost during a snapshot")
-    ours, base = _p99(busy), _p99(calm)
+    ours, base = _p99(busy), _p99(baseline)
     ratio("snapshot_write_p99_ratio", ours * 1000, base * 1000, unit_of_both="ms", writes_during=float(len(busy)))
 
 
 async def _load(member: MemberProcess, seconds: float) -> list[float]:
     """Write 256 B values from four clients for `seconds`, and return the latency of each write."""
     end = time.monotonic() + seconds
-    taken: list[float] = []
+    samples: list[float] = []
 
     async def client() -> None:
-        changes = changes_of(1, 256)
+        changes = random_changes(1, 256)
         while time.monotonic() < end:
-            taken.extend(await latencies(member.kv.put, changes, 1))
+            samples.extend(await latencies(member.kv.put, changes, 1))
 
     await asyncio.gather(*(client() for _ in range(4)))
-    return taken
+    return samples
 
 
 def _p99(seconds: list[float]) -> float:
@@ -261,19 +261,19 @@ async def busy_loop(directory: Path, authority: Authority) -> None:
     """Measure busy_loop_write_p50_ratio: write latency while a CPU-bound Python thread runs in the leader, relative to normal
     latency.
     """
-    async with our_cluster(directory, authority) as cluster:
+    async with stackd_cluster(directory, authority) as cluster:
         leader = await cluster.leader()
-        one = changes_of(1, 256)
+        one = random_changes(1, 256)
         await latencies(leader.kv.put, one, 100)
-        calm = await latencies(leader.kv.put, one, 400)
+        baseline = await latencies(leader.kv.put, one, 400)
         await leader.kv.do(ControlRequest(busy_seconds=20.0))
         busy = await latencies(leader.kv.put, one, 300)
-    ours, base = statistics.median(busy), statistics.median(calm)
+    ours, base = statistics.median(busy), statistics.median(baseline)
     ratio("busy_loop_write_p50_ratio", ours * 1000, base * 1000, unit_of_both="ms")
 
 
 PARTS: dict[str, Callable[[Path, Authority], Awaitable[None]]] = {
-    "etcd": beside_etcd,
+    "etcd": compare_with_etcd,
     "failover": failover,
     "replay": replay,
     "catch-up": catch_up,

@@ -27,7 +27,7 @@ from stackd.net.dns.sockets import ADDRESS, PORT
 from stackd.net.dns.table import DnsTable, TaskDnsView
 
 SERVICES, TASKS = 1000, 3
-QUESTIONS, ONE_BY_ONE = 100_000, 5_000
+QUERIES, SEQUENTIAL_QUERIES = 100_000, 5_000
 WINDOW = 16
 """Number of DNS queries in flight during the throughput measurement."""
 
@@ -40,7 +40,7 @@ def main(arguments: Sequence[str]) -> int:
     )
     options = parser.parse_args(arguments)
     if options.ask:
-        print(ask(*options.ask))
+        print(send_queries(*options.ask))
     else:
         holder = subprocess.Popen(["unshare", "--net", "sleep", "600"])
         try:
@@ -62,18 +62,20 @@ async def serve(namespace: Path) -> None:
             TaskId("client"), str(namespace), TaskDnsView("shop", (table,)), UpstreamConfig(use_host_resolvers=False)
         )
         await client(namespace, 1000, 1)
-        median = await client(namespace, ONE_BY_ONE, 1)
+        median = await client(namespace, SEQUENTIAL_QUERIES, 1)
         before, start = time.process_time(), time.monotonic()
-        await client(namespace, QUESTIONS, WINDOW)
+        await client(namespace, QUERIES, WINDOW)
         busy, wall = time.process_time() - before, time.monotonic() - start
-        figure("dns_answers_per_s", QUESTIONS / busy, "1/s", by_the_clock=QUESTIONS / wall)
+        figure("dns_answers_per_s", QUERIES / busy, "1/s", by_the_clock=QUERIES / wall)
         figure("dns_p50_ms", median * 1000, "ms")
-        figure("dns_change_ms", statistics.median(change(table, number) for number in range(SERVICES)) * 1000, "ms")
+        figure(
+            "dns_change_ms", statistics.median(time_service_change(table, number) for number in range(SERVICES)) * 1000, "ms"
+        )
     finally:
         names.close()
 
 
-async def client(namespace: Path, questions: int, window: int) -> float:
+async def client(namespace: Path, queries: int, window: int) -> float:
     """Run the DNS client in the namespace, and return the median response time in seconds."""
     command = [
         "nsenter",
@@ -82,37 +84,37 @@ async def client(namespace: Path, questions: int, window: int) -> float:
         "-m",
         "benchmarks.suites.dns",
         "--ask",
-        str(questions),
+        str(queries),
         str(window),
     ]
-    asking = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE)
-    output, _ = await asking.communicate()
-    if asking.returncode:
+    process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.PIPE)
+    output, _ = await process.communicate()
+    if process.returncode:
         raise SystemExit("the DNS client failed")
     return float(output)
 
 
-def ask(questions: int, window: int) -> float:
+def send_queries(queries: int, window: int) -> float:
     """Send DNS queries with `window` of them in flight, and return the median response time in seconds."""
-    messages = [a_question(b"\x05web%02d" % number) for number in range(50)]
-    messages += [a_question(b"\x05tasks\x05web%02d" % number) for number in range(50)]
-    taken = []
+    messages = [encode_query(b"\x05web%02d" % number) for number in range(50)]
+    messages += [encode_query(b"\x05tasks\x05web%02d" % number) for number in range(50)]
+    latencies = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
         client.connect((ADDRESS, PORT))
         client.settimeout(5)
         sent = [time.perf_counter()] * window
         for number in range(window):
             client.send(messages[number])
-        for number in range(questions):
+        for number in range(queries):
             client.recv(512)
             now = time.perf_counter()
-            taken.append(now - sent[number % window])
+            latencies.append(now - sent[number % window])
             sent[number % window] = now
             client.send(messages[number % len(messages)])
-    return statistics.median(taken)
+    return statistics.median(latencies)
 
 
-def a_question(name: bytes) -> bytes:
+def encode_query(name: bytes) -> bytes:
     return b"\0\1\1\0\0\1\0\0\0\0\0\0" + name + b"\0\0\1\0\1"
 
 
@@ -122,7 +124,7 @@ def a_network() -> DnsTable:
     return table
 
 
-def change(table: DnsTable, number: int) -> float:
+def time_service_change(table: DnsTable, number: int) -> float:
     """Change the task addresses of one service, and return the elapsed seconds."""
     changed = a_service(number, first=TASKS + 1)
     start = time.perf_counter()
@@ -131,16 +133,16 @@ def change(table: DnsTable, number: int) -> float:
 
 
 def a_service(number: int, *, first: int = 1) -> NetworkService:
-    place = f"{number >> 8}.{number & 255}"
+    address_suffix = f"{number >> 8}.{number & 255}"
     name = f"web{number:02d}"
     members = tuple(
         NetworkMember(
-            task_id=TaskId(f"{name}{slot}".ljust(25, "0")), node_id=NodeId("node"), slot=slot, v4=f"10.{slot}.{place}"
+            task_id=TaskId(f"{name}{slot}".ljust(25, "0")), node_id=NodeId("node"), slot=slot, v4=f"10.{slot}.{address_suffix}"
         )
         for slot in range(first, first + TASKS)
     )
     return NetworkService(
-        id=ServiceId(name), name=f"shop_{name}", stack="shop", aliases=(name,), v4=f"10.0.{place}", members=members
+        id=ServiceId(name), name=f"shop_{name}", stack="shop", aliases=(name,), v4=f"10.0.{address_suffix}", members=members
     )
 
 

@@ -54,7 +54,7 @@ from stackd.spec.stack import (
 )
 
 NOW = Instant(1_700_000_000 * SECOND)
-SOMEBODY = Principal(kind=PrincipalKind.LOCAL_USER, name="bench")
+PRINCIPAL = Principal(kind=PrincipalKind.LOCAL_USER, name="bench")
 NETWORK = NetworkSpec(name="bench_default", pools=(Pool(subnet="10.0.0.0/12"),))
 SMALL_NETWORK = NetworkSpec(name="bench_default", pools=(Pool(subnet="10.0.0.0/20"),))
 """A network with a subnet of the default size."""
@@ -93,7 +93,7 @@ FULL = (
 )
 
 
-class Bench:
+class EngineHarness:
     """A decision engine with its store. `longest` is the CPU time of its slowest step, in seconds."""
 
     def __init__(self, nodes: int) -> None:
@@ -154,7 +154,7 @@ def _spec(case: Case, number: int) -> TaskSpec:
     )
 
 
-def deploy(bench: Bench, case: Case, settings: ServiceSettings | None = None) -> None:
+def deploy(bench: EngineHarness, case: Case, settings: ServiceSettings | None = None) -> None:
     """Deploy the services of a benchmark case, at most PER_REVISION in each revision."""
     for begin in range(0, case.services, PER_REVISION):
         numbers = range(begin, min(case.services, begin + PER_REVISION))
@@ -170,11 +170,11 @@ def deploy(bench: Bench, case: Case, settings: ServiceSettings | None = None) ->
             ),
             networks=(NETWORK,) if case.networked else (),
         )
-        bench.decide([DeployRevision(label="bench", source="", stacks=(manifest,), principal=SOMEBODY)])
+        bench.decide([DeployRevision(label="bench", source="", stacks=(manifest,), principal=PRINCIPAL)])
 
 
 def measure(case: Case) -> None:
-    bench = Bench(case.nodes)
+    bench = EngineHarness(case.nodes)
     begin = time.process_time()
     deploy(bench, case)
     seconds = time.process_time() - begin
@@ -186,7 +186,7 @@ def measure(case: Case) -> None:
 
 def measure_reports(case: Case) -> None:
     """Measure the status reports that follow a large deployment: each node in turn reports all its tasks as running."""
-    bench = Bench(case.nodes)
+    bench = EngineHarness(case.nodes)
     deploy(bench, case)
     reports = [tuple(bench.store.view.tasks_of_node(node.id)) for node in bench.store.view.nodes.values()]
     begin = time.process_time()
@@ -198,7 +198,7 @@ def measure_reports(case: Case) -> None:
 
 def measure_failures(nodes: int) -> None:
     """Measure the replacement of single failed tasks. The cost should not depend on the size of the cluster."""
-    bench = Bench(nodes)
+    bench = EngineHarness(nodes)
     deploy(bench, Case("", nodes, tasks=2_000, services=20))
     tasks = [task for number, task in enumerate(bench.store.view.tasks.values()) if number < REPORTS]
     begin = time.process_time()
@@ -209,11 +209,11 @@ def measure_failures(nodes: int) -> None:
 
 def measure_exit_in_update() -> None:
     """Count the engine's function calls for the exit report of a new task that fails during a rolling update."""
-    bench = Bench(3)
+    bench = EngineHarness(3)
     key = RootKey(bytes(32))
     for image in ("img:v1", "img:v2"):
         prepared = prepare([(a_stack("bench", a_service(image=image, replicas=4)), Owner())], key)
-        deployment = DeployRevision(label=image, source="", stacks=prepared.manifests, principal=SOMEBODY)
+        deployment = DeployRevision(label=image, source="", stacks=prepared.manifests, principal=PRINCIPAL)
         bench.decide([StageContent(specs=prepared.specs), deployment])
         while (failing := _next_to_fail(bench, image)) is None:
             for task in list(bench.store.view.tasks.values()):
@@ -235,7 +235,7 @@ def measure_exit_in_update() -> None:
     figure("one_exit_report_calls", calls, "")
 
 
-def _next_to_fail(bench: Bench, image: str) -> Task | None:
+def _next_to_fail(bench: EngineHarness, image: str) -> Task | None:
     """Return a running task of `image`, or None. For the first image, return None until all four replicas are running."""
     view = bench.store.view
     running = [
@@ -253,13 +253,13 @@ def measure_modes(slots: int) -> None:
     """
     job = ServiceSettings(mode=ServiceMode.REPLICATED_JOB, replicas=slots)
     figure(f"one_of_{slots}_runs_completes", _cost_of_reports(job, 10, TaskState.COMPLETE), "cpu_ms")
-    everywhere = ServiceSettings(mode=ServiceMode.GLOBAL, replicas=0)
-    figure(f"one_of_{slots}_global_tasks_replaced", _cost_of_reports(everywhere, slots, TaskState.FAILED), "cpu_ms")
+    global_settings = ServiceSettings(mode=ServiceMode.GLOBAL, replicas=0)
+    figure(f"one_of_{slots}_global_tasks_replaced", _cost_of_reports(global_settings, slots, TaskState.FAILED), "cpu_ms")
 
 
 def _cost_of_reports(settings: ServiceSettings, nodes: int, state: TaskState) -> float:
     """Return the mean CPU milliseconds needed to process one task status report of a running service."""
-    bench = Bench(nodes)
+    bench = EngineHarness(nodes)
     deploy(bench, Case("", nodes, tasks=0, services=1), settings)
     for node in bench.store.view.nodes.values():
         bench.report(bench.store.view.tasks_of_node(node.id), TaskState.RUNNING)
@@ -276,7 +276,7 @@ def measure_unplaceable(replicas: int) -> None:
     `step_ms` is the duration of the slowest engine step, during which other requests would wait.
     """
     for name, label in (("unplaceable", "none"), ("addressless", "ssd")):
-        bench = Bench(3)
+        bench = EngineHarness(3)
         spec = TaskSpec(
             container=ContainerSpec(image="app"),
             placement=Placement(constraints=(f"node.labels.disk == {label}",)),
@@ -285,11 +285,11 @@ def measure_unplaceable(replicas: int) -> None:
         bench.decide([StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),))])
         service = ServiceManifest(name="web", spec=spec_digest(spec), settings=ServiceSettings(replicas=replicas))
         stack = StackManifest(name="bench", owner=Owner(), services=(service,), networks=(SMALL_NETWORK,))
-        bench.decide([DeployRevision(label="bench", source="", stacks=(stack,), principal=SOMEBODY)])
+        bench.decide([DeployRevision(label="bench", source="", stacks=(stack,), principal=PRINCIPAL)])
         begin = time.process_time()
-        shown = status_view(bench.store.view, leader="", version="", looks={})
+        status = status_view(bench.store.view, leader="", version="", looks={})
         seconds = time.process_time() - begin
-        assert shown.health == "degraded", shown
+        assert status.health == "degraded", status
         figure(f"status_ms_with_{replicas // 1000}k_{name}_tasks", seconds * 1000, "cpu_ms", step_ms=bench.longest * 1000)
 
 
@@ -298,14 +298,14 @@ def measure_apply(replicas: int) -> None:
 
     The baseline is the same deployment with a full forecast, which older clients still request.
     """
-    bench = Bench(10)
+    bench = EngineHarness(10)
     key = RootKey(bytes(32))
 
     def command(image: str) -> tuple[PreparedStacks, DeployRevision]:
         prepared = prepare([(a_stack("bench", a_service(image=image, replicas=replicas)), Owner())], key)
-        return prepared, DeployRevision(label=image, source="", stacks=prepared.manifests, principal=SOMEBODY)
+        return prepared, DeployRevision(label=image, source="", stacks=prepared.manifests, principal=PRINCIPAL)
 
-    def ask(image: str, *, brief: bool) -> float:
+    def time_plan(image: str, *, brief: bool) -> float:
         prepared, deployment = command(image)
         store, begin = bench.store, time.process_time()
         make_plan(store.freeze().view, store.fork(), prepared, deployment, asked=PlanOptions(brief=brief))
@@ -315,7 +315,7 @@ def measure_apply(replicas: int) -> None:
     bench.decide([StageContent(specs=prepared.specs), deployment])
     for node in bench.store.view.nodes.values():
         bench.report(bench.store.view.tasks_of_node(node.id), TaskState.RUNNING)
-    whole, brief = ask("img:v2", brief=False), ask("img:v2", brief=True)
+    whole, brief = time_plan("img:v2", brief=False), time_plan("img:v2", brief=True)
     prepared, deployment = command("img:v2")
     begin = time.process_time()
     bench.decide([StageContent(specs=prepared.specs), deployment])

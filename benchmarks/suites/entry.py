@@ -51,7 +51,7 @@ async def main():
 asyncio.run(main())
 """
 
-UNTIL_HTTPS = """
+WAIT_FOR_HTTPS = """
 import socket, ssl, sys, time
 context = ssl._create_unverified_context()
 for address in sys.argv[2:]:
@@ -63,13 +63,15 @@ for address in sys.argv[2:]:
             time.sleep(0.02)
 """
 
-DIRECT = 8090
+DIRECT_PORT = 8090
 NAMES = 1_000
 METRICS = "127.0.0.1:9323"
 DEADLINE_SECONDS = 60
 
 
-def stack(release: int, order: str = "start-first", seconds: float = 0.005, names: int = 0, *, opened: bool = False) -> str:
+def stack(
+    release: int, order: str = "start-first", seconds: float = 0.005, names: int = 0, *, publish_port: bool = False
+) -> str:
     """Return the stack file. With `publish_port`, the tasks run on the entry nodes and also publish a host port there."""
     more = "".join(f", h{number}.test:8000" for number in range(names))
     return f"""
@@ -80,10 +82,10 @@ services:
     command: [python3, -c, {json.dumps(SERVER)}, "{seconds}"]
     environment: {{RELEASE: "{release}"}}
     x-stackd: {{route: [{{host: plain.test, port: 8000, tls: off}}{more}]}}
-    ports: [{f"{{target: 8000, published: {DIRECT}, mode: host}}" if opened else ""}]
+    ports: [{f"{{target: 8000, published: {DIRECT_PORT}, mode: host}}" if publish_port else ""}]
     deploy:
       replicas: 2
-      placement: {{constraints: [{"node.hostname != node3" if opened else "node.hostname != none"}]}}
+      placement: {{constraints: [{"node.hostname != node3" if publish_port else "node.hostname != none"}]}}
       restart_policy: {{delay: 0s}}
       update_config: {{monitor: 100ms, order: {order}}}
 """
@@ -97,56 +99,56 @@ def apply(node: ClusterNode, text: str) -> None:
         raise RuntimeError(f"{done.err}{node.report()}")
 
 
-def clients(cluster: Cluster, place: str, requests: int, connections: int, way: str) -> subprocess.Popen[str]:
+def start_load(cluster: Cluster, address: str, requests: int, connections: int, connection_mode: str) -> subprocess.Popen[str]:
     """Start an HTTP load generator on the third host, which is not an entry node."""
-    words = (place, "plain.test", str(requests), str(connections), way)
-    command = [*cluster[2].host_of.enter, sys.executable, name_clients.__file__, *words]
+    arguments = (address, "plain.test", str(requests), str(connections), connection_mode)
+    command = [*cluster[2].host_of.enter, sys.executable, name_clients.__file__, *arguments]
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
 
-def result(load: subprocess.Popen[str]) -> dict[str, Any]:
+def load_result(load: subprocess.Popen[str]) -> dict[str, Any]:
     found: dict[str, Any] = json.loads(load.communicate("\n", timeout=DEADLINE_SECONDS)[0])
     return found
 
 
-def updates(cluster: Cluster, requests: int) -> int:
+def measure_updates(cluster: Cluster, requests: int) -> int:
     """Send requests during rolling updates, and return the number that failed."""
     failed = 0
     for order in ("start-first", "stop-first"):
-        places = ((f"{cluster[0].host_of.address}:80", "new"), (f"{cluster[1].host_of.address}:80", "kept"))
-        loads = [clients(cluster, place, 0, 8, way) for place, way in places]
+        addresses = ((f"{cluster[0].host_of.address}:80", "new"), (f"{cluster[1].host_of.address}:80", "kept"))
+        loads = [start_load(cluster, address, 0, 8, connection_mode) for address, connection_mode in addresses]
         began, release = time.monotonic(), 0
         while time.monotonic() - began < requests / 1_000:
             release += 1
             apply(cluster[0], stack(release, order))
-        results = [result(load) for load in loads]
+        results = [load_result(load) for load in loads]
         figures = {"answered": sum(one["answered"] for one in results), "updates": release}
-        wrong = sum(one["failed"] for one in results)
+        failures = sum(one["failed"] for one in results)
         figure(
             f"requests_failed_{order.replace('-', '_')}",
-            wrong,
+            failures,
             "requests",
             faults=json.dumps([one["faults"] for one in results]),
             **figures,
         )
-        failed += wrong
+        failed += failures
     return failed
 
 
-def throughput(cluster: Cluster) -> None:
-    apply(cluster[0], stack(0, "stop-first", seconds=0, opened=True))
+def measure_throughput(cluster: Cluster) -> None:
+    apply(cluster[0], stack(0, "stop-first", seconds=0, publish_port=True))
     rates: dict[str, list[float]] = {"entry": [], "direct": []}
     for _ in range(3):
-        for name, port in (("entry", 80), ("direct", DIRECT)):
-            found = result(clients(cluster, f"{cluster[0].host_of.address}:{port}", 8_000, 16, "kept"))
+        for name, port in (("entry", 80), ("direct", DIRECT_PORT)):
+            found = load_result(start_load(cluster, f"{cluster[0].host_of.address}:{port}", 8_000, 16, "kept"))
             rates[name].append(found["answered"] / found["seconds"])
     ratio("requests_per_s_over_direct", *(statistics.median(rates[name]) for name in ("entry", "direct")))
 
 
 def proxy_mb(node: ClusterNode) -> float:
     folder = next(path.parent for path in PROXIES_DIR.glob("*/owner") if path.read_text().startswith(str(node.data.resolve())))
-    said = Path("/proc", HaproxyRuntime(folder).info()["Pid"], "smaps_rollup").read_text()
-    return int(re.search(r"^Pss: +(\d+)", said, re.MULTILINE)[1]) / 1024  # type: ignore[index]
+    smaps = Path("/proc", HaproxyRuntime(folder).info()["Pid"], "smaps_rollup").read_text()
+    return int(re.search(r"^Pss: +(\d+)", smaps, re.MULTILINE)[1]) / 1024  # type: ignore[index]
 
 
 def median_ms(node: ClusterNode, what: str) -> float:
@@ -154,12 +156,12 @@ def median_ms(node: ClusterNode, what: str) -> float:
     return float(re.search(rf'{what}_seconds{{quantile="0.5"}} (\S+)', metrics)[1]) * 1_000  # type: ignore[index]
 
 
-def thousand_names(cluster: Cluster) -> None:
+def measure_many_host_names(cluster: Cluster) -> None:
     began = time.perf_counter()
-    apply(cluster[0], stack(0, "stop-first", seconds=0, names=NAMES, opened=True))
+    apply(cluster[0], stack(0, "stop-first", seconds=0, names=NAMES, publish_port=True))
     applied = time.perf_counter() - began
-    places = [node.host_of.address for node in cluster.nodes[:2]]
-    command = [*cluster[2].host_of.enter, sys.executable, "-c", UNTIL_HTTPS, f"h{NAMES - 1}.test", *places]
+    addresses = [node.host_of.address for node in cluster.nodes[:2]]
+    command = [*cluster[2].host_of.enter, sys.executable, "-c", WAIT_FOR_HTTPS, f"h{NAMES - 1}.test", *addresses]
     subprocess.run(command, check=True, timeout=DEADLINE_SECONDS)
     figure("names_1000_apply_s", time.perf_counter() - began, "s", applied=applied)
 
@@ -172,7 +174,7 @@ def main(arguments: Sequence[str]) -> int:
         default=20_000,
         help="approximate number of requests for each update order (default: %(default)s)",
     )
-    wanted = parser.parse_args(arguments)
+    options = parser.parse_args(arguments)
     with tempfile.TemporaryDirectory(prefix="stackd-entry-") as home, cluster_of(3, home=Path(home), started=False) as cluster:
         for node in cluster.nodes[:2]:
             node.options = ("--metrics-addr", METRICS)
@@ -182,12 +184,12 @@ def main(arguments: Sequence[str]) -> int:
             cluster[0].cli("node", "update", "--entry", "on", node.name)
         apply(cluster[0], stack(0))
         cluster.eventually(
-            lambda: not result(clients(cluster, f"{cluster[1].host_of.address}:80", 1, 1, "new"))["failed"], "served"
+            lambda: not load_result(start_load(cluster, f"{cluster[1].host_of.address}:80", 1, 1, "new"))["failed"], "served"
         )
         figure("proxy_mb", proxy_mb(cluster[0]), "MB")
-        failed = updates(cluster, wanted.requests)
+        failed = measure_updates(cluster, options.requests)
         figure("change_in_force_ms", max(median_ms(node, "names_apply") for node in cluster.nodes[:2]), "ms")
         figure("change_everywhere_ms", median_ms(cluster[0], "networks_settle"), "ms")
-        throughput(cluster)
-        thousand_names(cluster)
+        measure_throughput(cluster)
+        measure_many_host_names(cluster)
     return int(bool(failed))

@@ -13,9 +13,9 @@ import sys
 import tempfile
 from collections.abc import Callable, Sequence
 
-from benchmarks.suites.single_node import SERVICE, STACKD, EngineNode, our_node, seconds
-from benchmarks.suites.spec import a_usual_file
-from benchmarks.support.demo_timing import demo_answers
+from benchmarks.suites.single_node import SERVICE, STACKD, DockerBenchNode, docker_node, seconds
+from benchmarks.suites.spec import a_typical_file
+from benchmarks.support.demo_timing import measure_demo_startup
 from benchmarks.support.figures import figure, ratio
 from tests.support.hosts.dockerd import wait_until
 
@@ -25,11 +25,11 @@ ROUNDS = 3
 
 def logs_over_docker() -> None:
     """Compare `stackd service logs` with `docker logs` on a container that has written many short lines."""
-    with our_node() as node:
-        _logs_of(node)
+    with docker_node() as node:
+        _measure_logs(node)
 
 
-def _logs_of(node: EngineNode) -> None:
+def _measure_logs(node: DockerBenchNode) -> None:
     node.apply(f"""name: bench
 services:
   web:
@@ -45,24 +45,24 @@ services:
         "the container did not write all log lines",
     )
 
-    def wall(*command: str) -> float:
+    def median_wall_seconds(*command: str) -> float:
         """Return the command's median wall time in seconds, checking that each run prints every log line."""
 
         def once() -> None:
-            shown = subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=600).stdout
-            if shown.count(b"\n") != LOG_LINES:
-                raise RuntimeError(f"{command[0]} printed {shown.count(10)} lines, expected {LOG_LINES}")
+            output = subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=600).stdout
+            if output.count(b"\n") != LOG_LINES:
+                raise RuntimeError(f"{command[0]} printed {output.count(10)} lines, expected {LOG_LINES}")
 
         return statistics.median(seconds(once) for _ in range(ROUNDS))
 
-    docker = wall("docker", "-H", node.engine.url, "logs", container)
-    ours = wall(*STACKD, "service", "logs", SERVICE, "--host", f"unix://{node.data_dir}/stackd.sock")
+    docker = median_wall_seconds("docker", "-H", node.engine.url, "logs", container)
+    ours = median_wall_seconds(*STACKD, "service", "logs", SERVICE, "--host", f"unix://{node.data_dir}/stackd.sock")
     ratio("logs_200k_lines_over_docker", ours, docker, lines=LOG_LINES)
 
 
 def validate_command() -> None:
     """Measure the wall time of `stackd validate` on a typical stack file, including interpreter startup."""
-    text = a_usual_file()
+    text = a_typical_file()
     with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
         file.write(text)
         file.flush()
@@ -77,7 +77,7 @@ def validate_command() -> None:
     figure("validate_5kb_command_s", statistics.median(runs), "s", bytes=len(text))
 
 
-FIGURES: dict[str, Callable[[], None]] = {"logs": logs_over_docker, "validate": validate_command, "demo": demo_answers}
+FIGURES: dict[str, Callable[[], None]] = {"logs": logs_over_docker, "validate": validate_command, "demo": measure_demo_startup}
 
 
 def main(arguments: Sequence[str] = ()) -> int:

@@ -43,11 +43,11 @@ SECRET = "a secret of the benchmark alone"
 class Manager:
     """A running manager and the git repository that it syncs from."""
 
-    def __init__(self, place: Path) -> None:
-        self.repository = Repository(place / "ops")
+    def __init__(self, directory: Path) -> None:
+        self.repository = Repository(directory / "ops")
         self.repository.commit({f"stack{number}.yaml": _stack(0) for number in range(STACKS)})
         self.hooks, base = free_port(), free_port()
-        self.data_dir = place / "data"
+        self.data_dir = directory / "data"
         arguments = ("daemon", "--data-dir", self.data_dir, "--executor", "process", "--hooks-addr", f"127.0.0.1:{self.hooks}")
         self.process = subprocess.Popen([*STACKD, *arguments], stderr=subprocess.DEVNULL, start_new_session=True)
         wait_until((self.data_dir / "stackd.sock").exists, 30, "stackd did not start")
@@ -70,20 +70,20 @@ class Manager:
         """Commit a change to one stack, and return the commit ID."""
         return self.repository.commit({"stack7.yaml": _stack(number)})
 
-    def tell(self) -> None:
+    def send_webhook(self) -> None:
         """Send the push webhook as a git host would, and wait for the response."""
         signature = hmac.new(SECRET.encode(), b"{}", hashlib.sha256).hexdigest()
         connection = http.client.HTTPConnection("127.0.0.1", self.hooks, timeout=60)
         connection.request("POST", "/hooks/main?wait", b"{}", {"X-Hub-Signature-256": f"sha256={signature}"})
-        answer = connection.getresponse()
-        assert answer.status == 200, answer.read()
+        response = connection.getresponse()
+        assert response.status == 200, response.read()
         connection.close()
 
     def source(self) -> SourceView:
         (source,) = self.client.call(STATUS, Empty()).sources
         return source
 
-    def processor_seconds(self) -> float:
+    def cpu_seconds(self) -> float:
         """Return the CPU seconds used by the daemon and its finished child processes."""
         fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
         return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
@@ -95,17 +95,17 @@ def _stack(number: int) -> str:
 
 @contextmanager
 def manager() -> Iterator[Manager]:
-    with tempfile.TemporaryDirectory(prefix="stackd-bench-") as place:
-        running = Manager(Path(place))
+    with tempfile.TemporaryDirectory(prefix="stackd-bench-") as directory:
+        running = Manager(Path(directory))
         try:
             yield running
         finally:
             running.close()
 
 
-def _milliseconds(doing: Callable[[], object]) -> float:
+def _milliseconds(action: Callable[[], object]) -> float:
     began = time.perf_counter()
-    doing()
+    action()
     return 1000 * (time.perf_counter() - began)
 
 
@@ -114,21 +114,21 @@ def measure_pushes(node: Manager) -> None:
     times = []
     for number in range(1, PUSHES + 1):
         commit = node.push(number)
-        times.append(_milliseconds(node.tell))
+        times.append(_milliseconds(node.send_webhook))
         assert node.source().label == commit
     figure("push_to_stored_ms", statistics.median(times), "ms", worst=max(times), stacks=STACKS)
 
 
-def measure_one_of_many(node: Manager) -> None:
+def measure_single_stack_change(node: Manager) -> None:
     """Measure the time from fetch to store: the duration of a poll that finds a commit, minus that of a poll that finds
     none.
     """
     times = []
     for number in range(100, 100 + PUSHES):
         sync = lambda: node.client.call(SYNC, SyncRequest(source="main", only_news=True))  # noqa: E731
-        nothing = _milliseconds(sync)
+        empty_poll_ms = _milliseconds(sync)
         node.push(number)
-        times.append(_milliseconds(sync) - nothing)
+        times.append(_milliseconds(sync) - empty_poll_ms)
     newest = node.client.call(HISTORY, HistoryRequest()).items[0]
     assert {change.service for change in newest.changes} == {"stack7_web"}, "only the changed stack should be deployed"
     figure("one_of_500_stacks_changed_ms", statistics.median(times), "ms", worst=max(times), stacks=STACKS)
@@ -148,18 +148,18 @@ def measure_polls(node: Manager) -> None:
     """Measure the CPU time of one poll that finds no commit: the daemon's use at one poll per second, minus its idle use."""
     node.client.call(PUT_SOURCE, PutSourceRequest(name="main", interval_ns=SECOND))
     node.client.call(SYNC, SyncRequest(source="main"))
-    followed = _used(node)
+    polling = _cpu_seconds_while_polling(node)
     node.client.call(SUSPEND_SOURCE, SuspendSourceRequest(name="main"))
-    idle = _used(node)
-    figure("poll_without_news_ms", 1000 * (followed - idle) / POLLS, "ms", idle=1000 * idle / POLLS)
+    idle = _cpu_seconds_while_polling(node)
+    figure("poll_without_news_ms", 1000 * (polling - idle) / POLLS, "ms", idle=1000 * idle / POLLS)
 
 
-def _used(node: Manager) -> float:
+def _cpu_seconds_while_polling(node: Manager) -> float:
     """Let the last change settle, then return the daemon's CPU time over `POLLS` seconds."""
     time.sleep(2)
-    began = node.processor_seconds()
+    began = node.cpu_seconds()
     time.sleep(POLLS)
-    return node.processor_seconds() - began
+    return node.cpu_seconds() - began
 
 
 def main(arguments: Sequence[str] = ()) -> int:
@@ -167,7 +167,7 @@ def main(arguments: Sequence[str] = ()) -> int:
     parser.parse_args(arguments)
     with manager() as node:
         measure_pushes(node)
-        measure_one_of_many(node)
+        measure_single_stack_change(node)
         measure_rollbacks(node)
         measure_polls(node)
     return 0

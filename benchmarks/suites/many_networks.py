@@ -21,9 +21,9 @@ from stackd.agent.executor.task_dir import TaskDirectory
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 
 NETWORKS = SERVICES = 20
-DEPLOY_SECONDS, PATIENCE_SECONDS = 600, 60
+DEPLOY_SECONDS, REACHABLE_TIMEOUT_SECONDS = 600, 60
 
-ASK = f"""
+CLIENT_SCRIPT = f"""
 import socket
 for number in range({SERVICES}):
     try:
@@ -48,31 +48,31 @@ def stack(name: str) -> str:
     return json.dumps({"name": name, "services": services})
 
 
-def askers(node: ClusterNode) -> dict[str, str]:
+def client_pids(node: ClusterNode) -> dict[str, str]:
     """Return the PID of one task on the node for each stack that has tasks there."""
     records = [TaskDirectory(path).record() for path in (node.data / "process/tasks").iterdir()]
     return {record.stack: record.init.split()[0] for record in records if record is not None and record.init}
 
 
-def answers(cluster: Cluster) -> list[tuple[str, str]]:
+def collect_responses(cluster: Cluster) -> list[tuple[str, str]]:
     """Connect to every service from every node, and return pairs of actual and expected response."""
 
-    def ask(place: tuple[ClusterNode, str, str]) -> list[tuple[str, str]]:
-        node, name, process = place
+    def query(client: tuple[ClusterNode, str, str]) -> list[tuple[str, str]]:
+        node, name, process = client
         enter = ("nsenter", "--target", process, "--net", "--mount")
-        heard = node.host_of.run(*enter, "python3", "-c", ASK).splitlines()
-        return [(text, f"{name}_s{number}") for number, text in enumerate(heard)]
+        responses = node.host_of.run(*enter, "python3", "-c", CLIENT_SCRIPT).splitlines()
+        return [(text, f"{name}_s{number}") for number, text in enumerate(responses)]
 
-    places = [(node, name, process) for node in cluster.nodes for name, process in askers(node).items()]
+    clients = [(node, name, process) for node in cluster.nodes for name, process in client_pids(node).items()]
     with ThreadPoolExecutor(4) as pool:
-        return [pair for found in pool.map(ask, places) for pair in found]
+        return [pair for found in pool.map(query, clients) for pair in found]
 
 
-def doctor(cluster: Cluster) -> list[str]:
+def network_problems(cluster: Cluster) -> list[str]:
     """Return the network problems that `stackd doctor` reports, for each node and for the whole cluster."""
-    said = [node.cli("doctor", "--data-dir", node.data, "-o", "json").json()["items"] for node in cluster.nodes]
-    assert any(one["name"] == "all nodes" for one in said[0])
-    found = [one for several in said for one in several if one["name"] in ("networks", "all nodes")]
+    reports = [node.cli("doctor", "--data-dir", node.data, "-o", "json").json()["items"] for node in cluster.nodes]
+    assert any(one["name"] == "all nodes" for one in reports[0])
+    found = [one for checks in reports for one in checks if one["name"] in ("networks", "all nodes")]
     return [one["message"] for one in found if one["level"] != "ok"]
 
 
@@ -88,11 +88,11 @@ def main(arguments: Sequence[str]) -> int:
             sys.exit(f"{done.err}\n{cluster.report()}")
         began = time.monotonic()
         while True:
-            took, found = time.monotonic() - began, answers(cluster)
+            took, found = time.monotonic() - began, collect_responses(cluster)
             wrong = [pair for pair in found if pair[0] != pair[1]]
-            if not wrong or took > PATIENCE_SECONDS:
+            if not wrong or took > REACHABLE_TIMEOUT_SECONDS:
                 break
         figure("wrong_answers", len(wrong), "answers", asked=len(found), first=str(wrong[:1]))
         figure("all_reachable_s", took, "s")
-        figure("faults_found_by_doctor", len(faults := doctor(cluster)), "faults", first=str(faults[:1]))
+        figure("faults_found_by_doctor", len(faults := network_problems(cluster)), "faults", first=str(faults[:1]))
     return 0

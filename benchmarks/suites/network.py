@@ -36,7 +36,7 @@ from stackd.net.overlay.reconciler import OverlayReconciler
 
 FRONT = NetworkId("front")
 TASKS = 100
-OWN = IPv4Network("10.213.0.0/20")
+LOCAL_SUBNET = IPv4Network("10.213.0.0/20")
 """Subnet that stands in for the node's local bridge network."""
 
 
@@ -60,7 +60,7 @@ def a_service(number: int, tasks: Sequence[int]) -> NetworkService:
     return NetworkService(id=ServiceId(name), name=name, stack="shop", v4=address(5_000 + number), members=members)
 
 
-def news(services: Sequence[NetworkService]) -> NodeNetworks:
+def network_update(services: Sequence[NetworkService]) -> NodeNetworks:
     return NodeNetworks(
         generation=1, complete=True, networks=(DesiredNetwork(id=FRONT, name="front", services=tuple(services)),)
     )
@@ -72,7 +72,7 @@ def attach(networks: OverlayReconciler, namespaces: Sequence[str]) -> list[float
     for number, file in enumerate(namespaces):
         name = f"sdbench{number}"
         plugs = veths_of(name, [Attachment(network=FRONT, v4=f"{address(number)}/16")])
-        gate = IsolationFilter(str(OWN[number + 2]), OWN)
+        gate = IsolationFilter(str(LOCAL_SUBNET[number + 2]), LOCAL_SUBNET)
         member = wiring.OverlayMember(TaskId(f"t{number}"), name, plugs, gate.address, lambda: True, isolation=gate)
         began = time.perf_counter()
         networks.attach(member, file)
@@ -80,7 +80,7 @@ def attach(networks: OverlayReconciler, namespaces: Sequence[str]) -> list[float
     return took
 
 
-def through_virtual_address(server: str, client: str) -> tuple[list[float], list[float]]:
+def measure_virtual_ip(server: str, client: str) -> tuple[list[float], list[float]]:
     """Return connect times and throughputs, each for a direct connection to the first task and through its service's virtual
     IP.
 
@@ -90,8 +90,8 @@ def through_virtual_address(server: str, client: str) -> tuple[list[float], list
     with subprocess.Popen(("nsenter", f"--net={server}", *program, address(0)), stdout=subprocess.PIPE) as serving:
         assert serving.stdout is not None
         serving.stdout.readline()
-        asked = ("nsenter", f"--net={client}", *program, address(0), address(5_000))
-        measured = json.loads(subprocess.run(asked, check=True, stdout=subprocess.PIPE).stdout)
+        client_command = ("nsenter", f"--net={client}", *program, address(0), address(5_000))
+        measured = json.loads(subprocess.run(client_command, check=True, stdout=subprocess.PIPE).stdout)
         serving.kill()
     return measured["took"], measured["sent"]
 
@@ -104,7 +104,7 @@ def measure() -> dict[str, float]:
         networks.open([])
         stack.callback(networks.close)
         stack.callback(lambda: [networks.detach(TaskId(f"t{number}")) for number in range(TASKS)])
-        networks.submit(news([a_service(0, range(5))]))
+        networks.submit(network_update([a_service(0, range(5))]))
         attached = attach(networks, namespaces)
         changes: list[float] = []
         for number in range(5):
@@ -119,7 +119,7 @@ def measure() -> dict[str, float]:
         cold_seconds = time.perf_counter() - began
         for number in range(1, 5):
             networks.set_serving(TaskId(f"t{number}"), serves=False)
-        took, sent = through_virtual_address(namespaces[0], namespaces[TASKS - 1])
+        took, sent = measure_virtual_ip(namespaces[0], namespaces[TASKS - 1])
         return {
             "attach_p50_ms": round(statistics.median(attached) * 1e3, 2),
             "attach_per_s": round(len(attached) / sum(attached)),

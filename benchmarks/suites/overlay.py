@@ -38,7 +38,7 @@ from tests.support.hosts.cross_node_load import LoadClients, deploy, inside, pro
 from tests.support.hosts.namespaces import Host
 
 REQUESTS = 20_000
-ASKERS = 8
+CLIENTS = 8
 """Number of concurrent clients at each location."""
 
 DEADLINE_SECONDS = 120
@@ -72,16 +72,16 @@ while time.perf_counter() < until:
 def measure_updates(cluster: Cluster) -> None:
     """Count failed requests while the service is updated repeatedly under load."""
     deploy(cluster[0], "0", "stop-first")
-    asked, updates, answered = LoadClients(cluster, ASKERS), 0, 0
+    load, updates, answered = LoadClients(cluster, CLIENTS), 0, 0
     began = time.monotonic()
     try:
         while time.monotonic() - began < DEADLINE_SECONDS and answered < REQUESTS:
             updates += 1
             deploy(cluster[0], str(updates), ("start-first", "stop-first")[updates % 2])
-            answered = asked.answered()
+            answered = load.answered()
     finally:
-        found = asked.end()
-    faults = [fault for _, several in found for fault in several]
+        found = load.end()
+    faults = [fault for _, errors in found for fault in errors]
     figure(
         "requests_failed",
         len(faults),
@@ -92,7 +92,7 @@ def measure_updates(cluster: Cluster) -> None:
     )
 
 
-def settle_ms(node: ClusterNode) -> float:
+def propagation_p99_ms(node: ClusterNode) -> float:
     """Return the 99th percentile of the time that the leader's recent network changes took to reach every node's kernel, in
     ms.
     """
@@ -102,9 +102,9 @@ def settle_ms(node: ClusterNode) -> float:
     return float(seconds) * 1e3
 
 
-def measure_settling(cluster: Cluster) -> None:
+def measure_propagation(cluster: Cluster) -> None:
     """Measure how fast network changes propagate. The leader is restarted first, to reset its latency metric."""
-    leader, loaded = cluster[0], settle_ms(cluster[0])
+    leader, loaded = cluster[0], propagation_p99_ms(cluster[0])
     leader.kill()
     leader.start()
     cluster.until_ready(managers=1)
@@ -112,7 +112,7 @@ def measure_settling(cluster: Cluster) -> None:
         with leader.client() as client:
             client.call(SCALE, ScaleRequest(name="many_web", replicas=4 + number % 2))
         time.sleep(CHANGE_SECONDS)
-    figure("propagate_p99_ms", settle_ms(leader), "ms", loaded_ms=loaded)
+    figure("propagate_p99_ms", propagation_p99_ms(leader), "ms", loaded_ms=loaded)
 
 
 def throughput(sink: Sequence[str], source: Sequence[str], target: str) -> float:
@@ -125,7 +125,7 @@ def throughput(sink: Sequence[str], source: Sequence[str], target: str) -> float
 
 
 @contextlib.contextmanager
-def by_hand(hosts: Sequence[Host]) -> Iterator[list[tuple[str, ...]]]:
+def manual_vxlan(hosts: Sequence[Host]) -> Iterator[list[tuple[str, ...]]]:
     """Connect two namespaces (10.99.0.1 and 10.99.0.2) with `ip`, using the same VXLAN and bridge devices as stackd."""
     names = [f"{host.namespace}-hand" for host in hosts]
     bridges = [f"{host.namespace}-br" for host in hosts]
@@ -160,10 +160,10 @@ def measure_throughput(cluster: Cluster) -> None:
     tasks = [("nsenter", "--target", process_in(node, "many_client"), "--net") for node in nodes]
     target = inside(nodes[0], "many_client", "ip", "-4", "-o", "address", "show", "dev", "eth1").split()[3].partition("/")[0]
     ours, theirs = [], []
-    with by_hand([node.host_of for node in nodes]) as hand:
+    with manual_vxlan([node.host_of for node in nodes]) as manual:
         for _ in range(ROUNDS):
             ours.append(throughput(tasks[0], tasks[1], target))
-            theirs.append(throughput(hand[0], hand[1], "10.99.0.1"))
+            theirs.append(throughput(manual[0], manual[1], "10.99.0.1"))
     ratio("overlay_throughput_ratio", statistics.median(ours), statistics.median(theirs))
 
 
@@ -214,7 +214,7 @@ def main(arguments: Sequence[str]) -> int:
         else:
             deploy(cluster[0], "0", "stop-first")
         if "propagate" in parts:
-            measure_settling(cluster)
+            measure_propagation(cluster)
         if "throughput" in parts:
             measure_throughput(cluster)
     return 0

@@ -38,13 +38,13 @@ STACKD = (sys.executable, "-m", "stackd.cli")
 SERVICE = "bench_web"
 
 
-IN_THE_ENGINES_NETWORK = """networks:
+BRIDGE_NETWORK = """networks:
   default: {name: bridge, external: true}
 """
 
 
 def stack_text(
-    image: str, name: str = "bench", replicas: int = TASKS, executor: str = "docker", networks: str = IN_THE_ENGINES_NETWORK
+    image: str, name: str = "bench", replicas: int = TASKS, executor: str = "docker", networks: str = BRIDGE_NETWORK
 ) -> str:
     """Return the benchmark's stack file, with the same settings as the Swarm service.
 
@@ -65,16 +65,16 @@ services:
 {networks}"""
 
 
-class OurNode:
+class BenchNode:
     """A running `stackd up` with a client. `executor` is the service's executor, and `options` are extra arguments for `up`."""
 
-    def __init__(self, place: Path, image: str, executor: str, *how: str) -> None:
+    def __init__(self, directory: Path, image: str, executor: str, *options: str) -> None:
         self.image = image
         self.executor = executor
-        self.source = place / "stacks"
-        self.data_dir = place / "data"
+        self.source = directory / "stacks"
+        self.data_dir = directory / "data"
         self.source.mkdir(parents=True)
-        arguments = ("up", str(self.source), "--data-dir", str(self.data_dir), *how)
+        arguments = ("up", str(self.source), "--data-dir", str(self.data_dir), *options)
         self.process = subprocess.Popen([*STACKD, *arguments], stderr=subprocess.DEVNULL, start_new_session=True)
         wait_until((self.data_dir / "stackd.sock").exists, 30, "stackd did not start")
         self.client = Client(f"unix://{self.data_dir}/stackd.sock", timeout_seconds=WAIT_SECONDS)
@@ -98,11 +98,11 @@ class OurNode:
         raise RuntimeError("the daemon closed the watch stream")
 
 
-class EngineNode(OurNode):
+class DockerBenchNode(BenchNode):
     """A stackd node that runs its tasks on a Docker Engine."""
 
-    def __init__(self, engine: PrivateDockerd, image: str, place: Path) -> None:
-        super().__init__(place, image, "docker", "--docker-host", engine.url)
+    def __init__(self, engine: PrivateDockerd, image: str, directory: Path) -> None:
+        super().__init__(directory, image, "docker", "--docker-host", engine.url)
         self.engine = engine
         self.docker = docker.APIClient(base_url=engine.url, timeout=120)
 
@@ -111,10 +111,10 @@ class EngineNode(OurNode):
 
 
 @contextmanager
-def our_node() -> Iterator[EngineNode]:
+def docker_node() -> Iterator[DockerBenchNode]:
     """Start a stackd node on a private dockerd, and remove both on exit."""
-    with private_dockerd() as engine, tempfile.TemporaryDirectory(prefix="stackd-bench-") as place:
-        node = EngineNode(engine, prepare_image(engine), Path(place))
+    with private_dockerd() as engine, tempfile.TemporaryDirectory(prefix="stackd-bench-") as directory:
+        node = DockerBenchNode(engine, prepare_image(engine), Path(directory))
         try:
             yield node
         finally:
@@ -128,9 +128,9 @@ def save_image(archive: Path) -> None:
 
 
 @contextmanager
-def node_without_engine(place: Path, archive: Path) -> Iterator[OurNode]:
+def node_without_engine(directory: Path, archive: Path) -> Iterator[BenchNode]:
     """Start a node that runs container images with the process executor, and load the benchmark image."""
-    node = OurNode(place / "node", "bench:1", "container", "--executor", "process")
+    node = BenchNode(directory / "node", "bench:1", "container", "--executor", "process")
     try:
         host = f"unix://{node.data_dir}/stackd.sock"
         subprocess.run([*STACKD, "image", "load", str(archive), "--name", node.image, "--host", host], check=True, timeout=60)
@@ -139,7 +139,7 @@ def node_without_engine(place: Path, archive: Path) -> Iterator[OurNode]:
         node.close()
 
 
-def look_until(condition: Callable[[], bool], failure: str) -> None:
+def poll_until(condition: Callable[[], bool], failure: str) -> None:
     """Poll until `condition` holds. The interval is the same as for Swarm, because each poll costs dockerd time."""
     deadline = time.monotonic() + WAIT_SECONDS
     while not condition():
@@ -154,7 +154,7 @@ def seconds(action: Callable[[], None]) -> float:
     return time.monotonic() - start
 
 
-def create(node: OurNode, networks: str = IN_THE_ENGINES_NETWORK) -> float:
+def create(node: BenchNode, networks: str = BRIDGE_NETWORK) -> float:
     def action() -> None:
         node.apply(stack_text(node.image, executor=node.executor, networks=networks))
         node.until(lambda service: service.running == TASKS)
@@ -162,7 +162,7 @@ def create(node: OurNode, networks: str = IN_THE_ENGINES_NETWORK) -> float:
     return seconds(action)
 
 
-def roll(node: OurNode, parallelism: int, order: str) -> float:
+def roll(node: BenchNode, parallelism: int, order: str) -> float:
     def action() -> None:
         request = UpdateRequest(name=SERVICE, force=True, parallelism=parallelism, order=order)
         version = node.client.call(UPDATE, request).spec_version
@@ -171,7 +171,7 @@ def roll(node: OurNode, parallelism: int, order: str) -> float:
     return seconds(action)
 
 
-def kill_to_running(node: EngineNode) -> float:
+def kill_to_running(node: DockerBenchNode) -> float:
     def once() -> None:
         victim = node.docker.containers(filters={"label": f"stackd.service={SERVICE}"})[0]["Id"]
         node.docker.kill(victim)
@@ -180,7 +180,7 @@ def kill_to_running(node: EngineNode) -> float:
             running = node.docker.containers(filters={"label": f"stackd.service={SERVICE}"})
             return len(running) == TASKS and all(one["Id"] != victim for one in running)
 
-        look_until(replaced, "the killed task was not replaced")
+        poll_until(replaced, "the killed task was not replaced")
         node.until(lambda service: service.running == TASKS)
 
     def settle_then_kill() -> float:
@@ -190,15 +190,15 @@ def kill_to_running(node: EngineNode) -> float:
     return statistics.median(settle_then_kill() for _ in range(KILLS))
 
 
-def remove(node: EngineNode) -> float:
+def remove(node: DockerBenchNode) -> float:
     def action() -> None:
         node.client.call(REMOVE_STACK, NameRequest(name="bench"))
-        look_until(lambda: not node.containers(), "the stack's containers were not removed")
+        poll_until(lambda: not node.containers(), "the stack's containers were not removed")
 
     return seconds(action)
 
 
-def save_to_create(node: EngineNode) -> float:
+def save_to_create(node: DockerBenchNode) -> float:
     """Return the median seconds from saving a stack file to dockerd's `create` event for its first container."""
 
     def once(number: int) -> float:
@@ -221,7 +221,7 @@ def save_to_create(node: EngineNode) -> float:
     return statistics.median(once(number) for number in range(KILLS))
 
 
-def process_times(pids: Sequence[int]) -> float:
+def cpu_seconds(pids: Sequence[int]) -> float:
     """Return the total CPU seconds that the processes have used."""
     ticks = 0
     for pid in pids:
@@ -230,10 +230,10 @@ def process_times(pids: Sequence[int]) -> float:
     return ticks / 100
 
 
-def family(pid: int) -> list[int]:
+def process_tree(pid: int) -> list[int]:
     """Return the PIDs of a process and its descendants."""
     children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return [pid, *(one for child in children for one in family(int(child)))]
+    return [pid, *(one for child in children for one in process_tree(int(child)))]
 
 
 def pss_megabytes(pids: Sequence[int]) -> float:
@@ -245,37 +245,37 @@ def pss_megabytes(pids: Sequence[int]) -> float:
     return total / 1024
 
 
-def idle(node: OurNode) -> None:
+def measure_idle(node: BenchNode) -> None:
     """Measure the daemon's CPU and memory use while its 20 tasks are idle."""
     node.until(lambda service: service.converged)
-    pids = family(node.process.pid)
-    before = process_times(pids)
+    pids = process_tree(node.process.pid)
+    before = cpu_seconds(pids)
     time.sleep(IDLE_SECONDS)
-    figure("idle_cpu_percent", 100 * (process_times(pids) - before) / IDLE_SECONDS, "%", tasks=TASKS)
+    figure("idle_cpu_percent", 100 * (cpu_seconds(pids) - before) / IDLE_SECONDS, "%", tasks=TASKS)
     figure("idle_pss_mb", pss_megabytes(pids), "MiB", tasks=TASKS)
 
 
-def idle_per_task(node: OurNode) -> None:
+def measure_memory_per_task(node: BenchNode) -> None:
     """Measure the memory per task of all the daemon's descendant processes."""
     node.until(lambda service: service.converged)
-    figure("idle_mb_per_task", pss_megabytes(family(node.process.pid)[1:]) / TASKS, "MiB", tasks=TASKS)
+    figure("idle_mb_per_task", pss_megabytes(process_tree(node.process.pid)[1:]) / TASKS, "MiB", tasks=TASKS)
 
 
-def commands(node: OurNode) -> None:
+def measure_commands(node: BenchNode) -> None:
     """Measure the median wall time of `stackd version` and `stackd service ls`."""
     host = f"unix://{node.data_dir}/stackd.sock"
 
-    def wall(*arguments: str) -> float:
+    def median_wall_seconds(*arguments: str) -> float:
         def action() -> None:
             subprocess.run([Path(sys.executable).parent / "stackd", *arguments], check=True, capture_output=True, timeout=30)
 
         return statistics.median(seconds(action) for _ in range(STARTS))
 
-    figure("version_s", wall("version"), "s")
-    figure("service_ls_s", wall("service", "ls", "--host", host), "s")
+    figure("version_s", median_wall_seconds("version"), "s")
+    figure("service_ls_s", median_wall_seconds("service", "ls", "--host", host), "s")
 
 
-def measure_peer(*, briefly: bool) -> dict[str, float]:
+def measure_baselines(*, briefly: bool) -> dict[str, float]:
     """Measure bare Docker Engine calls and Swarm on an isolated dockerd. With `briefly`, Swarm is only timed for creation and
     one update.
     """
@@ -294,7 +294,7 @@ def main(arguments: Sequence[str] = ()) -> int:
     parser.add_argument("--images-only", action="store_true", help="measure stackd only without Docker Engine")
     parser.add_argument("--briefly", action="store_true", help="measure only creation and a serial update, on Docker Engine")
     options = parser.parse_args(arguments)
-    peer = {} if options.ours_only else measure_peer(briefly=options.images_only or options.briefly)
+    peer = {} if options.ours_only else measure_baselines(briefly=options.images_only or options.briefly)
 
     def compare(name: str, base: str, ours: float) -> None:
         if peer:
@@ -303,27 +303,27 @@ def main(arguments: Sequence[str] = ()) -> int:
             figure(name.partition("_over_")[0], ours, "s")
 
     if options.briefly:
-        briefly_on_engine(compare)
+        measure_briefly_on_docker(compare)
         return 0
-    with tempfile.TemporaryDirectory(prefix="stackd-bench-") as place:
-        archive = Path(place) / "image.tar"
+    with tempfile.TemporaryDirectory(prefix="stackd-bench-") as directory:
+        archive = Path(directory) / "image.tar"
         if not options.images_only:
-            on_engine(compare)
+            measure_on_docker(compare)
         save_image(archive)
-        with node_without_engine(Path(place), archive) as node:
+        with node_without_engine(Path(directory), archive) as node:
             compare("images_create_20_over_floor", "floor_create_20_par4", create(node))
-            idle_per_task(node)
+            measure_memory_per_task(node)
             roll_over = "swarm_roll_20_par1_stop_first"
             compare("images_roll_20_par1_stop_first_over_swarm", roll_over, roll(node, 1, "stop-first"))
     return 0
 
 
-def on_engine(compare: Callable[[str, str, float], None]) -> None:
+def measure_on_docker(compare: Callable[[str, str, float], None]) -> None:
     """Measure all figures of a node that uses the Docker executor."""
-    with our_node() as node:
+    with docker_node() as node:
         compare("create_20_over_floor", "floor_create_20_par4", create(node))
-        idle(node)
-        commands(node)
+        measure_idle(node)
+        measure_commands(node)
         roll_one_by_one(compare, node, "")
         compare("roll_20_par4_stop_first_over_swarm", "swarm_roll_20_par4_stop_first", roll(node, 4, "stop-first"))
         compare("roll_20_par1_start_first_over_swarm", "swarm_roll_20_par1_start_first", roll(node, 1, "start-first"))
@@ -333,20 +333,20 @@ def on_engine(compare: Callable[[str, str, float], None]) -> None:
     create_and_roll(compare, "networks_", "")
 
 
-def briefly_on_engine(compare: Callable[[str, str, float], None]) -> None:
+def measure_briefly_on_docker(compare: Callable[[str, str, float], None]) -> None:
     """Measure only creation and a serial update, on Docker's bridge network and on a stack network."""
-    create_and_roll(compare, "", IN_THE_ENGINES_NETWORK)
+    create_and_roll(compare, "", BRIDGE_NETWORK)
     create_and_roll(compare, "networks_", "")
 
 
 def create_and_roll(compare: Callable[[str, str, float], None], prefix: str, networks: str) -> None:
-    with our_node() as node:
+    with docker_node() as node:
         compare(f"{prefix}create_20_over_floor", "floor_create_20_par4", create(node, networks=networks))
         node.until(lambda service: service.converged)
         roll_one_by_one(compare, node, prefix)
 
 
-def roll_one_by_one(compare: Callable[[str, str, float], None], node: EngineNode, prefix: str) -> None:
+def roll_one_by_one(compare: Callable[[str, str, float], None], node: DockerBenchNode, prefix: str) -> None:
     took = roll(node, 1, "stop-first")
     compare(f"{prefix}roll_20_par1_stop_first_over_swarm", "swarm_roll_20_par1_stop_first", took)
     compare(f"{prefix}roll_20_par1_stop_first_over_floor", "floor_roll_20", took)

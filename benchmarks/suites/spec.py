@@ -62,7 +62,7 @@ def a_large_file() -> str:
     return "services:\n" + "".join(_SERVICE.format(name=f"service-{number}") for number in range(SERVICES))
 
 
-def a_usual_file() -> str:
+def a_typical_file() -> str:
     """Return a typical stack file: about 5 KB, with the most common keys."""
     return "services:\n" + "".join(_DETAILS.format(name=f"web{number}") for number in range(7)) + "volumes:\n  data: {}\n"
 
@@ -71,24 +71,24 @@ def load(text: str) -> None:
     load_stack(text.encode(), LoadContext("stack.yaml", "bench", DictFiles({}), {}))
 
 
-def whole_command() -> float:
+def time_validate_command() -> float:
     with tempfile.TemporaryDirectory() as folder:
         for number in range(STACKS):
             path = Path(folder, f"stack-{number}", "stack.yaml")
             path.parent.mkdir()
-            path.write_text(a_usual_file())
+            path.write_text(a_typical_file())
         start = time.perf_counter()
         command = [sys.executable, "-m", "stackd.cli", "validate", "-f", folder]
-        ended = subprocess.run(command, capture_output=True, text=True, check=False)
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
         seconds = time.perf_counter() - start
-    if ended.returncode:
-        raise SystemExit(ended.stdout + ended.stderr)
+    if result.returncode:
+        raise SystemExit(result.stdout + result.stderr)
     return seconds
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    large, usual = a_large_file(), a_usual_file()
-    load(usual)  # warm up imports and caches
+    large, typical = a_large_file(), a_typical_file()
+    load(typical)  # warm up imports and caches
     cpu = []
     for _ in range(3):
         start = time.process_time()
@@ -98,10 +98,10 @@ def main(arguments: Sequence[str] = ()) -> int:
     milliseconds = []
     for _ in range(REPEATS):
         start = time.perf_counter()
-        load(usual)
+        load(typical)
         milliseconds.append((time.perf_counter() - start) * 1000)
-    figure("validate_5kb_ms", statistics.median(milliseconds), "ms", bytes=len(usual))
-    figure("validate_200_stacks_s", min(whole_command() for _ in range(3)), "s")
+    figure("validate_5kb_ms", statistics.median(milliseconds), "ms", bytes=len(typical))
+    figure("validate_200_stacks_s", min(time_validate_command() for _ in range(3)), "s")
     return 0
 
 

@@ -70,16 +70,16 @@ def main(arguments: list[str]) -> int:
     options.add_argument("--show", action="store_true", help="print each stack that cannot be deployed")
     options.add_argument("--in-place", action="store_true", help="run only the in-place takeover, which needs no corpus")
     options.add_argument("--hosts", action="store_true", help="run only the Swarm migration on three simulated hosts")
-    given = options.parse_args(arguments)
-    if not given.in_place:
+    args = options.parse_args(arguments)
+    if not args.in_place:
         measure_hosts()
-    if not given.hosts:
+    if not args.hosts:
         measure_in_place()
-    if given.in_place or given.hosts:
+    if args.in_place or args.hosts:
         return 0
-    files = [file for file in sorted(given.corpus.glob("*/stack.yml")) if not given.only or file.parent.name in given.only]
+    files = [file for file in sorted(args.corpus.glob("*/stack.yml")) if not args.only or file.parent.name in args.only]
     if not files:
-        options.error(f"no stack files in {given.corpus}")
+        options.error(f"no stack files in {args.corpus}")
     equal, differing = 0, 0
     with private_dockerd(isolated=True) as dockerd:
         swarm = Swarm(dockerd)
@@ -87,7 +87,7 @@ def main(arguments: list[str]) -> int:
             try:
                 found = compare(swarm, file)
             except NotDeployableError as error:
-                if given.show:
+                if args.show:
                     print(f"{file.parent.name}: refused: {error}", file=sys.stderr)
                 continue
             finally:

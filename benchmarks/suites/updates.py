@@ -44,7 +44,7 @@ services:
 """
 
 
-class Kind(NamedTuple):
+class UpdateScenario(NamedTuple):
     """An update scenario. `connections` is "new" or "kept" (keep-alive); `farewell` is the server's shutdown, "abrupt" or
     "graceful".
     """
@@ -54,11 +54,11 @@ class Kind(NamedTuple):
     farewell: str
 
 
-KINDS = (
-    Kind("start-first", "new", "abrupt"),
-    Kind("stop-first", "new", "abrupt"),
-    Kind("start-first", "kept", "graceful"),
-    Kind("stop-first", "kept", "graceful"),
+SCENARIOS = (
+    UpdateScenario("start-first", "new", "abrupt"),
+    UpdateScenario("stop-first", "new", "abrupt"),
+    UpdateScenario("start-first", "kept", "graceful"),
+    UpdateScenario("stop-first", "kept", "graceful"),
 )
 
 
@@ -71,7 +71,7 @@ class Outcome(NamedTuple):
     failed: tuple[str, ...]
 
 
-def update_under_load(node: RunningNode, kind: Kind, requests: int) -> Outcome:
+def update_under_load(node: RunningNode, kind: UpdateScenario, requests: int) -> Outcome:
     """Update the service repeatedly until the client in the stack and the client on the host have each completed half of
     `requests`.
     """
@@ -79,17 +79,19 @@ def update_under_load(node: RunningNode, kind: Kind, requests: int) -> Outcome:
     counts = node.home / "counts"
     counts.mkdir(exist_ok=True)
     settings = {"programs": PROGRAMS, "port": port, "counts": counts, **kind._asdict()}
-    ways = {name: counts / name for name in ("inside", "outside")}
-    for path in ways.values():
+    count_files = {name: counts / name for name in ("inside", "outside")}
+    for path in count_files.values():
         path.unlink(missing_ok=True)
     updates = 0
     _apply(node, file, STACK.format(release=updates, **settings))
-    with _asking(port, kind.connections, ways["outside"]):
-        node.eventually(lambda: all(_counts(path)["answered"] > 20 for path in ways.values()), "both clients get responses")
-        while not updates or min(_counts(path)["answered"] for path in ways.values()) < requests / 2:
+    with _host_clients(port, kind.connections, count_files["outside"]):
+        node.eventually(
+            lambda: all(_counts(path)["answered"] > 20 for path in count_files.values()), "both clients get responses"
+        )
+        while not updates or min(_counts(path)["answered"] for path in count_files.values()) < requests / 2:
             updates += 1
             _apply(node, file, STACK.format(release=updates, **settings))
-        found = {name: _counts(path) for name, path in ways.items()}
+        found = {name: _counts(path) for name, path in count_files.items()}
     node.cli("stack", "rm", "shop")  # otherwise the next scenario's clients would reach these servers
     return Outcome(
         updates,
@@ -107,7 +109,7 @@ def _apply(node: RunningNode, file: Path, text: str) -> None:
 
 
 @contextlib.contextmanager
-def _asking(port: int, connections: str, file: Path) -> Iterator[None]:
+def _host_clients(port: int, connections: str, file: Path) -> Iterator[None]:
     """Run HTTP clients on the host for the duration of the block."""
     command = (sys.executable, PROGRAMS / "clients" / "page_clients.py", "127.0.0.1", str(port), connections, file)
     with subprocess.Popen(command) as clients:
@@ -129,11 +131,11 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument(
         "--requests", type=int, default=20_000, help="number of requests for each scenario (default: %(default)s)"
     )
-    wanted = parser.parse_args(arguments)
+    options = parser.parse_args(arguments)
     failures: list[str] = []
     with running_node("process") as node:
-        for kind in KINDS:
-            outcome = update_under_load(node, kind, wanted.requests)
+        for kind in SCENARIOS:
+            outcome = update_under_load(node, kind, options.requests)
             name = f"requests_failed_{kind.order.replace('-', '_')}_{kind.connections}"
             more = {"answered": outcome.answered, "connections": outcome.connections, "updates": outcome.updates}
             figure(name, len(outcome.failed), "requests", **more)

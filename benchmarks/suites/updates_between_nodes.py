@@ -25,7 +25,7 @@ from tests.support.hosts.cross_node_load import (
     scale,
 )
 
-ASKERS = 2
+CLIENTS = 2
 """Number of concurrent clients at each location. More clients would starve starting tasks of CPU."""
 
 Change = Callable[[Cluster, str], None]
@@ -65,28 +65,28 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("--requests", type=int, default=20_000, help="total number of requests (default: %(default)s)")
     parser.add_argument("--only", choices=[change.__name__ for change in CHANGES], help="run only this kind of change")
     parser.add_argument("--docker", action="store_true", help="run the third node's tasks as Docker containers")
-    wanted = parser.parse_args(arguments)
-    changes = [change for change in CHANGES if wanted.only in (None, change.__name__)]
+    options = parser.parse_args(arguments)
+    changes = [change for change in CHANGES if options.only in (None, change.__name__)]
     releases = map(str, count(1))
-    with mixed_cluster() if wanted.docker else process_cluster() as cluster:
+    with mixed_cluster() if options.docker else process_cluster() as cluster:
         deploy(cluster[1], next(releases), "stop-first")
-        asked = LoadClients(cluster, ASKERS)
+        load = LoadClients(cluster, CLIENTS)
         try:
             for change in changes:
-                measure(cluster, asked, change, releases, wanted.requests // len(changes))
+                measure(cluster, load, change, releases, options.requests // len(changes))
         finally:
-            faults = [fault for _, several in asked.end() for fault in several]
+            faults = [fault for _, errors in load.end() for fault in errors]
     for fault in faults[:20]:
         print(fault, file=sys.stderr)
     return int(bool(faults))
 
 
-def measure(cluster: Cluster, asked: LoadClients, change: Change, releases: map[str], requests: int) -> None:
+def measure(cluster: Cluster, load: LoadClients, change: Change, releases: map[str], requests: int) -> None:
     """Repeat `change` until `requests` requests have succeeded, and print the number that failed."""
-    changes, before = 0, asked.counted()
+    changes, before = 0, load.counted()
     answered = failed = 0
     while answered < requests:
         change(cluster, next(releases))
         changes += 1
-        answered, failed = (now - then for now, then in zip(asked.counted(), before, strict=True))
+        answered, failed = (now - then for now, then in zip(load.counted(), before, strict=True))
     figure(f"requests_failed_{change.__name__}", failed, "requests", answered=answered, changes=changes)

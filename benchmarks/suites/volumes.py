@@ -56,40 +56,40 @@ STACK = {
 }
 
 
-def typed(node: ClusterNode, *arguments: str | Path) -> str:
+def run_cli(node: ClusterNode, *arguments: str | Path) -> str:
     done = node.cli(*arguments, seconds=120)
     assert done.code == 0, f"{arguments}: {done.err}\n{node.report()}"
     return done.out
 
 
-def folder(node: ClusterNode) -> Path:
+def volume_path(node: ClusterNode) -> Path:
     return node.data / "process/volumes/bench_data/_data"
 
 
-def home_of(cluster: Cluster) -> ClusterNode:
+def volume_node(cluster: Cluster) -> ClusterNode:
     task = cluster.eventually(lambda: cluster[0].running_tasks("bench_one"), "the service runs")[0]
     return cluster.named(task.node)
 
 
-def fill(place: Path) -> None:
+def fill(directory: Path) -> None:
     source = random.Random(1)
     for number in range(FILES):
-        (place / f"d{number % 64}").mkdir(exist_ok=True)
-        (place / f"d{number % 64}" / str(number)).write_bytes(source.randbytes(FILE_BYTES))
+        (directory / f"d{number % 64}").mkdir(exist_ok=True)
+        (directory / f"d{number % 64}" / str(number)).write_bytes(source.randbytes(FILE_BYTES))
 
 
-def measure_holding(manager: ClusterNode) -> None:
-    typed(manager, "volume", "backup", "bench_data")
+def measure_backup_pause(manager: ClusterNode) -> None:
+    run_cli(manager, "volume", "backup", "bench_data")
     held = []
     for _ in range(ROUNDS):
         time.sleep(3)  # let the service write new data
-        held.append(json.loads(typed(manager, "volume", "backup", "bench_data", "-o", "json"))["held_seconds"] * 1000)
+        held.append(json.loads(run_cli(manager, "volume", "backup", "bench_data", "-o", "json"))["held_seconds"] * 1000)
     figure("held_ms_384mb", max(held), "ms", median=statistics.median(held))
 
 
-def measure_unchanged(manager: ClusterNode, place: Path, repository: Path) -> None:
+def measure_unchanged(manager: ClusterNode, directory: Path, repository: Path) -> None:
     """Compare stackd's backup of an unchanged volume with plain restic. The first round of each is a warm-up."""
-    (place / "quiet").touch()
+    (directory / "quiet").touch()
     time.sleep(0.5)
     environment = {
         **os.environ,
@@ -98,41 +98,41 @@ def measure_unchanged(manager: ClusterNode, place: Path, repository: Path) -> No
         "RESTIC_CACHE_DIR": f"{repository}.cache",
     }
 
-    def alone(*words: str) -> None:
-        subprocess.run(["restic", "--json", *words], env=environment, cwd=place.parent, check=True, capture_output=True)
+    def run_restic(*args: str) -> None:
+        subprocess.run(["restic", "--json", *args], env=environment, cwd=directory.parent, check=True, capture_output=True)
 
-    alone("init")
+    run_restic("init")
     ours, theirs = [], []
     for number in range(ROUNDS + 1):
         began = time.monotonic()
-        typed(manager, "volume", "backup", "bench_data")
+        run_cli(manager, "volume", "backup", "bench_data")
         between = time.monotonic()
-        alone("backup", "_data")
+        run_restic("backup", "_data")
         if number:
             ours.append(between - began)
             theirs.append(time.monotonic() - between)
     ratio("backup_unchanged_over_restic", statistics.median(ours), statistics.median(theirs))
-    (place / "quiet").unlink()
+    (directory / "quiet").unlink()
 
 
-def measure_move(cluster: Cluster, home: ClusterNode) -> None:
-    other = next(node for node in cluster.nodes if node is not home)
-    typed(cluster[0], "volume", "move", "bench_data", "--to", other.name)
-    last, first = (folder(home) / "beat").read_text(), (folder(other) / "started").read_text()
+def measure_move(cluster: Cluster, source_node: ClusterNode) -> None:
+    other = next(node for node in cluster.nodes if node is not source_node)
+    run_cli(cluster[0], "volume", "move", "bench_data", "--to", other.name)
+    last, first = (volume_path(source_node) / "beat").read_text(), (volume_path(other) / "started").read_text()
     figure("move_outage_s_384mb", float(first) - float(last), "s")
 
 
 def main(arguments: Sequence[str]) -> None:
     argparse.ArgumentParser(prog="make bench NAME=volumes", description=__doc__).parse_args(arguments)
-    with tempfile.TemporaryDirectory(prefix="stackd-bench-") as place, cluster_of(2) as cluster:
+    with tempfile.TemporaryDirectory(prefix="stackd-bench-") as directory, cluster_of(2) as cluster:
         cluster.form(1)
         manager = cluster[0]
         (manager.home / "bench.yaml").write_text(json.dumps(STACK))
         (manager.home / "target.env").write_text(f"RESTIC_PASSWORD={PASSWORD}\n")
-        typed(manager, "apply", "-f", manager.home / "bench.yaml")
-        typed(manager, "backup", "target", "add", "here", f"{place}/ours", "--credentials", manager.home / "target.env")
-        home = home_of(cluster)
-        fill(folder(home))
-        measure_holding(manager)
-        measure_unchanged(manager, folder(home), Path(place) / "alone")
-        measure_move(cluster, home)
+        run_cli(manager, "apply", "-f", manager.home / "bench.yaml")
+        run_cli(manager, "backup", "target", "add", "here", f"{directory}/ours", "--credentials", manager.home / "target.env")
+        source_node = volume_node(cluster)
+        fill(volume_path(source_node))
+        measure_backup_pause(manager)
+        measure_unchanged(manager, volume_path(source_node), Path(directory) / "alone")
+        measure_move(cluster, source_node)

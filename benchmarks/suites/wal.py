@@ -55,7 +55,7 @@ def append_one_by_one(path: Path) -> None:
     report("append_300b_p99_ms", statistics.quantiles(seconds, n=100)[98] * 1000, "ms")
 
 
-def sync_alone(path: Path) -> None:
+def measure_raw_sync(path: Path) -> None:
     """Measure a plain write and fsync of the same size, as the lower bound for the append latency."""
     path.mkdir()
     file = SystemDisk(path).create("floor")
@@ -102,7 +102,7 @@ def main(arguments: Sequence[str] = ()) -> int:
     """Run the log benchmark in a temporary directory, created under the first argument if there is one."""
     with tempfile.TemporaryDirectory(dir=arguments[0] if arguments else None) as directory:
         path = Path(directory)
-        sync_alone(path / "floor")
+        measure_raw_sync(path / "floor")
         append_one_by_one(path / "append")
         replay(path / "replay")
         asyncio.run(propose(path / "propose"))

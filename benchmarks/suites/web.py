@@ -21,7 +21,7 @@ from pathlib import Path
 
 import msgspec
 
-from benchmarks.suites.agents import cpu_seconds, crowds, seconds_until
+from benchmarks.suites.agents import cpu_seconds, seconds_until, simulated_agents
 from benchmarks.support.figures import figure
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.service import SCALE, ScaleRequest
@@ -62,7 +62,7 @@ def stack(name: str) -> str:
     return f"name: {name}\nservices:\n{services}"
 
 
-class Watcher:
+class DashboardViewer:
     """A subscriber to the dashboard stream that counts the task updates it receives."""
 
     def __init__(self, node: ClusterNode) -> None:
@@ -86,16 +86,16 @@ class Watcher:
 
 
 @contextmanager
-def changing(node: ClusterNode) -> Iterator[None]:
+def continuous_scaling(node: ClusterNode) -> Iterator[None]:
     """Scale each service down by one task and up again, for the duration of the block. Each step changes about six records."""
     ended = threading.Event()
-    names = cycle([f"stack{place}_part{number}" for place in range(STACKS) for number in range(SERVICES)])
+    names = cycle([f"stack{index}_part{number}" for index in range(STACKS) for number in range(SERVICES)])
     replicas = cycle([REPLICAS - 1] * STACKS * SERVICES + [REPLICAS] * STACKS * SERVICES)
 
     def scale() -> None:
         with node.client() as client:
-            for name, wanted in zip(names, replicas, strict=False):
-                client.call(SCALE, ScaleRequest(name=name, replicas=wanted))
+            for name, count in zip(names, replicas, strict=False):
+                client.call(SCALE, ScaleRequest(name=name, replicas=count))
                 if ended.wait(4 / CHANGES_PER_S):
                     return
 
@@ -115,29 +115,29 @@ def cpu_percent(node: ClusterNode) -> float:
     return 100 * (cpu_seconds(node.pid) - before) / (time.monotonic() - began)
 
 
-def all_have_it(watchers: Sequence[Watcher]) -> bool:
+def all_have_snapshot(watchers: Sequence[DashboardViewer]) -> bool:
     return all(one.first for one in watchers)
 
 
-def viewers(node: ClusterNode) -> None:
+def measure_viewers(node: ClusterNode) -> None:
     """Measure the manager's additional CPU use for ten dashboard viewers, on an idle and on a changing cluster."""
     for name, load in (("", False), ("_busy", True)):
-        with changing(node) if load else nullcontext():
+        with continuous_scaling(node) if load else nullcontext():
             time.sleep(2)
             without = cpu_percent(node)
-            watchers = [Watcher(node) for _ in range(VIEWERS)]
-            seconds_until(partial(all_have_it, watchers), "all viewers have received the snapshot")
+            watchers = [DashboardViewer(node) for _ in range(VIEWERS)]
+            seconds_until(partial(all_have_snapshot, watchers), "all viewers have received the snapshot")
             time.sleep(2)
-            told = watchers[0].tasks
+            task_updates = watchers[0].tasks
             with_them = cpu_percent(node)
-            told = watchers[0].tasks - told
+            task_updates = watchers[0].tasks - task_updates
             for one in watchers:
                 one.close()
-        more = {"without": without, "with_them": with_them, "changes_per_s": told / SECONDS}
+        more = {"without": without, "with_them": with_them, "changes_per_s": task_updates / SECONDS}
         figure(f"manager_cpu_percent_10_viewers{name}", with_them - without, "%", **more)
 
 
-def frames(node: ClusterNode, picture: str) -> None:
+def measure_frame_rate(node: ClusterNode, screenshot: str) -> None:
     """Measure the frame rate of the two dashboard views that show all tasks, and report the lower one."""
     with (
         tempfile.TemporaryDirectory() as home,
@@ -147,13 +147,13 @@ def frames(node: ClusterNode, picture: str) -> None:
         assert ui.stdout is not None
         link = next(word for word in ui.stdout.readline().split() if word.startswith("http://"))
         browser.open(link, "All stacks are healthy")
-        with changing(node):
+        with continuous_scaling(node):
             time.sleep(2)
             now = float(str(browser.run(FRAMES % (1000 * SECONDS))))
             browser.run("location.hash = '#/nodes'")
             browser.wait_for("crowd0-1")
-            if picture:
-                browser.screenshot(Path(picture))
+            if screenshot:
+                browser.screenshot(Path(screenshot))
             nodes = float(str(browser.run(FRAMES % (1000 * SECONDS))))
         figure("frames_per_s_1000_tasks", min(now, nodes), "1/s", now=now, nodes=nodes)
 
@@ -162,28 +162,28 @@ def main(arguments: Sequence[str] = ()) -> int:
     """Run the dashboard benchmark and print one JSON line per figure."""
     parser = argparse.ArgumentParser(prog="web", description=__doc__)
     parser.add_argument("--picture", default="", metavar="FILE", help="save a screenshot of the nodes view")
-    picture = parser.parse_args(arguments).picture
+    screenshot = parser.parse_args(arguments).picture
     files = load_static_files()
     figure("page_kb_gzip", sum(len(gzip.compress(text, LEVEL)) for text in files.values()) / 1024, "KiB", files=len(files))
     with cluster_of(1) as cluster:
         cluster.form(1)
         manager = cluster[0]
         manager.cli("node", "update", "--availability", "drain", "self")
-        with crowds(cluster, NODES) as started:
-            seconds_until(lambda: sum(crowd.welcomed for crowd in started) == NODES, "all nodes have joined")
-            for place in range(STACKS):
-                file = manager.home / f"stack{place}.yaml"
+        with simulated_agents(cluster, NODES) as started:
+            seconds_until(lambda: sum(process.connected for process in started) == NODES, "all nodes have joined")
+            for index in range(STACKS):
+                file = manager.home / f"stack{index}.yaml"
                 file.write_text(stack(file.stem))
-                waits = () if place == STACKS - 1 else ("--detach",)
+                waits = () if index == STACKS - 1 else ("--detach",)
                 done = manager.cli("apply", "--resolve-image", "never", *waits, "-f", file, seconds=120)
                 assert done.code == 0, done.err
-            watcher = Watcher(manager)
+            watcher = DashboardViewer(manager)
             seconds_until(lambda: bool(watcher.first), "the initial snapshot has arrived")
             watcher.close()
             size = len(gzip.compress(watcher.first, LEVEL)) / 1024
             figure("first_state_1000_tasks_kb_gzip", size, "KiB", whole_kb=len(watcher.first) / 1024)
-            viewers(manager)
-            frames(manager, picture)
+            measure_viewers(manager)
+            measure_frame_rate(manager, screenshot)
     return 0
 
 

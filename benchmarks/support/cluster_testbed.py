@@ -24,8 +24,8 @@ HOSTS = 5
 MANAGERS = 3
 TASKS = 40
 POLL_SECONDS = 0.05
-LIMIT_SECONDS = 240.0
-CALL_SECONDS = 120
+TIMEOUT_SECONDS = 240.0
+CALL_TIMEOUT_SECONDS = 120
 _SCRIPT = "trap 'exit 0' TERM; sleep 1000000 & wait; : release"
 
 
@@ -37,7 +37,7 @@ def command_of(release: str) -> list[str]:
 
 
 @dataclass(frozen=True)
-class Running:
+class TaskCounts:
     """Counts of running tasks at one moment, by release and by host."""
 
     by_release: Counter[str]
@@ -48,36 +48,36 @@ class Running:
         return self.by_release.total()
 
 
-class Engines:
+class DockerHosts:
     """The benchmark's hosts, with their Docker Engines and API clients."""
 
     def __init__(self, network: Network, engines: Sequence[PrivateDockerd], image: str) -> None:
         self.network = network
         self.engines = engines
         self.image = image
-        self.clients = [APIClient(base_url=engine.url, timeout=CALL_SECONDS) for engine in engines]
+        self.clients = [APIClient(base_url=engine.url, timeout=CALL_TIMEOUT_SECONDS) for engine in engines]
 
     @property
     def hosts(self) -> Sequence[Host]:
         return self.network.hosts
 
-    def running(self) -> Running:
+    def running(self) -> TaskCounts:
         """Count the running task processes. A task's host is identified by its dockerd's cgroup."""
         by_release: Counter[str] = Counter()
         by_host: Counter[int] = Counter()
         groups = {f"/{engine.group}/": number for number, engine in enumerate(self.engines)}
-        for place in Path("/proc").glob("[0-9]*"):
+        for proc_dir in Path("/proc").glob("[0-9]*"):
             try:
-                words = (place / "cmdline").read_bytes().decode(errors="replace").split("\0")
-                if len(words) < 3 or not words[2].startswith(_SCRIPT):
+                argv = (proc_dir / "cmdline").read_bytes().decode(errors="replace").split("\0")
+                if len(argv) < 3 or not argv[2].startswith(_SCRIPT):
                     continue
-                group = (place / "cgroup").read_text()
+                group = (proc_dir / "cgroup").read_text()
             except OSError:
                 continue
             host = next((number for name, number in groups.items() if name in group), -1)
-            by_release[words[2].removeprefix(_SCRIPT).strip()] += 1
+            by_release[argv[2].removeprefix(_SCRIPT).strip()] += 1
             by_host[host] += 1
-        return Running(by_release, by_host)
+        return TaskCounts(by_release, by_host)
 
     def containers(self) -> int:
         """Return the number of containers on all hosts, including stopped ones."""
@@ -95,7 +95,7 @@ class Engines:
 
 
 @contextlib.contextmanager
-def engines_on_hosts() -> Iterator[Engines]:
+def docker_hosts() -> Iterator[DockerHosts]:
     with contextlib.ExitStack() as stack:
         network = stack.enter_context(network_of_hosts(HOSTS))
         engines = [
@@ -105,11 +105,11 @@ def engines_on_hosts() -> Iterator[Engines]:
         images = [engine.import_image("bench:1", busybox_archive()) for engine in engines]
         for engine, image in zip(engines[1:], images[1:], strict=True):
             engine.docker("tag", image, "bench:1")
-        yield Engines(network, engines, "bench:1")
+        yield DockerHosts(network, engines, "bench:1")
 
 
 @dataclass
-class Watched:
+class WatchResult:
     """The duration of an operation, and the minimum and maximum number of tasks that ran during it."""
 
     seconds: float
@@ -117,7 +117,7 @@ class Watched:
     highest: int
 
 
-def watch(engines: Engines, done: Callable[[Running], bool], began: float | None = None) -> Watched:
+def watch(engines: DockerHosts, done: Callable[[TaskCounts], bool], began: float | None = None) -> WatchResult:
     """Poll the running tasks until `done` returns True. Raises TimeoutError."""
     began = time.monotonic() if began is None else began
     lowest, highest = TASKS, 0
@@ -127,17 +127,17 @@ def watch(engines: Engines, done: Callable[[Running], bool], began: float | None
             lowest = min(lowest, max(running.total, engines.running().total))
         highest = max(highest, running.total)
         if done(running):
-            return Watched(time.monotonic() - began, lowest, highest)
-        if time.monotonic() - began > LIMIT_SECONDS:
-            raise TimeoutError(f"timed out after {LIMIT_SECONDS:.0f} s: {running}")
+            return WatchResult(time.monotonic() - began, lowest, highest)
+        if time.monotonic() - began > TIMEOUT_SECONDS:
+            raise TimeoutError(f"timed out after {TIMEOUT_SECONDS:.0f} s: {running}")
         time.sleep(POLL_SECONDS)
 
 
-def wait(is_so: Callable[[], Any], began: float | None = None, pause: float = POLL_SECONDS) -> float:
+def wait(condition: Callable[[], Any], began: float | None = None, pause: float = POLL_SECONDS) -> float:
     """Poll until `condition` is true, and return the seconds since `began`. Raises TimeoutError."""
     began = time.monotonic() if began is None else began
-    while not is_so():
-        if time.monotonic() - began > LIMIT_SECONDS:
-            raise TimeoutError(f"timed out after {LIMIT_SECONDS:.0f} s")
+    while not condition():
+        if time.monotonic() - began > TIMEOUT_SECONDS:
+            raise TimeoutError(f"timed out after {TIMEOUT_SECONDS:.0f} s")
         time.sleep(pause)
     return time.monotonic() - began

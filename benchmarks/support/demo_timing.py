@@ -20,46 +20,46 @@ IMAGE = "python:3-alpine"
 """The image that the demo's hello stack uses."""
 
 ROUNDS = 3
-LIMIT_SECONDS = 120.0
+TIMEOUT_SECONDS = 120.0
 
 Shell = Callable[[str], str]
 """A function that runs a shell command in a checkout and returns its output."""
 
 
-def demo_answers() -> None:
+def measure_demo_startup() -> None:
     """Print the demo's time to first response. The main value is the slowest setup's, and each setup is an extra field."""
-    kinds = {"nftables": median(here, "--executor process"), "docker": with_docker()}
+    setups = {"nftables": median(run_locally, "--executor process"), "docker": with_docker()}
     with bare_debian() as machine:
-        made = machine.run("make env", seconds=600)
-        if made.returncode:
-            raise RuntimeError(made.stderr)
-        kinds["neither"] = median(lambda line: machine.run(line, user=0).stdout)
-        kinds["user"] = median(lambda line: machine.run(line, user=USER).stdout)
-    figure("demo_answers_s", max(kinds.values()), "s", **kinds)
+        result = machine.run("make env", seconds=600)
+        if result.returncode:
+            raise RuntimeError(result.stderr)
+        setups["neither"] = median(lambda line: machine.run(line, user=0).stdout)
+        setups["user"] = median(lambda line: machine.run(line, user=USER).stdout)
+    figure("demo_answers_s", max(setups.values()), "s", **setups)
 
 
 def with_docker() -> float:
     with private_dockerd() as engine:
         engine.import_image(IMAGE, python_archive())
-        return median(here, f"--docker-host {engine.url}")
+        return median(run_locally, f"--docker-host {engine.url}")
 
 
-def here(line: str) -> str:
+def run_locally(line: str) -> str:
     command = ["sh", "-c", line]
-    return subprocess.run(command, cwd=CHECKOUT, stdout=subprocess.PIPE, text=True, timeout=LIMIT_SECONDS, check=True).stdout
+    return subprocess.run(command, cwd=CHECKOUT, stdout=subprocess.PIPE, text=True, timeout=TIMEOUT_SECONDS, check=True).stdout
 
 
 def median(shell: Shell, options: str = "") -> float:
     """Return the median seconds until the demo's first response."""
-    return statistics.median(first_answer(shell, options) for _ in range(ROUNDS))
+    return statistics.median(seconds_to_first_response(shell, options) for _ in range(ROUNDS))
 
 
-def first_answer(shell: Shell, options: str) -> float:
+def seconds_to_first_response(shell: Shell, options: str) -> float:
     demo = f"make demo ARGS='--once --port {free_port()} {options}'"
     clock = "date +%s%N"
-    said = shell(f"{clock}; {demo} | while read -r line; do case $line in *' answers: '*) {clock};; esac; done")
+    output = shell(f"{clock}; {demo} | while read -r line; do case $line in *' answers: '*) {clock};; esac; done")
     try:
-        start, answered = map(int, said.split())
+        start, answered = map(int, output.split())
     except ValueError:
-        raise RuntimeError(f"the demo printed no response: {said}") from None
+        raise RuntimeError(f"the demo printed no response: {output}") from None
     return (answered - start) / 1e9

@@ -32,34 +32,34 @@ from stackd.security.tokens import JoinToken
 from stackd.simulation.executor import FakeExecutor
 from stackd.simulation.host import FakeHost
 
-JOINING_AT_ONCE = 8
+MAX_CONCURRENT_JOINS = 8
 """Maximum number of concurrent joins. The manager's handshakes and signing are the bottleneck, so more would only queue."""
-LOOK_SECONDS = 0.1
+POLL_INTERVAL_SECONDS = 0.1
 
 
-class Member:
+class SimulatedNode:
     """A simulated node's credentials, known managers and session state."""
 
     def __init__(self, node_id: NodeId, material: TlsMaterial, managers: tuple[str, ...]) -> None:
         self.node_id = node_id
-        self.welcomed = False
+        self.connected = False
         self._material = material
         self._managers = managers
         self._leader = ""
 
     def certificate(self) -> NodeCertificate:
-        shown = read_certificate(self._material.certificate)
-        return NodeCertificate(role=shown.node.role, issuer=shown.issuer_key, until=shown.not_after)
+        parsed = read_certificate(self._material.certificate)
+        return NodeCertificate(role=parsed.node.role, issuer=parsed.issuer_key, until=parsed.not_after)
 
-    def heed(self, standing: NodeConfig) -> None:
-        self.welcomed = True
-        self._managers = standing.managers or self._managers
+    def apply_config(self, config: NodeConfig) -> None:
+        self.connected = True
+        self._managers = config.managers or self._managers
 
-    def dismissed(self, goodbye: Goodbye) -> None:
+    def on_goodbye(self, goodbye: Goodbye) -> None:
         self._leader = goodbye.leader
 
     async def connect(self) -> Stream[FromManager, FromAgent]:
-        self.welcomed = False
+        self.connected = False
         first, self._leader = self._leader, ""
         others = random.sample(self._managers, len(self._managers))
         for address in filter(None, (first, *others)):
@@ -68,22 +68,24 @@ class Member:
         raise Unavailable("crowd.no_manager", "cannot connect to any manager")
 
 
-async def enter(token: JoinToken, address: str, name: str) -> Member:
+async def join_cluster(token: JoinToken, address: str, name: str) -> SimulatedNode:
     """Join the cluster with the given hostname, retrying temporary errors."""
     key = NodeKey.create()
     request = JoinRequest(secret=token.secret, request=key.request(), hostname=name, address="10.0.0.0:2377")
     while True:
         try:
-            answer = await join(address, token, request)
+            response = await join(address, token, request)
             break
         except StackdError as error:
             if error.retry.value == "never":
                 raise
             await asyncio.sleep(0.2)
-    return Member(NodeId(answer.node_id), TlsMaterial(answer.certificate, key.pem(), answer.roots), answer.managers)
+    return SimulatedNode(
+        NodeId(response.node_id), TlsMaterial(response.certificate, key.pem(), response.roots), response.managers
+    )
 
 
-async def live(member: Member, host: FakeHost) -> None:
+async def run_agent(member: SimulatedNode, host: FakeHost) -> None:
     clock = SystemClock()
     await Agent(
         member.node_id,
@@ -93,34 +95,34 @@ async def live(member: Member, host: FakeHost) -> None:
         clock,
         random.Random(member.node_id),
         certificate=member.certificate,
-        on_config=member.heed,
-        on_goodbye=member.dismissed,
+        on_config=member.apply_config,
+        on_goodbye=member.on_goodbye,
     ).run()
 
 
-async def tell(members: list[Member]) -> None:
-    told = -1
+async def report_connected(members: list[SimulatedNode]) -> None:
+    reported = -1
     while True:
-        welcomed = sum(member.welcomed for member in members)
-        if welcomed != told:
-            print(json.dumps({"at": time.monotonic(), "welcomed": welcomed}), flush=True)
-            told = welcomed
-        await asyncio.sleep(LOOK_SECONDS)
+        connected = sum(member.connected for member in members)
+        if connected != reported:
+            print(json.dumps({"at": time.monotonic(), "welcomed": connected}), flush=True)
+            reported = connected
+        await asyncio.sleep(POLL_INTERVAL_SECONDS)
 
 
-async def crowd(token: JoinToken, address: str, name: str, number: int) -> None:
-    members: list[Member] = []
-    gate = asyncio.Semaphore(JOINING_AT_ONCE)
+async def run_agents(token: JoinToken, address: str, name: str, number: int) -> None:
+    members: list[SimulatedNode] = []
+    join_limit = asyncio.Semaphore(MAX_CONCURRENT_JOINS)
 
     async def begin(host: FakeHost) -> None:
-        async with gate:
-            members.append(await enter(token, address, host.hostname))
-        await live(members[-1], host)
+        async with join_limit:
+            members.append(await join_cluster(token, address, host.hostname))
+        await run_agent(members[-1], host)
 
     async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(tell(members))]
+        tasks = [group.create_task(report_connected(members))]
         tasks += [
-            group.create_task(begin(FakeHost(f"{name}{place}", random.Random(f"{name}{place}")))) for place in range(number)
+            group.create_task(begin(FakeHost(f"{name}{index}", random.Random(f"{name}{index}")))) for index in range(number)
         ]
         await asyncio.to_thread(sys.stdin.read)
         for task in tasks:
@@ -130,7 +132,7 @@ async def crowd(token: JoinToken, address: str, name: str, number: int) -> None:
 def main() -> None:
     token, address, name, number = sys.argv[1:]
     logging.basicConfig(level=logging.WARNING)
-    asyncio.run(crowd(JoinToken.parse(token), address, name, int(number)))
+    asyncio.run(run_agents(JoinToken.parse(token), address, name, int(number)))
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from benchmarks.support.cluster_testbed import MANAGERS, TASKS, Engines, command_of, wait
+from benchmarks.support.cluster_testbed import MANAGERS, TASKS, DockerHosts, command_of, wait
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
 from stackd.api.control.service import APPLY, NODES, REMOVE_STACK, SERVICES, STACKS, ApplyRequest, ListRequest, NameRequest
 from stackd.api.rpc.method import Empty
@@ -22,9 +22,9 @@ from stackd.spec.surroundings import LoadContext
 from tests.support.hosts.cluster import Cluster
 
 SERVICE = "bench_web"
-MANY = "many"
+BULK_PREFIX = "many"
 """Name prefix of the stacks that `create_many` creates."""
-SECONDS = 30.0
+CALL_TIMEOUT_SECONDS = 30.0
 """Timeout of one API call to a manager, in seconds."""
 
 
@@ -51,12 +51,12 @@ networks:
 """
 
 
-class OurCluster:
+class StackdCluster:
     """A stackd cluster with one daemon per host, each using that host's dockerd."""
 
     name = "stackd"
 
-    def __init__(self, engines: Engines, cluster: Cluster) -> None:
+    def __init__(self, engines: DockerHosts, cluster: Cluster) -> None:
         self._engines = engines
         self._cluster = cluster
         self._nodes = cluster.nodes
@@ -103,7 +103,7 @@ class OurCluster:
             "monitor": f"{int(monitor * 1e9)}ns",
             "failure_action": failure_action,
         }
-        spec = _loaded(stack_text(self._engines.image, release, settings=settings))
+        spec = _load_spec(stack_text(self._engines.image, release, settings=settings))
         with self._client(asked) as client:
             client.call(APPLY, ApplyRequest(stacks=(spec,), files=("bench.yaml",)))
 
@@ -122,11 +122,11 @@ class OurCluster:
         with self._client(0) as client:
             client.call(UPDATE_NODE, UpdateNodeRequest(name=f"node{number + 1}", availability=Availability(availability)))
 
-    def write(self, asked: int) -> bool:
+    def write(self, via: int) -> bool:
         self._round += 1
         try:
-            with self._client(asked) as client:
-                client.call(UPDATE_NODE, UpdateNodeRequest(name=f"node{asked + 1}", labels={"write": str(self._round)}))
+            with self._client(via) as client:
+                client.call(UPDATE_NODE, UpdateNodeRequest(name=f"node{via + 1}", labels={"write": str(self._round)}))
         except StackdError:
             return False
         return True
@@ -140,39 +140,41 @@ class OurCluster:
     def pids(self, number: int) -> list[int]:
         return [self._nodes[number].pid]
 
-    def create_many(self, number: int, asked: int) -> float:
-        specs = [_loaded(stack_text(self._engines.image, "1", f"{MANY}{place}", replicas=0)) for place in range(number)]
-        with self._client(asked) as client:
+    def create_many(self, number: int, via: int) -> float:
+        specs = [
+            _load_spec(stack_text(self._engines.image, "1", f"{BULK_PREFIX}{place}", replicas=0)) for place in range(number)
+        ]
+        with self._client(via) as client:
             began = time.monotonic()
             for spec in specs:
-                wait(lambda spec=spec: _applied(client, spec))  # type: ignore[misc]
+                wait(lambda spec=spec: _try_apply(client, spec))  # type: ignore[misc]
             return time.monotonic() - began
 
-    def list_services(self, asked: int) -> int:
-        with self._client(asked) as client:
+    def list_services(self, via: int) -> int:
+        with self._client(via) as client:
             return len(client.call(SERVICES, ListRequest()).items)
 
-    def remove_many(self, asked: int) -> None:
+    def remove_many(self, via: int) -> None:
         """Remove the stacks that `create_many` created."""
-        with self._client(asked) as client:
-            wait(lambda: _all_removed(client))
+        with self._client(via) as client:
+            wait(lambda: _try_remove_all(client))
 
     def _client(self, number: int) -> Client:
-        return Client(self._nodes[number].host, timeout_seconds=SECONDS)
+        return Client(self._nodes[number].host, timeout_seconds=CALL_TIMEOUT_SECONDS)
 
 
 @contextlib.contextmanager
-def our_cluster(engines: Engines) -> Iterator[OurCluster]:
+def stackd_cluster(engines: DockerHosts) -> Iterator[StackdCluster]:
     with tempfile.TemporaryDirectory(prefix="stackd-bench-") as place:
         cluster = Cluster(Path(place), engines.network, engines.engines)
         try:
             cluster.start()
-            yield OurCluster(engines, cluster)
+            yield StackdCluster(engines, cluster)
         finally:
             cluster.close()
 
 
-def _applied(client: Client, spec: StackSpec) -> bool:
+def _try_apply(client: Client, spec: StackSpec) -> bool:
     """Apply the stack, and return True on success. On a busy machine, a leader change can make the call fail."""
     try:
         client.call(APPLY, ApplyRequest(stacks=(spec,), files=("bench.yaml",)))
@@ -181,18 +183,18 @@ def _applied(client: Client, spec: StackSpec) -> bool:
     return True
 
 
-def _all_removed(client: Client) -> bool:
+def _try_remove_all(client: Client) -> bool:
     """Remove the remaining stacks of `create_many`. Return True if all are gone, and False on an error such as a leader
     change.
     """
     try:
         for stack in client.call(STACKS, Empty()).items:
-            if stack.name.startswith(MANY):
+            if stack.name.startswith(BULK_PREFIX):
                 client.call(REMOVE_STACK, NameRequest(name=stack.name))
-        return not any(service.stack.startswith(MANY) for service in client.call(SERVICES, ListRequest()).items)
+        return not any(service.stack.startswith(BULK_PREFIX) for service in client.call(SERVICES, ListRequest()).items)
     except StackdError:
         return False
 
 
-def _loaded(text: str) -> StackSpec:
+def _load_spec(text: str) -> StackSpec:
     return load_stack(text.encode(), LoadContext("bench.yaml", None, DictFiles({}), {})).spec

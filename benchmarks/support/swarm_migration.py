@@ -22,9 +22,9 @@ STACKS = {"front": "web", "back": "db"}
 
 def measure_hosts() -> None:
     """Measure failed requests and downtime during the migration. No request to `front` should fail."""
-    with tempfile.TemporaryDirectory() as place, swarm_hosts(HOSTS) as hosts:
+    with tempfile.TemporaryDirectory() as directory, swarm_hosts(HOSTS) as hosts:
         for name, service in STACKS.items():
-            file = Path(place, f"{name}.yaml")
+            file = Path(directory, f"{name}.yaml")
             file.write_text(stack_file(service))
             hosts.deploy(name, file)
         outside = hosts.cluster.network.add_host(HOSTS)
@@ -33,7 +33,7 @@ def measure_hosts() -> None:
             sending_requests(outside, WEB, *addresses) as web,
             sending_requests(hosts.cluster[1].host_of, WEB, "127.0.0.1") as own,
         ):
-            _move_all(hosts, outside, Path(place, "stacks"))
+            _move_all(hosts, outside, Path(directory, "stacks"))
         failed = web["failed"] + own["failed"]
         answered = web["answered"] + own["answered"]
         figure("stateless_takeover_requests_failed", failed, "requests", answered=answered)
@@ -41,8 +41,8 @@ def measure_hosts() -> None:
 
 
 def _move_all(hosts: SwarmHosts, outside: Host, stacks: Path) -> None:
-    (home,) = hosts.running("back_db")
-    address = hosts.cluster[home].host_of.address
+    (db_node,) = hosts.running("back_db")
+    address = hosts.cluster[db_node].host_of.address
     hosts.do("import", "swarm", "--docker-host", hosts.engines[0].url, "--to", stacks)
     for name, commands in (
         ("takeover", [("apply", "-f", stacks / one, "--in-place", "--yes") for one in STACKS]),

@@ -16,7 +16,7 @@ PORT = 80
 CONNECTIONS = 4_000
 TURNS = 100
 TURN_SECONDS = 0.05
-PIECE = bytes(1 << 20)
+CHUNK = bytes(1 << 20)
 
 
 def serve(address: str) -> None:
@@ -26,11 +26,11 @@ def serve(address: str) -> None:
         while True:
             client, _ = listener.accept()
             with client:
-                while client.recv_into(_taken):
+                while client.recv_into(_buffer):
                     pass
 
 
-_taken = bytearray(PIECE)
+_buffer = bytearray(CHUNK)
 
 
 def connect(address: str) -> float:
@@ -46,11 +46,11 @@ def send(address: str) -> float:
     with socket.create_connection((address, PORT)) as client:
         sent, began = 0, time.perf_counter()
         while time.perf_counter() - began < TURN_SECONDS:
-            sent += client.send(PIECE)
+            sent += client.send(CHUNK)
         return sent / (time.perf_counter() - began)
 
 
-def ask(*addresses: str) -> dict[str, list[float]]:
+def measure(*addresses: str) -> dict[str, list[float]]:
     """Return the median connect time in seconds ("took") and throughput in bytes per second ("sent") for each address."""
     took = [[connect(address) for address in addresses] for _ in range(CONNECTIONS)]
     sent = [[send(address) for address in addresses] for _ in range(TURNS)]
@@ -62,4 +62,4 @@ def ask(*addresses: str) -> dict[str, list[float]]:
 if __name__ == "__main__":
     if len(sys.argv) == 2:
         serve(sys.argv[1])
-    print(json.dumps(ask(*sys.argv[1:])))
+    print(json.dumps(measure(*sys.argv[1:])))

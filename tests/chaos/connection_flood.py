@@ -25,7 +25,7 @@ from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.namespaces import Host
 
 PORTS = (2377, 2378, 2379)
-MOST_MEGABYTES = 400.0
+MAX_GROWTH_MEGABYTES = 400.0
 """Maximum growth of the manager's memory: the connection limit of the node port times the cost of one idle connection."""
 WATCH_SECONDS = 15.0
 JOIN_SECONDS = 30.0
@@ -70,31 +70,31 @@ def attackers(host: Host, address: str, number: int) -> Iterator[None]:
             process.communicate()
 
 
-class Watch:
+class ManagerMonitor:
     """Samples the manager's memory, its response time and the worker's state ten times a second during the flood."""
 
     def __init__(self, manager: ClusterNode, worker: ClusterNode) -> None:
         self._manager = manager
         self._worker = worker
-        self._over = threading.Event()
-        self._thread = threading.Thread(target=self._look)
-        self.most_megabytes = 0.0
-        self.longest_answer_seconds = 0.0
+        self._stopped = threading.Event()
+        self._thread = threading.Thread(target=self._sample)
+        self.peak_megabytes = 0.0
+        self.slowest_response_seconds = 0.0
         self.worker_lost = False
         self._thread.start()
 
-    def _look(self) -> None:
-        while not self._over.wait(0.1):
+    def _sample(self) -> None:
+        while not self._stopped.wait(0.1):
             began = time.monotonic()
             try:
                 self.worker_lost |= self._manager.nodes()[self._worker.name].state != "ready"
             except StackdError:
                 self.worker_lost = True
-            self.longest_answer_seconds = max(self.longest_answer_seconds, time.monotonic() - began)
-            self.most_megabytes = max(self.most_megabytes, resident_megabytes(self._manager.pid))
+            self.slowest_response_seconds = max(self.slowest_response_seconds, time.monotonic() - began)
+            self.peak_megabytes = max(self.peak_megabytes, resident_megabytes(self._manager.pid))
 
     def close(self) -> None:
-        self._over.set()
+        self._stopped.set()
         self._thread.join()
 
 
@@ -116,19 +116,19 @@ def main(arguments: Sequence[str] = ()) -> int:
         manager.init()
         worker.join(cluster.token(Role.WORKER), manager.join_address)
         cluster.eventually(lambda: manager.nodes()[worker.name].state == "ready", "the worker is ready")
-        before, watch = resident_megabytes(manager.pid), Watch(manager, worker)
+        before, watch = resident_megabytes(manager.pid), ManagerMonitor(manager, worker)
         try:
             with attackers(cluster.network.add_host(len(cluster.nodes)), manager.host_of.address, number):
                 figure("join_under_attack_s", join_late(cluster), "s")
                 time.sleep(WATCH_SECONDS)
         finally:
             watch.close()
-        grown = watch.most_megabytes - before
+        grown = watch.peak_megabytes - before
         figure("manager_grown_mb", grown, "MiB", before=before)
-        figure("longest_answer_s", watch.longest_answer_seconds, "s")
+        figure("longest_answer_s", watch.slowest_response_seconds, "s")
         figure("worker_lost", watch.worker_lost, "bool")
         figure("descriptors_after", len(os.listdir(f"/proc/{manager.pid}/fd")), "descriptors")
-    return int(grown > MOST_MEGABYTES or watch.worker_lost)
+    return int(grown > MAX_GROWTH_MEGABYTES or watch.worker_lost)
 
 
 if __name__ == "__main__":

@@ -34,14 +34,14 @@ from tests.support.hosts.process_host import a_task, assert_no_leaks, joined
 from tests.support.images.rootfs import busybox_archive
 
 NETWORKS = ("back", "front", "third")
-AT_ONCE = 3
-LONGEST_LIFE_SECONDS = 8.0
+CONCURRENT_TASKS = 3
+MAX_DAEMON_LIFETIME_SECONDS = 8.0
 """Maximum lifetime of a daemon. Most are killed much earlier, often while they clean up after their predecessor."""
 
 ENGINE_EVERY = 3
 """dockerd is killed during the first daemon's lifetime, and then during every third."""
 
-OBJECTS = (
+LIST_COMMANDS = (
     ("ip", "-oneline", "-details", "link"),
     ("ip", "-oneline", "address"),
     ("ip", "route", "show", "table", "all"),
@@ -52,52 +52,52 @@ OBJECTS = (
 """Commands that list all network objects in a network namespace."""
 
 
-def objects(engine: PrivateDockerd | None) -> list[str]:
+def network_objects(engine: PrivateDockerd | None) -> list[str]:
     """List the namespace's network objects, except dockerd's bridge and veth interfaces, which a killed dockerd can leak."""
-    said = [subprocess.run(command, check=True, capture_output=True, text=True).stdout for command in OBJECTS]
-    lines = [line for text in said for line in text.splitlines()]
+    outputs = [subprocess.run(command, check=True, capture_output=True, text=True).stdout for command in LIST_COMMANDS]
+    lines = [line for text in outputs for line in text.splitlines()]
     return [line for line in lines if engine is None or not re.search(rf"{engine.group}|\bveth[0-9a-f]{{7}}\b", line)]
 
 
-def waits_at_entrance(pid: int) -> bool:
+def waits_at_start_gate(pid: int) -> bool:
     with contextlib.suppress(OSError):
         return Path(f"/proc/{pid}/cmdline").read_text().startswith(START_GATE_PATH)
     return False
 
 
-async def remove(task: Controller, *, is_patient: bool) -> None:
+async def remove(task: Controller, *, retry: bool) -> None:
     """Remove a task. With `retry`, keep trying while dockerd is down, as the agent's task runner does."""
     while True:
         try:
             return await task.remove()
         except TaskFault:
-            if not is_patient:
+            if not retry:
                 raise
         await asyncio.sleep(0.1)
 
 
-async def come_and_go(executor: Executor, lane: int, dice: random.Random, gone: int) -> None:
+async def cycle_tasks(executor: Executor, lane: int, rng: random.Random, counter: int) -> None:
     """Start and remove tasks forever. Append one byte to the file descriptor `counter` for each task that ran and was
     removed.
     """
     has_engine = executor.name == "docker"
     for number in itertools.count():
-        chosen = dice.sample(range(len(NETWORKS)), dice.randint(1, len(NETWORKS)))
+        chosen = rng.sample(range(len(NETWORKS)), rng.randint(1, len(NETWORKS)))
         addresses = {NETWORKS[at]: f"10.9.{at}.{lane * 80 + number % 80 + 2}" for at in chosen}
-        ports = (Port(target=80, published=8000 + dice.randrange(3), protocol="udp"),)
+        ports = (Port(target=80, published=8000 + rng.randrange(3), protocol="udp"),)
         task = a_context(("sleep", "100"), task={"ports": ports}) if has_engine else a_task("sleep", "100", ports=ports)
-        controller = executor.controller(joined(with_id(task, dice.randbytes(13).hex()[:25]), addresses))
+        controller = executor.controller(joined(with_id(task, rng.randbytes(13).hex()[:25]), addresses))
         has_run = False
         with contextlib.suppress(*([TaskFault] if has_engine else [])):
             await controller.prepare()
             await controller.start()
             has_run = True
-        await asyncio.sleep(dice.random() * 0.1)
-        await remove(controller, is_patient=has_engine)
-        os.write(gone, b"." * has_run)
+        await asyncio.sleep(rng.random() * 0.1)
+        await remove(controller, retry=has_engine)
+        os.write(counter, b"." * has_run)
 
 
-async def _live(executor: Executor, gone: int, seed: str) -> None:
+async def _run_executor(executor: Executor, counter: int, seed: str) -> None:
     await executor.start()
     left = None
     while left is None:
@@ -105,54 +105,54 @@ async def _live(executor: Executor, gone: int, seed: str) -> None:
             left = await executor.known_tasks()
         await asyncio.sleep(0.1 if left is None else 0)
     for task_id in left:
-        await remove(executor.controller(joined(a_task("true", id=task_id), {})), is_patient=executor.name == "docker")
+        await remove(executor.controller(joined(a_task("true", id=task_id), {})), retry=executor.name == "docker")
     if seed:
-        lanes = (come_and_go(executor, lane, random.Random(f"{seed} {lane}"), gone) for lane in range(AT_ONCE))
+        lanes = (cycle_tasks(executor, lane, random.Random(f"{seed} {lane}"), counter) for lane in range(CONCURRENT_TASKS))
         await asyncio.gather(*lanes)
     await executor.close()
 
 
-def live(engine: str, state_dir: Path, gone: Path, seed: str) -> None:
+def run_daemon(engine: str, state_dir: Path, counter: Path, seed: str) -> None:
     """Run one daemon, on the dockerd at the URL `engine`, or with the process executor if that is empty.
 
     The daemon first removes its predecessor's tasks. With an empty `seed`, it then exits.
     """
     executor = DockerExecutor(engine, state_dir) if engine else ProcessExecutor(state_dir)
-    asyncio.run(_live(executor, os.open(gone, os.O_WRONLY | os.O_APPEND | os.O_CREAT), seed))
+    asyncio.run(_run_executor(executor, os.open(counter, os.O_WRONLY | os.O_APPEND | os.O_CREAT), seed))
 
 
 def churn(engine: PrivateDockerd | None, state_dir: Path, cycles: int, seed: int) -> str:
     """Start and kill daemons until `cycles` tasks have been started and removed. Return a summary."""
     processes = multiprocessing.get_context("forkserver")
     processes.set_forkserver_preload([DockerExecutor.__module__, ProcessExecutor.__module__])
-    dice, gone = random.Random(seed), state_dir.with_suffix(".gone")
-    gone.touch()
-    place = (engine.url if engine is not None else "", state_dir, gone)
-    lives = engines = 0
-    while gone.stat().st_size < cycles:
-        daemon = processes.Process(target=live, args=(*place, f"{seed} {lives}"), daemon=True)
+    rng, counter = random.Random(seed), state_dir.with_suffix(".gone")
+    counter.touch()
+    daemon_args = (engine.url if engine is not None else "", state_dir, counter)
+    daemons = engines = 0
+    while counter.stat().st_size < cycles:
+        daemon = processes.Process(target=run_daemon, args=(*daemon_args, f"{seed} {daemons}"), daemon=True)
         daemon.start()
-        if engine is not None and lives % ENGINE_EVERY == 0:
-            time.sleep(dice.random() * LONGEST_LIFE_SECONDS / 2)
+        if engine is not None and daemons % ENGINE_EVERY == 0:
+            time.sleep(rng.random() * MAX_DAEMON_LIFETIME_SECONDS / 2)
             engine.kill()
             engine.start()
             engines += 1
-        time.sleep(dice.random() ** 2 * LONGEST_LIFE_SECONDS)
-        lives += 1
-        assert daemon.is_alive(), f"daemon {lives} exited unexpectedly"
-        assert lives < 40 + 2 * gone.stat().st_size, "too few tasks have run for the number of daemon restarts"
+        time.sleep(rng.random() ** 2 * MAX_DAEMON_LIFETIME_SECONDS)
+        daemons += 1
+        assert daemon.is_alive(), f"daemon {daemons} exited unexpectedly"
+        assert daemons < 40 + 2 * counter.stat().st_size, "too few tasks have run for the number of daemon restarts"
         daemon.kill()
         daemon.join()
     if engine is not None:  # restart dockerd, which may still be creating a container for the last daemon
         engine.stop()
         engine.start()
-    last = processes.Process(target=live, args=(*place, ""), daemon=True)
+    last = processes.Process(target=run_daemon, args=(*daemon_args, ""), daemon=True)
     last.start()
     last.join(60)
     assert last.exitcode == 0
-    tasks = gone.stat().st_size
-    gone.unlink()
-    return f"started and removed {tasks} tasks, killed the daemon {lives} times and dockerd {engines} times"
+    tasks = counter.stat().st_size
+    counter.unlink()
+    return f"started and removed {tasks} tasks, killed the daemon {daemons} times and dockerd {engines} times"
 
 
 def main(executor: str, state_dir: Path, cycles: int, seed: int = 7) -> None:
@@ -163,21 +163,21 @@ def main(executor: str, state_dir: Path, cycles: int, seed: int = 7) -> None:
             subprocess.run(("ip", "link", "set", "lo", "up"), check=True)
             engine = stack.enter_context(private_dockerd(firewall=True))
             engine.import_image(IMAGE, busybox_archive())
-        before = objects(engine)
+        before = network_objects(engine)
         with assert_no_leaks(state_dir):
-            happened = churn(engine, state_dir, cycles, seed)
+            summary = churn(engine, state_dir, cycles, seed)
         deadline = time.monotonic() + 10
-        while sorted(after := objects(engine)) != sorted(before) and time.monotonic() < deadline:
+        while sorted(after := network_objects(engine)) != sorted(before) and time.monotonic() < deadline:
             time.sleep(0.05)  # the kernel removes interfaces asynchronously
         assert sorted(after) == sorted(before), set(after) ^ set(before)
         if engine is not None:
             assert not engine.docker("ps", "--all", "--quiet")
             wait_until(
-                lambda: not any(map(waits_at_entrance, engine.processes())),
+                lambda: not any(map(waits_at_start_gate, engine.processes())),
                 10,
                 "a container is still waiting at the start gate",
             )
-    print(f"{happened}; no leaks found")
+    print(f"{summary}; no leaks found")
 
 
 if __name__ == "__main__":

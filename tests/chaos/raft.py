@@ -40,7 +40,7 @@ WRITERS = 6
 REGISTER_CLIENTS = 3
 REGISTER_SECONDS = 1.0
 """Seconds after which the clients switch to a new register. Short histories keep the linearizability check fast."""
-PATIENCE_SECONDS = 2.0
+REQUEST_TIMEOUT_SECONDS = 2.0
 HEAL_SECONDS = 30.0
 """Time allowed for all replicas to converge after the faults end, in seconds."""
 
@@ -59,7 +59,7 @@ class Recorder:
     history: list[Operation] = field(default_factory=list)
     failovers: list[float] = field(default_factory=list)
     leaderless_since: float | None = None
-    _places: Iterator[int] = field(default_factory=itertools.count)
+    _timestamps: Iterator[int] = field(default_factory=itertools.count)
 
     def note_acknowledged(self, key: str) -> None:
         self.acknowledged.add(key)
@@ -71,9 +71,9 @@ class Recorder:
         self.unknown += lost.unknown
         self.refused += not lost.unknown
 
-    def place(self) -> int:
+    def next_timestamp(self) -> int:
         """Return the next logical timestamp, which orders all calls and returns."""
-        return next(self._places)
+        return next(self._timestamps)
 
 
 class Clients:
@@ -87,48 +87,48 @@ class Clients:
         self._target = members[0]
 
     async def write(self, number: int) -> None:
-        chance = random.Random(f"{self._seed}-writer-{number}")
+        rng = random.Random(f"{self._seed}-writer-{number}")
         for count in itertools.count():
             key, target = f"w{number}-{count}", self._target
             changes = [(key, b"")]
-            if chance.random() < 0.25:  # large values reuse a few keys, so that the state stays well below the disk size
-                changes.append((f"large{number}-{count % 20}", chance.randbytes(20_000)))
+            if rng.random() < 0.25:  # large values reuse a few keys, so that the state stays well below the disk size
+                changes.append((f"large{number}-{count % 20}", rng.randbytes(20_000)))
             try:
-                await target.kv.put(changes, PATIENCE_SECONDS)
+                await target.kv.put(changes, REQUEST_TIMEOUT_SECONDS)
                 self._recorder.note_acknowledged(key)
             except CallFailed as lost:
                 self._recorder.note_failed(lost)
-                self._turn_from(target, chance)
+                self._switch_from(target, rng)
                 await asyncio.sleep(0.02)
 
     async def use_register(self, number: int) -> None:
-        chance = random.Random(f"{self._seed}-register-{number}")
+        rng = random.Random(f"{self._seed}-register-{number}")
         for count in itertools.count():
             key = f"r{int((time.monotonic() - self._began) / REGISTER_SECONDS)}"
-            value = f"{number}-{count}" if chance.random() < 0.5 else None
-            await self._operate(key, value, chance)
-            await asyncio.sleep(chance.uniform(0, 0.1))
+            value = f"{number}-{count}" if rng.random() < 0.5 else None
+            await self._operate(key, value, rng)
+            await asyncio.sleep(rng.uniform(0, 0.1))
 
-    async def _operate(self, key: str, value: str | None, chance: random.Random) -> None:
-        target, called = self._target, self._recorder.place()
+    async def _operate(self, key: str, value: str | None, rng: random.Random) -> None:
+        target, called = self._target, self._recorder.next_timestamp()
         try:
             if value is None:
-                found = await target.kv.get(key, PATIENCE_SECONDS)
+                found = await target.kv.get(key, REQUEST_TIMEOUT_SECONDS)
                 action: Write | Read = Read(found.decode() if found is not None else None)
             else:
                 action = Write(value)
-                await target.kv.put([(key, value.encode())], PATIENCE_SECONDS)
+                await target.kv.put([(key, value.encode())], REQUEST_TIMEOUT_SECONDS)
         except CallFailed as lost:
             self._recorder.note_failed(lost)
-            self._turn_from(target, chance)
+            self._switch_from(target, rng)
             if value is not None and lost.unknown:
                 self._recorder.history.append(Operation(key, Write(value), called, NEVER))
         else:
-            self._recorder.history.append(Operation(key, action, called, self._recorder.place()))
+            self._recorder.history.append(Operation(key, action, called, self._recorder.next_timestamp()))
 
-    def _turn_from(self, target: MemberProcess, chance: random.Random) -> None:
+    def _switch_from(self, target: MemberProcess, rng: random.Random) -> None:
         if self._target is target:
-            self._target = chance.choice([member for member in self._members if member is not target])
+            self._target = rng.choice([member for member in self._members if member is not target])
 
 
 class SlowLink:
@@ -150,7 +150,7 @@ class SlowLink:
 
 
 @dataclass
-class Ground:
+class RaftTestbed:
     """The hosts, relay and member processes of a Raft chaos run."""
 
     network: Network
@@ -172,7 +172,7 @@ class Ground:
 
 
 @contextlib.asynccontextmanager
-async def prepared(directory: Path) -> AsyncIterator[Ground]:
+async def raft_testbed(directory: Path) -> AsyncIterator[RaftTestbed]:
     """Start a Raft cluster in network namespaces, and remove it on exit."""
     authority = Authority(directory)
     with contextlib.ExitStack() as stack:
@@ -200,7 +200,7 @@ async def prepared(directory: Path) -> AsyncIterator[Ground]:
             )
             members.append(MemberProcess(settings, authority, host.enter, log=directory / f"{name}.log"))
         async with Cluster(members) as cluster:
-            yield Ground(network, relay, cluster)
+            yield RaftTestbed(network, relay, cluster)
 
 
 @contextlib.contextmanager
@@ -213,19 +213,19 @@ def _small_disk(path: Path) -> Iterator[Path]:
         subprocess.run(["umount", "--lazy", str(path)], check=True)
 
 
-class Chaos:
+class FaultInjector:
     """Injects random faults into the Raft cluster. Faults start one at a time, but may overlap."""
 
-    def __init__(self, ground: Ground, recorder: Recorder, chance: random.Random) -> None:
-        self._ground = ground
+    def __init__(self, testbed: RaftTestbed, recorder: Recorder, rng: random.Random) -> None:
+        self._testbed = testbed
         self._recorder = recorder
-        self._chance = chance
-        self._lasting: set[asyncio.Task[None]] = set()
+        self._rng = rng
+        self._active: set[asyncio.Task[None]] = set()
         self.counts: dict[str, int] = {}
         self._kinds = {
             "kill": (10, self._kill),
             "kill-all": (1, self._kill_all),
-            "pull": (3, self._pull),
+            "pull": (3, self._disconnect),
             "one-way": (2, self._block),
             "slow-link": (2, self._slow_link),
             "slow-disk": (2, self._slow_disk),
@@ -236,56 +236,56 @@ class Chaos:
     async def run(self, until_time: float) -> None:
         weights = [weight for weight, _ in self._kinds.values()]
         while time.monotonic() < until_time:
-            await asyncio.sleep(self._chance.uniform(0.2, 1.0))
-            self._ground.revive()
-            kind = self._chance.choices(list(self._kinds), weights)[0]
+            await asyncio.sleep(self._rng.uniform(0.2, 1.0))
+            self._testbed.revive()
+            kind = self._rng.choices(list(self._kinds), weights)[0]
             await self._kinds[kind][1]()
             self._count(kind)
-        for task in list(self._lasting):
+        for task in list(self._active):
             await task
 
     async def _victim(self) -> tuple[MemberProcess, bool]:
         """Choose the member for the next fault, preferring the leader. Return it, and True if it was chosen as the leader."""
         leader = None
-        if self._chance.random() < 0.6:
+        if self._rng.random() < 0.6:
             with contextlib.suppress(TimeoutError):
-                leader = await self._ground.cluster.leader(1.0)
-        return leader or self._chance.choice(self._ground.cluster.members), leader is not None
+                leader = await self._testbed.cluster.leader(1.0)
+        return leader or self._rng.choice(self._testbed.cluster.members), leader is not None
 
     async def _kill(self) -> None:
-        victim, leads = await self._victim()
-        if leads:
+        victim, is_leader = await self._victim()
+        if is_leader:
             self._recorder.leaderless_since = time.monotonic()
             self._count("kill-leader")
         victim.kill()
-        self._later(self._chance.uniform(0.1, 1.0), victim.start)
+        self._undo_later(self._rng.uniform(0.1, 1.0), victim.start)
 
     async def _kill_all(self) -> None:
-        for member in self._ground.cluster.members:
+        for member in self._testbed.cluster.members:
             member.kill()
         self._recorder.leaderless_since = None
-        for member in self._ground.cluster.members:
+        for member in self._testbed.cluster.members:
             member.start()
 
-    async def _pull(self) -> None:
+    async def _disconnect(self) -> None:
         victim, _ = await self._victim()
-        host = self._ground.host_of(victim)
-        self._ground.network.disconnect(host)
-        self._later(self._chance.uniform(0.3, 3.0), lambda: self._ground.network.reconnect(host))
+        host = self._testbed.host_of(victim)
+        self._testbed.network.disconnect(host)
+        self._undo_later(self._rng.uniform(0.3, 3.0), lambda: self._testbed.network.reconnect(host))
 
     async def _block(self) -> None:
-        one, other = self._chance.sample(self._ground.network.hosts, 2)
-        self._ground.network.block(one, other)
-        self._later(self._chance.uniform(0.3, 3.0), self._ground.network.heal)
+        one, other = self._rng.sample(self._testbed.network.hosts, 2)
+        self._testbed.network.block(one, other)
+        self._undo_later(self._rng.uniform(0.3, 3.0), self._testbed.network.heal)
 
     async def _slow_link(self) -> None:
-        self._ground.relay.delay(self._chance.uniform(0.01, 0.4))
-        self._later(self._chance.uniform(0.5, 3.0), lambda: self._ground.relay.delay(0.0))
+        self._testbed.relay.delay(self._rng.uniform(0.01, 0.4))
+        self._undo_later(self._rng.uniform(0.5, 3.0), lambda: self._testbed.relay.delay(0.0))
 
     async def _slow_disk(self) -> None:
         victim, _ = await self._victim()
-        await self._order(victim, ControlRequest(sync_seconds=self._chance.uniform(0.02, 0.5)))
-        self._later(self._chance.uniform(0.5, 2.0), lambda: self._order_soon(victim, ControlRequest()))
+        await self._order(victim, ControlRequest(sync_seconds=self._rng.uniform(0.02, 0.5)))
+        self._undo_later(self._rng.uniform(0.5, 2.0), lambda: self._order_soon(victim, ControlRequest()))
 
     async def _fill_disk(self) -> None:
         victim, _ = await self._victim()
@@ -294,7 +294,7 @@ class Chaos:
             while file.write(bytes(65536)):
                 pass
         # overlapping faults share the file
-        self._later(self._chance.uniform(0.3, 2.0), lambda: ballast.unlink(missing_ok=True))
+        self._undo_later(self._rng.uniform(0.3, 2.0), lambda: ballast.unlink(missing_ok=True))
 
     async def _fail_disk(self) -> None:
         victim, _ = await self._victim()
@@ -305,14 +305,14 @@ class Chaos:
             await member.kv.do(order)
 
     def _order_soon(self, member: MemberProcess, order: ControlRequest) -> None:
-        self._lasting.add(asyncio.create_task(self._order(member, order)))
+        self._active.add(asyncio.create_task(self._order(member, order)))
 
-    def _later(self, seconds: float, undo: Callable[[], object]) -> None:
+    def _undo_later(self, seconds: float, undo: Callable[[], object]) -> None:
         async def wait() -> None:
             await asyncio.sleep(seconds)
             undo()
 
-        self._lasting.add(asyncio.create_task(wait()))
+        self._active.add(asyncio.create_task(wait()))
 
     def _count(self, kind: str) -> None:
         self.counts[kind] = self.counts.get(kind, 0) + 1
@@ -321,22 +321,22 @@ class Chaos:
 async def run(seed: int, seconds: float, directory: Path) -> dict[str, object]:
     """Run one Raft chaos test in `directory`, and return its statistics. Raises Violation."""
     recorder = Recorder()
-    async with prepared(directory) as ground:
-        members = ground.cluster.members
-        await ground.cluster.leader()
+    async with raft_testbed(directory) as testbed:
+        members = testbed.cluster.members
+        await testbed.cluster.leader()
         clients = Clients(members, recorder, seed)
         running = [asyncio.create_task(clients.write(number)) for number in range(WRITERS)]
         running += [asyncio.create_task(clients.use_register(number)) for number in range(REGISTER_CLIENTS)]
-        chaos = Chaos(ground, recorder, random.Random(seed))
+        chaos = FaultInjector(testbed, recorder, random.Random(seed))
         try:
             await chaos.run(time.monotonic() + seconds)
-            ground.heal()
-            ground.revive()
+            testbed.heal()
+            testbed.revive()
             written = len(recorder.acknowledged)
             await until(
                 lambda: _more_than(recorder, written),
                 HEAL_SECONDS,
-                lambda: _said("no write succeeded after the faults ended", members),
+                lambda: _with_logs("no write succeeded after the faults ended", members),
             )
         except TimeoutError as error:
             raise Violation(str(error)) from error
@@ -347,7 +347,7 @@ async def run(seed: int, seconds: float, directory: Path) -> dict[str, object]:
         defects = [error for error in ended if not isinstance(error, asyncio.CancelledError)]
         if defects:
             raise Violation(f"a client crashed: {defects}")
-        await check(ground.cluster, recorder)
+        await check(testbed.cluster, recorder)
     failovers = sorted(recorder.failovers)
     return {
         "seed": seed,
@@ -370,7 +370,7 @@ async def check(cluster: Cluster, recorder: Recorder) -> None:
     try:
         await cluster.agreed(HEAL_SECONDS)
     except TimeoutError as error:
-        raise Violation(_said(str(error), cluster.members)) from error
+        raise Violation(_with_logs(str(error), cluster.members)) from error
     for member in cluster.members:
         lost = recorder.acknowledged - await member.kv.keys()
         if lost:
@@ -383,7 +383,7 @@ async def _more_than(recorder: Recorder, written: int) -> bool | None:
     return len(recorder.acknowledged) > written or None
 
 
-def _said(what: str, members: Sequence[MemberProcess]) -> str:
+def _with_logs(what: str, members: Sequence[MemberProcess]) -> str:
     return "\n".join([what, *(f"--- log of {member.name}\n{member.log_tail()}" for member in members)])
 
 

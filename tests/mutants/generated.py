@@ -79,7 +79,7 @@ _PLACEMENT_TESTS = (
     f"{_PROPERTY}/test_accounts_properties.py",
     f"{_PROPERTY}/test_decisions.py",
 )
-HISTORIES = 8
+SIMULATIONS = 8
 CPU_SECONDS = 240
 """CPU limit for the tests of one mutant. A mutant that exceeds it is assumed to hang, and counts as detected."""
 
@@ -117,14 +117,14 @@ class Mutant:
         return f"{self.file}:{self.line}  {before.strip()}  ->  {after.strip()}"
 
 
-class _Places:
+class _MutationSites:
     """AST walker that collects the possible mutation sites, and mutates the one with the index `wanted`."""
 
     def __init__(self, wanted: int = -1) -> None:
         self.found: list[ast.AST] = []
         self._wanted = wanted
 
-    def _is_it(self, node: ast.AST) -> bool:
+    def _is_selected(self, node: ast.AST) -> bool:
         self.found.append(node)
         return len(self.found) - 1 == self._wanted
 
@@ -134,16 +134,16 @@ class _Places:
         match node:
             case ast.Compare():
                 for at, operator in enumerate(node.ops):
-                    if type(operator) in _SWAPPED and self._is_it(node):
+                    if type(operator) in _SWAPPED and self._is_selected(node):
                         node.ops[at] = _SWAPPED[type(operator)]()  # type: ignore[call-overload]
             case ast.BoolOp() | ast.BinOp():
-                if type(node.op) in _SWAPPED and self._is_it(node):
+                if type(node.op) in _SWAPPED and self._is_selected(node):
                     node.op = _SWAPPED[type(node.op)]()  # type: ignore[assignment]
             case ast.UnaryOp(op=ast.Not()):
-                if self._is_it(node):
+                if self._is_selected(node):
                     node.operand = ast.UnaryOp(op=ast.Not(), operand=node.operand)
             case ast.Constant(value=int()) if not isinstance(node.value, bool):
-                if self._is_it(node):
+                if self._is_selected(node):
                     node.value += 1
             case ast.FunctionDef() | ast.If() | ast.For() | ast.While():
                 self._statements(node.body)
@@ -155,7 +155,7 @@ class _Places:
         for at, statement in enumerate(body):
             is_call = isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Call)
             is_early = isinstance(statement, ast.Return | ast.Continue) and len(body) == 1
-            if (is_call or is_early) and self._is_it(statement):
+            if (is_call or is_early) and self._is_selected(statement):
                 body[at] = ast.copy_location(ast.Pass(), statement)
 
 
@@ -165,7 +165,7 @@ def mutants() -> list[Mutant]:
 
 
 def _mutants_of(file: str) -> Iterator[Mutant]:
-    places = _Places()
+    places = _MutationSites()
     places.visit(ast.parse(_path(ROOT, file).read_text()))
     for number, node in enumerate(places.found):
         yield Mutant(file, number, getattr(node, "lineno", 0))
@@ -173,7 +173,7 @@ def _mutants_of(file: str) -> Iterator[Mutant]:
 
 def _unparsed(tree: ast.Module, number: int) -> list[str]:
     changed = copy.deepcopy(tree)
-    _Places(number).visit(changed)
+    _MutationSites(number).visit(changed)
     return ast.unparse(ast.fix_missing_locations(changed)).splitlines()
 
 
@@ -181,33 +181,33 @@ def _path(root: Path, file: str) -> Path:
     return root / "stackd" / "engine" / file
 
 
-def verdict(mutant: Mutant, copied: Path, tests: tuple[str, ...], seeds: int) -> str:
+def verdict(mutant: Mutant, project_copy: Path, tests: tuple[str, ...], seeds: int) -> str:
     """Apply a mutant to the project copy, and return how it was detected: "tests", "simulations", or "" if it survived."""
-    path = _path(copied, mutant.file)
-    right = path.read_text()
-    path.write_text("\n".join(_unparsed(ast.parse(right), mutant.number)) + "\n")
+    path = _path(project_copy, mutant.file)
+    original = path.read_text()
+    path.write_text("\n".join(_unparsed(ast.parse(original), mutant.number)) + "\n")
     try:
-        return _noticed(copied, tests, seeds)
+        return _detect(project_copy, tests, seeds)
     finally:
-        path.write_text(right)
+        path.write_text(original)
 
 
 def default_tests(mutant: Mutant) -> tuple[str, ...]:
     return _PLACEMENT_TESTS if mutant.file in PLACEMENT else _SERVICE_TESTS
 
 
-def _noticed(copied: Path, tests: tuple[str, ...], seeds: int) -> str:
-    if _fails(copied, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider", "--hypothesis-profile=mutants", *tests):
+def _detect(project_copy: Path, tests: tuple[str, ...], seeds: int) -> str:
+    if _fails(project_copy, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider", "--hypothesis-profile=mutants", *tests):
         return "tests"
-    if _fails(copied, "-m", "stackd.simulation", "--count", str(seeds), "--processes", "1"):
+    if _fails(project_copy, "-m", "stackd.simulation", "--count", str(seeds), "--processes", "1"):
         return "simulations"
     return ""
 
 
-def _fails(copied: Path, *arguments: str) -> bool:
-    environment = {**os.environ, "PYTHONPATH": str(copied), "CI": "1", "PYTHONDONTWRITEBYTECODE": "1"}
+def _fails(project_copy: Path, *arguments: str) -> bool:
+    environment = {**os.environ, "PYTHONPATH": str(project_copy), "CI": "1", "PYTHONDONTWRITEBYTECODE": "1"}
     limited = ("prlimit", f"--cpu={CPU_SECONDS}", sys.executable, *arguments)
-    return subprocess.run(limited, cwd=copied, env=environment, capture_output=True, check=False).returncode != 0
+    return subprocess.run(limited, cwd=project_copy, env=environment, capture_output=True, check=False).returncode != 0
 
 
 def main() -> int:
@@ -217,12 +217,12 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=1, help="position in the sample at which to start, to resume a run")
     parser.add_argument("--only", default="", help="mutate only modules whose path contains this text")
     parser.add_argument("--processes", type=int, default=2)
-    parser.add_argument("--seeds", type=int, default=HISTORIES, help="simulations to run for each mutant")
+    parser.add_argument("--seeds", type=int, default=SIMULATIONS, help="simulations to run for each mutant")
     parser.add_argument("--tests", nargs="+", default=(), metavar="PATH", help="tests to run instead of the default ones")
     options = parser.parse_args()
     every = [mutant for mutant in mutants() if options.only in mutant.file]
-    drawn = random.Random(options.seed).sample(every, min(options.count or len(every), len(every)))
-    chosen = drawn[options.first - 1 :]
+    sample = random.Random(options.seed).sample(every, min(options.count or len(every), len(every)))
+    chosen = sample[options.first - 1 :]
     if not chosen:
         parser.error("no mutant matches --only and --first")
     verdicts = _verdicts(
@@ -231,11 +231,11 @@ def main() -> int:
     print(f"seed {options.seed}: {len(chosen)} of {len(every)} mutants")
     for file in TARGETS:
         of_file = Counter(verdict for mutant, verdict in zip(chosen, verdicts, strict=True) if mutant.file == file)
-        noticed = of_file["tests"] + of_file["simulations"]
-        print(f"{file:<24} {of_file.total():>3} mutants, {noticed:>3} detected ({of_file['simulations']} by simulation only)")
+        detected = of_file["tests"] + of_file["simulations"]
+        print(f"{file:<24} {of_file.total():>3} mutants, {detected:>3} detected ({of_file['simulations']} by simulation only)")
     survivors = [mutant for mutant, found in zip(chosen, verdicts, strict=True) if not found]
-    noticed = len(chosen) - len(survivors)
-    print(f"detected: {noticed} of {len(chosen)} ({noticed / len(chosen):.0%}); survivors:")
+    detected = len(chosen) - len(survivors)
+    print(f"detected: {detected} of {len(chosen)} ({detected / len(chosen):.0%}); survivors:")
     for one in survivors:
         print(f"  {one}")
     return 0
@@ -252,15 +252,15 @@ def _verdicts(chosen: dict[Mutant, tuple[str, ...]], processes: int, seeds: int)
         for number in range(processes):
             copies.put(_copy(Path(directory) / str(number)))
         for tests in set(chosen.values()):
-            if found := pool.submit(_noticed, Path(directory) / "0", tests, seeds).result():
+            if found := pool.submit(_detect, Path(directory) / "0", tests, seeds).result():
                 raise SystemExit(f"the {found} fail on the unmodified code")
 
         def judge(mutant: Mutant) -> str:
-            copied = copies.get()
+            project_copy = copies.get()
             try:
-                found = verdict(mutant, copied, chosen[mutant], seeds)
+                found = verdict(mutant, project_copy, chosen[mutant], seeds)
             finally:
-                copies.put(copied)
+                copies.put(project_copy)
             print(f"{found or 'SURVIVED':<10} {mutant}", flush=True)
             return found
 

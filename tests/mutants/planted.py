@@ -50,38 +50,38 @@ class Bug:
         setattr(owner, name, self.change(getattr(owner, name)))
 
 
-def _one_more_at_once(right: Any) -> Any:
-    def config_of(*given: Any) -> Any:
-        config = right(*given)
+def _one_more_in_parallel(original: Any) -> Any:
+    def config_of(*args: Any) -> Any:
+        config = original(*args)
         return msgspec.structs.replace(config, parallelism=config.parallelism + 1) if config.parallelism else config
 
     return config_of
 
 
-def _forgets_failures(right: Any) -> Any:
-    def full_pass(draft: Any, dirty: Any, given: Any) -> Any:
+def _forgets_failures(original: Any) -> Any:
+    def full_pass(draft: Any, dirty: Any, args: Any) -> Any:
         for rollout in list(draft.rollouts.values()):
             draft.put(msgspec.structs.replace(rollout, failed=()))
-        return right(draft, dirty, given)
+        return original(draft, dirty, args)
 
     return full_pass
 
 
-def _but_for_drains(right: Any) -> Any:
+def _ignores_drains(original: Any) -> Any:
     def why_evicting(view: Any, node_id: Any) -> str:
-        reason: str = right(view, node_id)
+        reason: str = original(view, node_id)
         return "" if "drain" in reason else reason
 
     return why_evicting
 
 
-def _without_observations(right: Any) -> Any:
-    return lambda self, pendings: right(self, [one for one in pendings if not one.is_observation])
+def _without_observations(original: Any) -> Any:
+    return lambda self, pendings: original(self, [one for one in pendings if not one.is_observation])
 
 
-def _as_if_healthy(right: Any) -> Any:
-    def service_health(*given: Any, **options: Any) -> Any:
-        return right(*given, **options)._replace(converged=True, health="healthy")
+def _as_if_healthy(original: Any) -> Any:
+    def service_health(*args: Any, **options: Any) -> Any:
+        return original(*args, **options)._replace(converged=True, health="healthy")
 
     return service_health
 
@@ -90,79 +90,79 @@ def _without(code: str) -> Callable[[Any], Any]:
     return lambda filters: tuple(one for one in filters if one.code != code)
 
 
-def _never(_right: Any) -> Any:
-    return lambda *_given, **_options: False
+def _returns_false(_original: Any) -> Any:
+    return lambda *_args, **_options: False
 
 
-def _always(_right: Any) -> Any:
-    return lambda *_given, **_options: True
+def _returns_true(_original: Any) -> Any:
+    return lambda *_args, **_options: True
 
 
-def _nothing(_right: Any) -> Any:
-    return lambda *_given, **_options: ()
+def _returns_empty(_original: Any) -> Any:
+    return lambda *_args, **_options: ()
 
 
-def _nobody(_right: Any) -> Any:
-    return lambda *_given, **_options: None
+def _returns_none(_original: Any) -> Any:
+    return lambda *_args, **_options: None
 
 
-def _all_numbers(_right: Any) -> Any:
+def _all_numbers(_original: Any) -> Any:
     return lambda filled: ((number, "") for number in count(1))
 
 
-def _at_once(_right: Any) -> Any:
-    return lambda *_given, **_options: 0
+def _returns_zero(_original: Any) -> Any:
+    return lambda *_args, **_options: 0
 
 
-def _knows_the_host(right: Any) -> Any:
-    def init(self: Any, *given: Any) -> None:
-        right(self, *given)
+def _knows_the_host(original: Any) -> Any:
+    def init(self: Any, *args: Any) -> None:
+        original(self, *args)
         self._host_known = True
 
     return init
 
 
-def _no_slots(_right: Any) -> Any:
-    return lambda *_given: set()
+def _no_slots(_original: Any) -> Any:
+    return lambda *_args: set()
 
 
-def _all_it_held(_right: Any) -> Any:
+def _keeps_held_resources(_original: Any) -> Any:
     return lambda described, held: held
 
 
-def _all_equal(_right: Any) -> Any:
+def _all_equal(_original: Any) -> Any:
     return lambda info: (0, 0, 0)
 
 
-def _begun_anew(right: Any) -> Any:
+def _renews_lease(original: Any) -> Any:
     def init(self: Any, boot: str, noted: Any = None) -> None:
         if noted is not None:
             noted = LeaseRecord(boot, seconds(asyncio.get_running_loop().time()), noted.duration)
-        right(self, boot, noted)
+        original(self, boot, noted)
 
     return init
 
 
-def _no_wakeups(right: Any) -> Any:
+def _no_wakeups(original: Any) -> Any:
     return lambda self, at, service: None
 
 
 BUGS = (
-    Bug("updates exceed their parallelism by one", "stackd.engine.slots.update:update_config_of", _one_more_at_once),
+    Bug("updates exceed their parallelism by one", "stackd.engine.slots.update:update_config_of", _one_more_in_parallel),
     Bug("the scheduler ignores port conflicts", "stackd.engine.schedule.filters:FILTERS", _without("schedule.port_in_use")),
     Bug("the scheduler uses unavailable nodes", "stackd.engine.schedule.filters:FILTERS", _without("schedule.not_ready")),
-    Bug("drained nodes keep their tasks", "stackd.engine.slots.slots:node_eviction_reason", _but_for_drains),
+    Bug("drained nodes keep their tasks", "stackd.engine.slots.slots:node_eviction_reason", _ignores_drains),
     Bug("a new leader forgets the failures of an update", "stackd.engine.admit:_full_pass", _forgets_failures),
-    Bug("restarts are not counted", "stackd.engine.slots.advance:attempts_after", _nothing),
-    Bug("a replacement doesn't wait for the old task", "stackd.engine.slots.tasks:still_stopping", _nobody),
+    Bug("restarts are not counted", "stackd.engine.slots.advance:attempts_after", _returns_empty),
+    Bug("a replacement doesn't wait for the old task", "stackd.engine.slots.tasks:still_stopping", _returns_none),
     Bug("a slot number is allocated twice", "stackd.engine.slots.replicated:free_numbers", _all_numbers),
-    Bug("node changes trigger no reconciliation", "stackd.engine.state.dirty:Dirty.mark_node", _nothing),
-    Bug("agent sessions are never closed", "stackd.manager.dispatcher.session:AgentSession.end", _nothing),
-    Bug("updates ignore depends_on", "stackd.engine.step:waits_for_dependencies", _never),
-    Bug("a fenced task is replaced without waiting", "stackd.engine.slots.fence:_unreachable_since", _at_once),
-    Bug("a forward clock jump ends a fence", "stackd.manager.core.writer:is_fencing", _never),
-    Bug("an agent restart renews the lease", "stackd.agent.tasks.lease:Lease.__init__", _begun_anew),
-    Bug("late reports move a task's state backwards", "stackd.engine.admit.nodes:is_valid_transition", _always),
+    Bug("node changes trigger no reconciliation", "stackd.engine.state.dirty:Dirty.mark_node", _returns_empty),
+    Bug("agent sessions are never closed", "stackd.manager.dispatcher.session:AgentSession.end", _returns_empty),
+    Bug("updates ignore depends_on", "stackd.engine.step:waits_for_dependencies", _returns_false),
+    Bug("a fenced task is replaced without waiting", "stackd.engine.slots.fence:_unreachable_since", _returns_zero),
+    Bug("a forward clock jump ends a fence", "stackd.manager.core.writer:is_fencing", _returns_false),
+    Bug("an agent restart renews the lease", "stackd.agent.tasks.lease:Lease.__init__", _renews_lease),
+    Bug("late reports move a task's state backwards", "stackd.engine.admit.nodes:is_valid_transition", _returns_true),
     Bug("a revision is marked converged immediately", "stackd.engine.admit.revisions:service_health", _as_if_healthy),
     Bug(
         "a failed proposal drops status reports",
@@ -171,7 +171,7 @@ BUGS = (
         found_by=("tests/unit/manager/core/test_writer.py",),
     ),
     Bug("timers never fire", "stackd.manager.core.timers:Timers.add", _no_wakeups),
-    Bug("agents keep tasks that are no longer assigned", "stackd.agent.tasks.task_set:TaskSet._departed", _nothing),
+    Bug("agents keep tasks that are no longer assigned", "stackd.agent.tasks.task_set:TaskSet._departed", _returns_empty),
     Bug("a restarted agent doesn't inspect its tasks", "stackd.agent.tasks.runner:TaskRunner.__init__", _knows_the_host),
     Bug(
         "the end of a job's last attempt is ignored",
@@ -182,26 +182,26 @@ BUGS = (
     Bug(
         "a removed generic resource is assigned again",
         "stackd.engine.schedule.nodes:still_offered",
-        _all_it_held,
+        _keeps_held_resources,
         found_by=("tests/unit/engine/test_scheduling.py",),
     ),
     Bug(
         "prepared tasks never release their resources",
         "stackd.engine.slots.update:_UpdatePass._preempt_prepared",
-        _nothing,
+        _returns_empty,
         found_by=("tests/unit/engine/test_progress.py",),
     ),
-    Bug("an outdated spec counts as current", "stackd.engine.slots.slots:DesiredSpec.is_up_to_date", _always),
+    Bug("an outdated spec counts as current", "stackd.engine.slots.slots:DesiredSpec.is_up_to_date", _returns_true),
     Bug(
         "a rolled-back revision counts as converged",
         "stackd.engine.admit.revisions:_was_rolled_back",
-        _never,
+        _returns_false,
         found_by=("tests/simulation/test_commit_histories.py",),
     ),
     Bug(
         "a changed source is deployed from a stale cache",
         "stackd.gitops.snapshot:_Parsed.is_current",
-        _always,
+        _returns_true,
         found_by=("tests/simulation/test_commit_histories.py",),
     ),
     Bug(
@@ -213,7 +213,7 @@ BUGS = (
 )
 
 
-def is_good(seed: int) -> bool:
+def passes_unmodified(seed: int) -> bool:
     """Return True if the simulation passes without a planted bug. A seed that fails anyway cannot detect one."""
     logging.disable(logging.CRITICAL)
     from stackd.simulation.history import play
@@ -221,7 +221,7 @@ def is_good(seed: int) -> bool:
     return not play(seed).error
 
 
-def hunt(number: int, seeds: Sequence[int]) -> tuple[int, str]:
+def detect_bug(number: int, seeds: Sequence[int]) -> tuple[int, str]:
     """Plant a bug, and run the simulations and then the corner cases until one fails.
 
     Return the number of simulations that ran (-1 if the bug was not detected) and the failure message.
@@ -256,9 +256,11 @@ def main() -> int:
     missed = 0
     with ProcessPoolExecutor(options.processes, get_context("spawn"), max_tasks_per_child=1) as pool:
         every = range(1, options.seeds + 1)
-        good = [seed for seed, well in zip(every, pool.map(is_good, every, chunksize=SEEDS // 2), strict=True) if well]
+        good = [
+            seed for seed, passed in zip(every, pool.map(passes_unmodified, every, chunksize=SEEDS // 2), strict=True) if passed
+        ]
         print(f"{len(good)} of {options.seeds} simulations pass without a planted bug", flush=True)
-        for number, (seeds, finding) in zip(chosen, pool.map(hunt, chosen, repeat(good)), strict=False):
+        for number, (seeds, finding) in zip(chosen, pool.map(detect_bug, chosen, repeat(good)), strict=False):
             verdict = f"found after {seeds:>2} simulations: {finding[:140]}" if seeds >= 0 else "NOT FOUND"
             missed += seeds < 0
             print(f"{BUGS[number].name:<50} {verdict}", flush=True)

@@ -35,8 +35,8 @@ def state_at(data_dir: Path, unlock_key: str, index: int) -> bytes:
 
 def _content(data_dir: Path, unlock_key: str) -> Content:
     home = DataDir(data_dir)
-    told = home.identity.membership
-    initial = decode_membership(told) if told else Membership.sole(home.identity.node_id)
+    encoded = home.identity.membership
+    initial = decode_membership(encoded) if encoded else Membership.sole(home.identity.node_id)
     return content_of(home.log, home.open_keys(unlock_key).log, initial)
 
 

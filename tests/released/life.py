@@ -113,7 +113,7 @@ segments.
 """
 
 
-def live(node: ClusterNode) -> None:
+def run_session(node: ClusterNode) -> None:
     """Run the commands that fill the node's data directory. Also write `ann.json` and `shop.backup` next to that directory."""
     run(node, "cluster", "init", "--listen-addr", node.address, "--advertise-addr", node.address)
     run(node, "cluster", "update", "--history", "3", "--cert-expiry", "2000h", "--default-addr-pool", "10.64.0.0/12")
@@ -123,7 +123,7 @@ def live(node: ClusterNode) -> None:
     for greeting in ("hello", "welcome"):
         files = (node.write("shop.yaml", STACK.replace("${TAG}", greeting)), node.write("trial.yaml", FAILING))
         run(node, "apply", "--detach", "--yes", "-f", files[0], "-f", files[1])
-        node.eventually(lambda: _is_still(node), "all tasks have reached their final state")
+        node.eventually(lambda: _is_stable(node), "all tasks have reached their final state")
     run(node, "cluster", "ca", "user", "ann", "--role", "deployer", "--expiry", "80000h", "--out", node.home / "ann.json")
     with node.client() as client:
         for number in range(LABELS):
@@ -131,14 +131,14 @@ def live(node: ClusterNode) -> None:
     run(node, "cluster", "backup", node.home / "shop.backup")
 
 
-def pages(node: ClusterNode, names: Iterable[str] = PAGES) -> dict[str, Any]:
+def command_outputs(node: ClusterNode, names: Iterable[str] = PAGES) -> dict[str, Any]:
     """Run the named commands of `PAGES`, and return the JSON output and exit code of each."""
     files = {name: node.write(name, text) for name, text in FILES.items()}
-    shown = {}
+    outputs = {}
     for name in names:
         done = node.cli(*(files.get(word, word) for word in PAGES[name]), "-o", "json")
-        shown[name] = {"exit code": done.code, **json.loads(done.out or done.err)}
-    return shown
+        outputs[name] = {"exit code": done.code, **json.loads(done.out or done.err)}
+    return outputs
 
 
 def run(node: RunningNode, *arguments: Any) -> str:
@@ -148,6 +148,6 @@ def run(node: RunningNode, *arguments: Any) -> str:
     return done.out
 
 
-def _is_still(node: ClusterNode) -> bool:
+def _is_stable(node: ClusterNode) -> bool:
     services = ("shop_job", "trial_once", "shop_nowhere")
     return [{task.state for task in node.history(name)} for name in services] == [{"complete"}, {"failed"}, {"pending"}]

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import stackd
-from tests.released.facts import Fact, gathered, written
+from tests.released.facts import Fact, collect_facts, format_facts
 from tests.released.offer_commands import command_facts, exit_code_facts
 from tests.released.offer_records import record_facts
 
@@ -20,9 +20,9 @@ SOURCE = Path(stackd.__file__).parent
 PROJECT = SOURCE.parent
 
 
-def offer() -> dict[str, str]:
+def interface_facts() -> dict[str, str]:
     """Return all facts about the imported stackd's interface, by name."""
-    return gathered(
+    return collect_facts(
         (
             *command_facts(),
             *exit_code_facts(),
@@ -87,4 +87,4 @@ def _named_facts() -> Iterator[Fact]:
 
 
 if __name__ == "__main__":
-    print(written(offer()), end="")
+    print(format_facts(interface_facts()), end="")

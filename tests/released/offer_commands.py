@@ -21,7 +21,7 @@ from stackd.cli.core.errors import (
 from stackd.cli.main import cli
 from tests.released.facts import REQUIRES, Fact
 
-_TEXTS = ("path", "file", "directory", "filename")
+_TEXT_TYPES = ("path", "file", "directory", "filename")
 """click parameter types that are recorded as text, because they differ from it only in validation."""
 
 
@@ -47,9 +47,9 @@ def _command(command: click.Command, context: click.Context) -> Iterator[Fact]:
     yield path, "a group of commands" if isinstance(command, click.Group) else "a command"
     yield f"{path}{REQUIRES}", " ".join(param.human_readable_name for param in command.params if param.required)
     arguments = [param for param in command.params if isinstance(param, click.Argument)]
-    for place, argument in enumerate(arguments, 1):
-        yield f"argument {place} of {path}", _kind(argument) + (", any number" if argument.nargs < 0 else "")
-        yield from _details(f"argument {place} of {path}", argument)
+    for position, argument in enumerate(arguments, 1):
+        yield f"argument {position} of {path}", _kind(argument) + (", any number" if argument.nargs < 0 else "")
+        yield from _details(f"argument {position} of {path}", argument)
     for option in command.params:
         if isinstance(option, click.Option):
             for form in (*option.opts, *option.secondary_opts):
@@ -66,7 +66,7 @@ def _kind(param: click.Parameter) -> str:
     if isinstance(param, click.Option) and (param.is_flag or param.count):
         return "a flag"
     name = param.type.name.split()[0]
-    return "text" if name in _TEXTS else name
+    return "text" if name in _TEXT_TYPES else name
 
 
 def _details(subject: str, param: click.Parameter) -> Iterator[Fact]:

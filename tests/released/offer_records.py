@@ -78,24 +78,24 @@ CALLED: dict[str, str] = {
 
 def record_facts() -> Iterator[Fact]:
     """Yield the facts of all stored and transmitted types, including nested records."""
-    seen = Records()
+    seen = RecordCollector()
     for what, where in (FILES | WIRES).items():
-        yield from seen.typed(what, inspect.type_info(at(where)))
+        yield from seen.typed(what, inspect.type_info(import_object(where)))
     for table in METHODS:
-        for method in at(table):
+        for method in import_object(table):
             request, response = (seen.name(inspect.type_info(one)) for one in (method.request, method.response))
             yield f"call {method.path}", f"{request} -> {'a stream of ' if method.stream else ''}{response}"
             yield f"call {method.path}, who may", f"persons: {method.needs}, nodes: {method.nodes or 'none'}"
     yield from seen.facts()
 
 
-def at(where: str) -> Any:
+def import_object(where: str) -> Any:
     """Import and return the object at `module:name`."""
     module, _, name = where.partition(":")
     return getattr(importlib.import_module(module), name)
 
 
-class Records:
+class RecordCollector:
     """Formats type names, and collects the records and enums that it meets so that `facts` can describe them."""
 
     def __init__(self) -> None:
@@ -135,10 +135,10 @@ class Records:
 
     def facts(self) -> Iterator[Fact]:
         """Yield the facts of every record and enum collected so far, including nested ones."""
-        told: set[str] = set()
-        while rest := [name for name in self._found if name not in told]:
+        described: set[str] = set()
+        while rest := [name for name in self._found if name not in described]:
             for name in rest:
-                told.add(name)
+                described.add(name)
                 kind = self._found[name]
                 yield from _enum(name, kind.cls) if isinstance(kind, inspect.EnumType) else self._record(name, kind)
 
@@ -147,13 +147,16 @@ class Records:
         tag = getattr(kind, "tag", None)
         yield name, ("an array" if is_array else "a map") + (f", tagged {tag}" if tag is not None else "")
         yield f"{name}{REQUIRES}", " ".join(field.encode_name for field in kind.fields if field.required)
-        for place, field in enumerate(kind.fields, 1):
+        for position, field in enumerate(kind.fields, 1):
             subject = f"{name}.{field.encode_name}"
             if is_array:
-                yield f"{name}, field {place}", field.encode_name
+                yield f"{name}, field {position}", field.encode_name
             yield from self.typed(subject, field.type)
             if not field.required:
-                yield f"{subject}, by default", _plain(field.default_factory() if field.default is NODEFAULT else field.default)
+                yield (
+                    f"{subject}, by default",
+                    _format_default(field.default_factory() if field.default is NODEFAULT else field.default),
+                )
 
 
 def _enum(name: str, kind: type[enum.Enum]) -> Iterator[Fact]:
@@ -165,12 +168,12 @@ def _is_plain(kind: inspect.Type) -> bool:
     return not (isinstance(kind, inspect.StructType) and kind.tag is not None)
 
 
-def _plain(value: Any) -> str:
+def _format_default(value: Any) -> str:
     """Format a default value. A record shows only its non-default fields, so that a new field doesn't change the text."""
     if isinstance(value, enum.Enum):
         return repr(value.value)
     if isinstance(value, Struct):
-        said = ((field, getattr(value, field.name)) for field in structs.fields(value))
-        own = ", ".join(f"{field.name}={_plain(one)}" for field, one in said if one != field.default)
+        values = ((field, getattr(value, field.name)) for field in structs.fields(value))
+        own = ", ".join(f"{field.name}={_format_default(one)}" for field, one in values if one != field.default)
         return f"{type(value).__name__}({own})"
     return repr(value)

@@ -18,11 +18,11 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-from tests.released.life import live, pages
+from tests.released.life import command_outputs, run_session
 from tests.released.releases import RECORDED, Release
 from tests.support.hosts.cluster import ClusterNode, cluster_of
 
-KEPT = ("data", "ann.json", "shop.backup")
+ARCHIVED_FILES = ("data", "ann.json", "shop.backup")
 
 SMALL_LOG = """
 import stackd.raft.settings as settings
@@ -50,16 +50,16 @@ def record(commit: str, parent: Path) -> Path:
         node.start_soon()
         node.wait_started()
         node.program = release.program
-        live(node)
-        (folder / "pages.json").write_text(json.dumps(pages(node), indent=1) + "\n")
+        run_session(node)
+        (folder / "pages.json").write_text(json.dumps(command_outputs(node), indent=1) + "\n")
         assert node.stop() == 0
-        _keep(node, folder / "data.tar.gz")
+        _archive(node, folder / "data.tar.gz")
     return folder
 
 
-def _keep(node: ClusterNode, archive: Path) -> None:
+def _archive(node: ClusterNode, archive: Path) -> None:
     with tarfile.open(archive, "w:gz") as tar:
-        for name in KEPT:
+        for name in ARCHIVED_FILES:
             tar.add(node.home / name, name, filter=lambda entry: None if entry.name.endswith((".sock", "/lock")) else entry)
 
 

@@ -24,7 +24,7 @@ RELEASES = sorted(path.parent.name for path in RECORDED.glob("*/offer.txt"))
 """The commit IDs of the recorded releases."""
 
 
-class NotToBeHad(Exception):
+class ReleaseUnavailable(Exception):
     """A release cannot be installed, because the repository lacks its commit or pip cannot install its dependencies."""
 
 
@@ -50,8 +50,8 @@ class Release:
     @property
     def feature_level(self) -> int:
         """Return the highest feature level that this release can read (see `stackd/base/levels.py`)."""
-        asked = "from stackd.raft.settings import DEFAULT_SETTINGS; print(DEFAULT_SETTINGS.feature_level)"
-        return int(subprocess.run([self.python, "-I", "-c", asked], stdout=subprocess.PIPE, check=True).stdout)
+        script = "from stackd.raft.settings import DEFAULT_SETTINGS; print(DEFAULT_SETTINGS.feature_level)"
+        return int(subprocess.run([self.python, "-I", "-c", script], stdout=subprocess.PIPE, check=True).stdout)
 
     def script(self, module: str) -> tuple[str, ...]:
         """Return the command that runs a module of the current tests against this release's stackd."""
@@ -69,26 +69,26 @@ class Release:
         return self._pip("freeze")
 
     def _install(self) -> None:
-        place = BUILD / self.commit
-        shutil.rmtree(place, ignore_errors=True)
+        directory = BUILD / self.commit
+        shutil.rmtree(directory, ignore_errors=True)
         self.source.mkdir(parents=True)
         self._check_out()
-        venv.create(place / "environment")
+        venv.create(directory / "environment")
         recorded = RECORDED / self.commit / "requirements.txt"
         if recorded.exists():
             self._pip("install", "--no-deps", "--requirement", str(recorded))
         else:
             self._pip("install", *tomllib.loads((self.source / "pyproject.toml").read_text())["project"]["dependencies"])
-        packages = next((place / "environment/lib").glob("python*/site-packages"))
+        packages = next((directory / "environment/lib").glob("python*/site-packages"))
         (packages / "release.pth").write_text(f"{self.source}\n")
         self.python.with_name("stackd").write_text("from stackd.cli.main import main\n\nmain()\n")
-        (place / "complete").touch()
+        (directory / "complete").touch()
 
     def _check_out(self) -> None:
         """Extract the commit's files, except its tests, into the source directory."""
         if subprocess.run([*_GIT, "cat-file", "-e", f"{self.commit}^{{commit}}"], capture_output=True, check=False).returncode:
-            why = f"cannot find commit {self.commit} in the repository; in a shallow clone, run `git fetch --unshallow`"
-            raise NotToBeHad(why)
+            message = f"cannot find commit {self.commit} in the repository; in a shallow clone, run `git fetch --unshallow`"
+            raise ReleaseUnavailable(message)
         archive = subprocess.run([*_GIT, "archive", self.commit], stdout=subprocess.PIPE, check=True).stdout
         subprocess.run(
             ["tar", "--extract", "--anchored", "--exclude=tests", "--directory", str(self.source)], input=archive, check=True
@@ -98,7 +98,7 @@ class Release:
         command = [sys.executable, "-m", "pip", "--python", str(self.python), "--disable-pip-version-check", "--quiet"]
         done = subprocess.run([*command, *arguments], capture_output=True, text=True, check=False, env=_environment())
         if done.returncode:
-            raise NotToBeHad(f"cannot install the dependencies of {self.commit}: {done.stderr.strip()[-1000:]}")
+            raise ReleaseUnavailable(f"cannot install the dependencies of {self.commit}: {done.stderr.strip()[-1000:]}")
         return done.stdout
 
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec import Struct, inspect, msgpack, structs, to_builtins
 
-from tests.released.offer_records import FILES, WIRES, at
+from tests.released.offer_records import FILES, WIRES, import_object
 
 
 def written_samples() -> dict[str, Any]:
@@ -22,7 +22,8 @@ def written_samples() -> dict[str, Any]:
     """
     return {
         what: [
-            {"bytes": base64.b64encode(msgpack.encode(sample)).decode(), "says": named(sample)} for sample in _samples(where)
+            {"bytes": base64.b64encode(msgpack.encode(sample)).decode(), "says": to_field_values(sample)}
+            for sample in _samples(where)
         ]
         for what, where in (FILES | WIRES).items()
     }
@@ -30,47 +31,47 @@ def written_samples() -> dict[str, Any]:
 
 def read_sample(what: str, data: str) -> Any:
     """Decode a sample with the current code, and return its values by field name. Raises msgspec.DecodeError."""
-    return named(msgpack.decode(base64.b64decode(data), type=at((FILES | WIRES)[what])))
+    return to_field_values(msgpack.decode(base64.b64decode(data), type=import_object((FILES | WIRES)[what])))
 
 
-def named(value: Any) -> Any:
+def to_field_values(value: Any) -> Any:
     """Convert a record recursively to builtin types, with a dict by field name for each record."""
     if isinstance(value, Struct):
-        return {field.name: named(getattr(value, field.name)) for field in structs.fields(value)}
+        return {field.name: to_field_values(getattr(value, field.name)) for field in structs.fields(value)}
     if isinstance(value, tuple) and hasattr(value, "_asdict"):
-        return {name: named(one) for name, one in value._asdict().items()}
+        return {name: to_field_values(one) for name, one in value._asdict().items()}
     if isinstance(value, dict):
-        return {key: named(one) for key, one in value.items()}
+        return {key: to_field_values(one) for key, one in value.items()}
     if isinstance(value, tuple | list):
-        return [named(one) for one in value]
+        return [to_field_values(one) for one in value]
     return to_builtins(value)
 
 
 def _samples(where: str) -> Iterator[Any]:
-    kind, numbers = inspect.type_info(at(where)), itertools.count(1)
+    kind, numbers = inspect.type_info(import_object(where)), itertools.count(1)
     for one in kind.types if isinstance(kind, inspect.UnionType) else (kind,):
-        yield _filled(one, "", numbers)
+        yield _sample_value(one, "", numbers)
 
 
-def _filled(kind: inspect.Type, name: str, numbers: Iterator[int]) -> Any:
+def _sample_value(kind: inspect.Type, name: str, numbers: Iterator[int]) -> Any:
     """Return a non-default value of the given type. Every string and number in it is unique."""
     match kind:
         case inspect.StructType(cls, fields) | inspect.NamedTupleType(cls, fields):
-            return cls(**{field.name: _filled(field.type, field.name, numbers) for field in fields})
+            return cls(**{field.name: _sample_value(field.type, field.name, numbers) for field in fields})
         case inspect.Metadata(inner):
-            return _filled(inner, name, numbers)
+            return _sample_value(inner, name, numbers)
         case inspect.EnumType(cls):
             return list(cls)[-1]
         case inspect.UnionType(types):
-            return _filled(next(one for one in types if not isinstance(one, inspect.NoneType)), name, numbers)
+            return _sample_value(next(one for one in types if not isinstance(one, inspect.NoneType)), name, numbers)
         case inspect.VarTupleType(inspect.UnionType(types)):
-            return tuple(_filled(one, name, numbers) for one in types)
+            return tuple(_sample_value(one, name, numbers) for one in types)
         case inspect.VarTupleType(item):
-            return (_filled(item, name, numbers), _filled(item, name, numbers))
+            return (_sample_value(item, name, numbers), _sample_value(item, name, numbers))
         case inspect.TupleType(items):
-            return tuple(_filled(one, name, numbers) for one in items)
+            return tuple(_sample_value(one, name, numbers) for one in items)
         case inspect.DictType(key, value):
-            return {_filled(key, name, numbers): _filled(value, name, numbers)}
+            return {_sample_value(key, name, numbers): _sample_value(value, name, numbers)}
         case inspect.StrType():
             return f"{name} {next(numbers)}"
         case inspect.BytesType():

@@ -13,10 +13,10 @@ import pytest
 from msgspec import Struct, defstruct, inspect
 
 from stackd.cli.main import cli
-from tests.released.facts import gathered, read, taken_away, written
-from tests.released.offer import offer, stack_file_facts
+from tests.released.facts import collect_facts, format_facts, incompatibilities, parse_facts
+from tests.released.offer import interface_facts, stack_file_facts
 from tests.released.offer_commands import command_facts
-from tests.released.offer_records import Records
+from tests.released.offer_records import RecordCollector
 from tests.released.releases import RECORDED, RELEASES
 
 CORRECTED = {
@@ -29,18 +29,18 @@ CORRECTED = {
 
 @pytest.fixture(scope="module")
 def present() -> dict[str, str]:
-    return offer()
+    return interface_facts()
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_every_interface_of_a_recorded_release_still_exists_unchanged(release: str, present: dict[str, str]) -> None:
-    before = read((RECORDED / release / "offer.txt").read_text())
-    gone = list(taken_away({name: what for name, what in before.items() if name not in CORRECTED}, present))
+    before = parse_facts((RECORDED / release / "offer.txt").read_text())
+    gone = list(incompatibilities({name: what for name, what in before.items() if name not in CORRECTED}, present))
     assert not gone, "\n".join((f"{len(gone)} facts of {release} were removed or changed (see docs/testing.md):", *gone))
 
 
 def test_interface_facts_survive_formatting_and_parsing(present: dict[str, str]) -> None:
-    assert read(written(present)) == present
+    assert parse_facts(format_facts(present)) == present
 
 
 # The following tests check that the comparison detects incompatible changes.
@@ -72,11 +72,11 @@ def with_default(command: click.Command, name: str, default: str) -> list[click.
 def test_compatibility_check_reports_a_removed_changed_or_newly_required_cli_option(
     change: Callable[[click.Command], list[click.Parameter]], sentence: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    before = gathered(command_facts())
+    before = collect_facts(command_facts())
     apply = cli.get_command(click.Context(cli), "apply")
     assert apply is not None
     monkeypatch.setattr(apply, "params", change(apply))
-    assert list(taken_away(before, gathered(command_facts()))) == [sentence]
+    assert list(incompatibilities(before, collect_facts(command_facts()))) == [sentence]
 
 
 FIELDS: list[Any] = [("id", str), ("slot", int), ("order", str, "stop-first")]
@@ -87,8 +87,8 @@ def record(*fields: Any, array_like: bool = True) -> type[Struct]:
 
 
 def facts_of(kind: type[Struct]) -> dict[str, str]:
-    records = Records()
-    return gathered([*records.typed("a run", inspect.type_info(kind)), *records.facts()])
+    records = RecordCollector()
+    return collect_facts([*records.typed("a run", inspect.type_info(kind)), *records.facts()])
 
 
 @pytest.mark.parametrize(
@@ -108,14 +108,14 @@ def facts_of(kind: type[Struct]) -> dict[str, str]:
 def test_compatibility_check_reports_record_changes_except_an_appended_optional_field(
     fields: list[Any], sentences: list[str]
 ) -> None:
-    told = "\n".join(taken_away(facts_of(record(*FIELDS)), facts_of(record(*fields))))
-    assert [sentence for sentence in sentences if sentence not in told] == []
-    assert bool(told) == bool(sentences)
+    report = "\n".join(incompatibilities(facts_of(record(*FIELDS)), facts_of(record(*fields))))
+    assert [sentence for sentence in sentences if sentence not in report] == []
+    assert bool(report) == bool(sentences)
 
 
 def test_compatibility_check_reports_a_stack_file_key_that_accepts_fewer_types() -> None:
     def schema(*kinds: str) -> dict[str, Any]:
         return {"definitions": {}, "properties": {"replicas": {"type": list(kinds)}}}
 
-    before, after = (gathered(stack_file_facts(schema(*kinds))) for kinds in (("integer", "string"), ("integer",)))
-    assert list(taken_away(before, after)) == ["key replicas may be string is gone"]
+    before, after = (collect_facts(stack_file_facts(schema(*kinds))) for kinds in (("integer", "string"), ("integer",)))
+    assert list(incompatibilities(before, after)) == ["key replicas may be string is gone"]

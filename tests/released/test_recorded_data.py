@@ -14,12 +14,12 @@ import pytest
 from stackd.api.control.service import NODES
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
-from tests.released.life import pages, run
+from tests.released.life import command_outputs, run
 from tests.released.releases import RECORDED, RELEASES
 from tests.released.samples import read_sample
 from tests.support.hosts.cluster import ClusterNode, cluster_of
 
-OF_THE_MOMENT = (
+VOLATILE_FIELDS = (
     "status.version",
     "version.version",
     "version.daemon.*",
@@ -44,33 +44,33 @@ OF_THE_MOMENT = (
 MAY_GROW = ("validation.items", "nodes.items.executors", "node.executors")
 """JSON lists that a later release may extend with new warnings or executors. The recorded items must remain."""
 
-IN_A_BACKUP = ("service", "networks", "network", "configs", "config", "secrets", "secret", "users")
+COMPARED_AFTER_RESTORE = ("service", "networks", "network", "configs", "config", "secrets", "secret", "users")
 """The recorded commands to compare after a restore. They show no nodes, because the restored node has a new identity."""
 
 
-def missing(recorded: Any, now: Any, place: str, of_the_moment: Sequence[str] = ()) -> Iterator[str]:
+def missing(recorded: Any, now: Any, path: str, volatile: Sequence[str] = ()) -> Iterator[str]:
     """Yield a message for each recorded value that is now missing or different. New fields are ignored."""
     if type(recorded) is not type(now):
-        yield f"{place} was {recorded!r} and is {now!r}"
+        yield f"{path} was {recorded!r} and is {now!r}"
     elif isinstance(recorded, dict):
         for name, value in recorded.items():
             if name in now:
-                yield from missing(value, now[name], f"{place}.{name}", of_the_moment)
+                yield from missing(value, now[name], f"{path}.{name}", volatile)
             else:
-                yield f"{place}.{name} is gone; it was {value!r}"
+                yield f"{path}.{name} is gone; it was {value!r}"
     elif isinstance(recorded, list) and len(recorded) == len(now):
         for before, after in zip(recorded, now, strict=True):
-            yield from missing(before, after, place, of_the_moment)
-    elif place in MAY_GROW and len(recorded) < len(now):
-        kept = (any(not list(missing(before, after, place, of_the_moment)) for after in now) for before in recorded)
-        yield from (f"{place} has lost {before!r}" for before, is_kept in zip(recorded, kept, strict=True) if not is_kept)
-    elif recorded != now and not any(fnmatch(place, pattern) for pattern in of_the_moment):
-        yield f"{place} was {recorded!r} and is {now!r}"
+            yield from missing(before, after, path, volatile)
+    elif path in MAY_GROW and len(recorded) < len(now):
+        kept = (any(not list(missing(before, after, path, volatile)) for after in now) for before in recorded)
+        yield from (f"{path} has lost {before!r}" for before, is_kept in zip(recorded, kept, strict=True) if not is_kept)
+    elif recorded != now and not any(fnmatch(path, pattern) for pattern in volatile):
+        yield f"{path} was {recorded!r} and is {now!r}"
 
 
-def assert_shown(recorded: dict[str, Any], now: dict[str, Any]) -> None:
+def assert_output_preserved(recorded: dict[str, Any], now: dict[str, Any]) -> None:
     """Assert that each command's current JSON output contains everything in its recorded output."""
-    lost = [sentence for name in recorded for sentence in missing(recorded[name], now[name], name, OF_THE_MOMENT)]
+    lost = [sentence for name in recorded for sentence in missing(recorded[name], now[name], name, VOLATILE_FIELDS)]
     assert not lost, "\n".join(lost)
 
 
@@ -116,10 +116,10 @@ def _is_ready(node: ClusterNode) -> bool:
 @pytest.mark.needs("root", "net")
 def test_daemon_opens_a_released_data_directory_and_prints_the_same_json(node: ClusterNode, recorded: dict[str, Any]) -> None:
     start(node)
-    assert_shown(recorded, pages(node))
+    assert_output_preserved(recorded, command_outputs(node))
     context = ("--context", str(node.home / "ann.json"))
-    afar = json.loads(node.host_of.run(*node.program, "service", "ls", "-o", "json", *context))
-    assert_shown({"services": recorded["services"]["items"]}, {"services": afar["items"]})
+    remote_output = json.loads(node.host_of.run(*node.program, "service", "ls", "-o", "json", *context))
+    assert_output_preserved({"services": recorded["services"]["items"]}, {"services": remote_output["items"]})
 
 
 @pytest.mark.needs("root", "net")
@@ -128,7 +128,9 @@ def test_cluster_restore_of_a_released_backup_prints_the_same_json(node: Cluster
     address = ("--listen-addr", node.address, "--advertise-addr", node.address)
     run(node, "cluster", "restore", "--data-dir", node.data, "--executor", "process", *address, node.home / "shop.backup")
     start(node)
-    assert_shown({name: recorded[name] for name in IN_A_BACKUP}, pages(node, IN_A_BACKUP))
+    assert_output_preserved(
+        {name: recorded[name] for name in COMPARED_AFTER_RESTORE}, command_outputs(node, COMPARED_AFTER_RESTORE)
+    )
 
 
 # The following test checks that the comparison detects incompatible changes.

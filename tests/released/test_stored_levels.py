@@ -11,12 +11,12 @@ from msgspec import structs
 from stackd.base.levels import _MEMBER_LEVELS, _newer_fields, _types_in
 from stackd.base.records import Record
 from stackd.engine.state.model import Row
-from tests.released.facts import read
+from tests.released.facts import parse_facts
 from tests.released.offer_records import CALLED
 from tests.released.releases import RECORDED, RELEASES
 
 
-def stored_kinds() -> set[Any]:
+def stored_types() -> set[Any]:
     """Return every record type and enum that occurs in the replicated state."""
     found: set[Any] = set()
     left = list(_types_in(Row))
@@ -29,29 +29,29 @@ def stored_kinds() -> set[Any]:
     return found
 
 
-def named(kind: type) -> str:
+def recorded_name(kind: type) -> str:
     name = f"{kind.__module__.split('.')[1]}.{kind.__name__}"
     return CALLED.get(name, name)
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_stored_records_fields_and_enum_values_added_since_a_release_declare_a_feature_level(release: str) -> None:
-    before = read((RECORDED / release / "offer.txt").read_text())
+    before = parse_facts((RECORDED / release / "offer.txt").read_text())
     unmarked, rows = [], _types_in(Row)
-    for kind in stored_kinds():
-        is_known = any(name.startswith((f"{named(kind)}.", f"{named(kind)} ")) for name in before)
+    for kind in stored_types():
+        is_known = any(name.startswith((f"{recorded_name(kind)}.", f"{recorded_name(kind)} ")) for name in before)
         if issubclass(kind, enum.Enum):
-            new = [word for word in kind if is_known and f"{named(kind)} {word.value}" not in before]
+            new = [word for word in kind if is_known and f"{recorded_name(kind)} {word.value}" not in before]
             unmarked += [f"the enum value {word!r}" for word in new if word not in _MEMBER_LEVELS]
         elif not is_known:
-            unmarked += [f"the record {named(kind)}"] if kind in rows and kind.needs_level == 1 else []
+            unmarked += [f"the record {recorded_name(kind)}"] if kind in rows and kind.needs_level == 1 else []
         else:
             levels = {field.name: field.level for field in _newer_fields(kind)}
-            new = [field.name for field in structs.fields(kind) if f"{named(kind)}.{field.name}" not in before]
-            unmarked += [f"the field {named(kind)}.{name}" for name in new if levels.get(name, 1) == 1]
+            new = [field.name for field in structs.fields(kind) if f"{recorded_name(kind)}.{field.name}" not in before]
+            unmarked += [f"the field {recorded_name(kind)}.{name}" for name in new if levels.get(name, 1) == 1]
     assert sorted(unmarked) == [], "declare their feature level, as described in stackd/base/levels.py"
 
 
 def test_stored_type_discovery_finds_nested_records_and_enums() -> None:
-    names = {named(kind) for kind in stored_kinds()}
+    names = {recorded_name(kind) for kind in stored_types()}
     assert {"engine.Task", "engine.Volume", "spec.TaskSpec", "engine.NodeState", "spec.WhenLost"} <= names

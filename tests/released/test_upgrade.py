@@ -82,7 +82,7 @@ class Upgrade:
     def managers(self) -> list[ClusterNode]:
         return self.cluster.nodes[:MANAGERS]
 
-    def found(self) -> None:
+    def form_cluster(self) -> None:
         """Start the first node with a directory source, form the cluster, and enable autolock."""
         first, *others = self.cluster.nodes
         first.write("steady.yaml", STEADY)
@@ -96,9 +96,9 @@ class Upgrade:
         self.cluster.form(MANAGERS)
         with first.client() as client:
             self.unlock_key = client.call(SET_AUTOLOCK, AutolockRequest(on=True)).key
-        self.cluster.eventually(lambda: len(self.steady()) == 8, "the source's tasks run")
+        self.cluster.eventually(lambda: len(self.steady_tasks()) == 8, "the source's tasks run")
 
-    def steady(self) -> dict[str, int]:
+    def steady_tasks(self) -> dict[str, int]:
         """Return the PID, by task ID, of the steady stack's running tasks. The job is excluded, because its tasks exit."""
         tasks = [task for name in ("steady_web", "steady_everywhere") for task in self.cluster[0].running_tasks(name)]
         self._nodes |= {task.id: task.node for task in tasks}
@@ -110,10 +110,10 @@ class Upgrade:
         Tasks of nodes that were marked down are exempt. On a busy machine a daemon can restart so slowly that its tasks are
         rescheduled.
         """
-        away = {event.subject for event in self.cluster[0].events() if event.kind == "node.down"}
-        staying = {task: pid for task, pid in before.items() if self._nodes[task] not in away}
-        assert staying, f"cannot check any task, because every node was marked down: {away}"
-        assert staying.items() <= self.steady().items()
+        down = {event.subject for event in self.cluster[0].events() if event.kind == "node.down"}
+        staying = {task: pid for task, pid in before.items() if self._nodes[task] not in down}
+        assert staying, f"cannot check any task, because every node was marked down: {down}"
+        assert staying.items() <= self.steady_tasks().items()
 
     def restart(self, node: ClusterNode, program: Sequence[str]) -> None:
         """Restart a node on the same data directory with the given version, and unlock it if it is a manager."""
@@ -127,22 +127,22 @@ class Upgrade:
                 client.call(UNLOCK, UnlockRequest(key=self.unlock_key))
         self.cluster.until_ready(MANAGERS)
 
-    def lead_by_a_new_one(self) -> None:
+    def ensure_new_leader(self) -> None:
         """Restart the leader if it runs the old release, so that it transfers leadership. At most one manager may be old."""
         if (leader := self.cluster.leader()).program == self.old:
             self.restart(leader, self.old)
 
-    def works(self) -> None:
+    def check_deploys(self) -> None:
         """Deploy through every manager and read the logs, alternating between the old and the new CLI."""
         for manager in self.managers:
             self._changes += 1
             program = (self.old, STACKD)[self._changes % 2]
             text = workers(str(self._changes), name="changing", replicas=2, update="parallelism: 0, monitor: 1ms")
-            typed(manager, program, "apply", "-f", file(manager, text))
-            manager.eventually(partial(self._has_spoken, manager, program), "the logs show the new release")
+            run_with(manager, program, "apply", "-f", write_stack_file(manager, text))
+            manager.eventually(partial(self._logs_show_release, manager, program), "the logs show the new release")
 
-    def _has_spoken(self, manager: ClusterNode, program: Sequence[str]) -> bool:
-        return f"release {self._changes}" in typed(manager, program, "service", "logs", "changing_job")
+    def _logs_show_release(self, manager: ClusterNode, program: Sequence[str]) -> bool:
+        return f"release {self._changes}" in run_with(manager, program, "service", "logs", "changing_job")
 
     def level(self) -> int:
         """Assert that all managers have the same state, and return its feature level.
@@ -154,8 +154,11 @@ class Upgrade:
         return found
 
     def _level(self) -> int:
-        with tempfile.TemporaryDirectory() as place:
-            copies = {node: shutil.copytree(node.data, Path(place) / node.name, ignore=NOT_THE_LOG) for node in self.managers}
+        with tempfile.TemporaryDirectory() as directory:
+            copies = {
+                node: shutil.copytree(node.data, Path(directory) / node.name, ignore=IGNORE_NON_LOG_FILES)
+                for node in self.managers
+            }
             index = min(last_entry(copy, self.unlock_key) for copy in copies.values())
             stores = [Store.restore(self._applied(node, copy, index)) for node, copy in copies.items()]
         first, *others = map(rows, stores)
@@ -172,7 +175,7 @@ class Upgrade:
         return subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
 
 
-NOT_THE_LOG = shutil.ignore_patterns("process", "agent", "docker", "git", "*.sock", "*.new", "lock")
+IGNORE_NON_LOG_FILES = shutil.ignore_patterns("process", "agent", "docker", "git", "*.sock", "*.new", "lock")
 
 
 def rows(store: Store) -> dict[str, bytes]:
@@ -181,7 +184,7 @@ def rows(store: Store) -> dict[str, bytes]:
     return {f"{name} {row.key}": encode(row) for name in TABLE_OF.values() for row in getattr(store.view, name).values()}
 
 
-def typed(node: RunningNode, program: Sequence[str], *arguments: str | Path) -> str:
+def run_with(node: RunningNode, program: Sequence[str], *arguments: str | Path) -> str:
     """Run a command against the node with the given version of the CLI, and return its output."""
     present, node.program = node.program, program
     try:
@@ -190,7 +193,7 @@ def typed(node: RunningNode, program: Sequence[str], *arguments: str | Path) -> 
         node.program = present
 
 
-def file(node: ClusterNode, text: str) -> Path:
+def write_stack_file(node: ClusterNode, text: str) -> Path:
     """Write a stack file outside the node's source directory, and return its path."""
     path = node.home / "by-hand.yaml"
     path.write_text(text)
@@ -200,31 +203,31 @@ def file(node: ClusterNode, text: str) -> Path:
 def test_rolling_cluster_upgrade_keeps_tasks_running_and_manager_states_equal(release: Release) -> None:
     with cluster_of(MANAGERS + 1, started=False) as cluster:
         upgrade = Upgrade(cluster, release)
-        upgrade.found()
+        upgrade.form_cluster()
         one, two, three, worker = cluster.nodes
         context = one.home / "ann.json"
         run(one, "cluster", "ca", "user", "ann", "--role", "deployer", "--out", context)
-        before = upgrade.steady()
+        before = upgrade.steady_tasks()
         rolling = [workers(str(number), name="rolling", replicas=6, update="parallelism: 1, monitor: 2s") for number in (1, 2)]
-        run(one, "apply", "-f", file(one, rolling[0]))
-        run(one, "apply", "--detach", "-f", file(one, rolling[1]))
+        run(one, "apply", "-f", write_stack_file(one, rolling[0]))
+        run(one, "apply", "--detach", "-f", write_stack_file(one, rolling[1]))
 
         upgrade.restart(two, STACKD)
-        upgrade.works()
+        upgrade.check_deploys()
         assert upgrade.level() == release.feature_level
         upgrade.restart(two, upgrade.old)  # downgrade again
-        upgrade.works()
+        upgrade.check_deploys()
         upgrade.restart(one, STACKD)
         upgrade.restart(worker, STACKD)
         upgrade.restart(two, STACKD)
-        upgrade.lead_by_a_new_one()
-        upgrade.works()
+        upgrade.ensure_new_leader()
+        upgrade.check_deploys()
         assert upgrade.level() == release.feature_level
         upgrade.check_untouched(before)
 
         upgrade.restart(three, STACKD)
         cluster.eventually(lambda: upgrade.level() == FEATURE_LEVEL, "the feature level has been raised")
-        upgrade.works()
+        upgrade.check_deploys()
         upgrade.check_untouched(before)
         cluster.eventually(
             lambda: all(one.services()[name].converged for name in ("rolling_job", "steady_web")), "all converge"
@@ -261,7 +264,7 @@ def test_single_node_upgrade_keeps_tasks_running_and_still_syncs_its_source(rele
         node.eventually(lambda: http(port) == "hello", "the server answers")
         node.change("hello_web", lambda: node.write("hello.yaml", web(port, "welcome")))
         node.eventually(lambda: http(port) == "welcome", "the new server answers")
-        assert "hello_web" in typed(node, release.program, "service", "ls")
+        assert "hello_web" in run_with(node, release.program, "service", "ls")
 
         if release.feature_level < FEATURE_LEVEL:
             assert node.stop() == 0

@@ -16,18 +16,18 @@ from tests.support.hosts.node import STACKD
 
 COMMAND_SECONDS = 6.0
 """Timeout of a CLI command, scaled up on a slow machine. A command that exceeds it is killed, and its outcome is unknown."""
-USUAL_CODES = frozenset({0, 1, 3, 4, 5, 6, 7})
+EXPECTED_EXIT_CODES = frozenset({0, 1, 3, 4, 5, 6, 7})
 """Exit codes that a well-formed command may return. README.md lists their meanings."""
-CRASHES = ("Traceback (most recent call last)", "internal error")
+CRASH_MARKERS = ("Traceback (most recent call last)", "internal error")
 
 
 @dataclass(frozen=True)
-class Ended:
+class CommandResult:
     """The result of a CLI command. `code` is None if the command timed out and was killed."""
 
     code: int | None
     out: str
-    said: str
+    err: str
 
     @property
     def is_acknowledged(self) -> bool:
@@ -36,14 +36,14 @@ class Ended:
     @property
     def is_refused(self) -> bool:
         """Return True if the cluster rejected the request, as opposed to this one daemon being unable to serve it."""
-        return self.code == 3 and "[daemon." not in self.said
+        return self.code == 3 and "[daemon." not in self.err
 
     @property
     def is_unknown(self) -> bool:
-        return self.code is None or "unknown" in self.said
+        return self.code is None or "unknown" in self.err
 
     @property
-    def word(self) -> str:
+    def outcome(self) -> str:
         if self.is_acknowledged:
             return "acknowledged"
         if self.is_refused:
@@ -54,7 +54,7 @@ class Ended:
         return json.loads(self.out)
 
 
-async def command(node: ClusterNode, *arguments: str, seconds: float = COMMAND_SECONDS) -> Ended:
+async def command(node: ClusterNode, *arguments: str, seconds: float = COMMAND_SECONDS) -> CommandResult:
     """Run a stackd command against a node. Raises Violation if the command crashes instead of reporting an error."""
     process = await asyncio.create_subprocess_exec(
         *STACKD,
@@ -66,15 +66,15 @@ async def command(node: ClusterNode, *arguments: str, seconds: float = COMMAND_S
     )
     try:
         async with asyncio.timeout(seconds):
-            out, said = await process.communicate()
+            out, err = await process.communicate()
     except TimeoutError:
-        return Ended(None, "", "")
+        return CommandResult(None, "", "")
     finally:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(process.pid, signal.SIGKILL)
             await process.wait()
-    ended = Ended(process.returncode, out.decode(), said.decode())
-    if ended.code not in USUAL_CODES or any(word in ended.said for word in CRASHES):
-        raise Violation(f"`stackd {' '.join(arguments)}` on {node.name} crashed with exit code {ended.code}: {ended.said}")
-    return ended
+    result = CommandResult(process.returncode, out.decode(), err.decode())
+    if result.code not in EXPECTED_EXIT_CODES or any(word in result.err for word in CRASH_MARKERS):
+        raise Violation(f"`stackd {' '.join(arguments)}` on {node.name} crashed with exit code {result.code}: {result.err}")
+    return result

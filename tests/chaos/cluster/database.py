@@ -11,7 +11,7 @@ import random
 from pathlib import Path
 
 from tests.chaos.cluster.recorder import Recorder, Violation
-from tests.chaos.cluster.testbed import IMAGE, Ground
+from tests.chaos.cluster.testbed import IMAGE, ChaosTestbed
 
 STACK = "ledger"
 
@@ -30,7 +30,7 @@ PROGRAM = """
         done"""
 
 
-def text(release: int, records: Path) -> str:
+def stack_file(release: int, records: Path) -> str:
     """Return the stack file for one release of the database."""
     return f"""\
 name: {STACK}
@@ -60,16 +60,16 @@ volumes:
 class Database:
     """Deploys the database stack repeatedly and checks its data."""
 
-    def __init__(self, ground: Ground, recorder: Recorder, seed: int) -> None:
-        self._ground = ground
+    def __init__(self, testbed: ChaosTestbed, recorder: Recorder, seed: int) -> None:
+        self._testbed = testbed
         self._recorder = recorder
-        self._chance = random.Random(f"{seed}-{STACK}")
-        self._records = ground.records.parent / STACK
+        self._rng = random.Random(f"{seed}-{STACK}")
+        self._records = testbed.records.parent / STACK
         self._records.mkdir(exist_ok=True)
         self._release = 0
 
     @property
-    def told(self) -> int:
+    def last_row(self) -> int:
         """Return the last row number that the database reported as written."""
         try:
             return int((self._records / "told").read_text() or 0)
@@ -80,19 +80,19 @@ class Database:
         """Deploy new releases forever, and check the database's reports between deployments."""
         while True:
             await self.deploy()
-            for _ in range(self._chance.randint(4, 30)):
+            for _ in range(self._rng.randint(4, 30)):
                 await asyncio.sleep(0.25)
                 self.check()
 
     async def deploy(self) -> bool:
         """Deploy the next release of the database. Return True if the command succeeded."""
         self._release += 1
-        file = self._ground.directory / f"{STACK}.yaml"
-        file.write_text(text(self._release, self._records))
-        manager = self._ground.one_of(self._recorder.managers(), self._chance)
-        ended = await self._ground.command(manager, "apply", "-f", str(file), "--detach", "--yes")
-        self._recorder.tell(f"deploy {self._release} of {STACK} at {manager.name}: {ended.word} {ended.said.strip()}")
-        return ended.is_acknowledged
+        file = self._testbed.directory / f"{STACK}.yaml"
+        file.write_text(stack_file(self._release, self._records))
+        manager = self._testbed.random_node(self._recorder.managers(), self._rng)
+        result = await self._testbed.command(manager, "apply", "-f", str(file), "--detach", "--yes")
+        self._recorder.log(f"deploy {self._release} of {STACK} at {manager.name}: {result.outcome} {result.err.strip()}")
+        return result.is_acknowledged
 
     def check(self) -> None:
         """Raise Violation if the database lost a row, or if two tasks wrote to its volume at once."""
@@ -100,9 +100,9 @@ class Database:
         if broken.exists():
             raise Violation(f"data check of {STACK} failed: {broken.read_text().strip()}")
 
-    async def writes(self) -> bool:
+    async def is_writing(self) -> bool:
         """Return True if the database writes a new row within one second."""
-        before = self.told
+        before = self.last_row
         await asyncio.sleep(1.0)
         self.check()
-        return self.told > before
+        return self.last_row > before

@@ -10,26 +10,33 @@ import random
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.chaos.cluster.recorder import MARK, Recorder, check_floor, check_release, latest_starts, processes_of
-from tests.chaos.cluster.testbed import IMAGE, NODES, Ground
+from tests.chaos.cluster.recorder import (
+    STACK_VARIABLE,
+    Recorder,
+    check_minimum_running,
+    check_release,
+    latest_starts,
+    processes_of,
+)
+from tests.chaos.cluster.testbed import IMAGE, NODES, ChaosTestbed
 
 STEADY_REPLICAS = 4
 STEADY_PARALLELISM = 1
-MISSES = 2
+MAX_MISSES = 2
 """Number of consecutive polls that may count too few tasks. A scan of /proc can miss a task that starts during it."""
 
-RUNS = """
+RUNNING_SCRIPT = """
         trap 'exit 0' TERM
         echo "$$RELEASE $$SLOT $$NODE" >> "{records}/$$TASK"
         while :; do sleep 3600 & wait; done"""
-FAILS = """
+FAILING_SCRIPT = """
         exit 3"""
-BEGINS_SLOWLY = """
+SLOW_START_SCRIPT = """
         trap 'exit 0' TERM
         sleep 1 & wait
         echo "$$RELEASE $$SLOT $$NODE" >> "{records}/$$TASK"
         while :; do sleep 3600 & wait; done"""
-UNTIL_IT_HAS_BEGUN = """
+STARTUP_HEALTHCHECK = """
     healthcheck:
       test: ["CMD-SHELL", "test -s {records}/$$TASK"]
       start_period: 60s
@@ -46,9 +53,9 @@ class Release:
     parallelism: int = 2
     order: str = "stop-first"
     on_failure: str = "continue"
-    elsewhere: str = "none"
+    excluded_node: str = "none"
     shell: str = "sh"
-    program: str = RUNS
+    program: str = RUNNING_SCRIPT
     health: str = ""
 
     def text(self, stack: str, number: int, records: Path) -> str:
@@ -61,7 +68,7 @@ services:
   job:
     image: {IMAGE}
     environment:
-      {MARK}: {stack}
+      {STACK_VARIABLE}: {stack}
       RELEASE: "{number}"
       TASK: "{{{{.Task.ID}}}}"
       SLOT: "{{{{.Task.Slot}}}}"
@@ -82,16 +89,16 @@ services:
         monitor: 300ms
         failure_action: {self.on_failure}
       rollback_config: {{parallelism: {self.parallelism}, monitor: 300ms}}
-      placement: {{constraints: ["node.hostname != {self.elsewhere}"]}}
+      placement: {{constraints: ["node.hostname != {self.excluded_node}"]}}
 """
 
 
 STEADY = Release(
     replicas=STEADY_REPLICAS,
     parallelism=STEADY_PARALLELISM,
-    elsewhere=f"node{NODES}",
-    program=BEGINS_SLOWLY,
-    health=UNTIL_IT_HAS_BEGUN,
+    excluded_node=f"node{NODES}",
+    program=SLOW_START_SCRIPT,
+    health=STARTUP_HEALTHCHECK,
 )
 """The release of the service whose availability is monitored.
 
@@ -103,77 +110,81 @@ has written its start record, after a delay. This exposes an update that continu
 class Deployer:
     """A simulated user who deploys one stack. With `may_roll_back`, the stack may revert to an earlier release."""
 
-    def __init__(self, ground: Ground, recorder: Recorder, stack: str, seed: int, *, goes_back: bool = False) -> None:
-        self._ground = ground
+    def __init__(
+        self, testbed: ChaosTestbed, recorder: Recorder, stack: str, seed: int, *, may_roll_back: bool = False
+    ) -> None:
+        self._testbed = testbed
         self._recorder = recorder
         self._stack = stack
-        self._chance = random.Random(f"{seed}-{stack}")
-        self._goes_back = goes_back
-        self._records = ground.records / stack
+        self._rng = random.Random(f"{seed}-{stack}")
+        self._may_roll_back = may_roll_back
+        self._records = testbed.records / stack
         self._records.mkdir(exist_ok=True)
 
-    async def at_random(self) -> None:
+    async def deploy_random_releases(self) -> None:
         """Deploy working releases with random settings, forever."""
         while True:
-            await self.deploy(self._any_release("continue"))
-            await self._rest_and_look()
+            await self.deploy(self._random_release("continue"))
+            await self._pause_and_verify()
 
-    async def with_mistakes(self) -> None:
+    async def deploy_faulty_releases(self) -> None:
         """Deploy releases forever, half of which fail to start or exit immediately.
 
         Failed updates pause or roll back, and a later deployment must supersede them.
         """
         while True:
-            shell, program = self._chance.choice((("sh", RUNS), ("sh", RUNS), ("sh", FAILS), ("no-such-shell", RUNS)))
-            release = self._any_release(self._chance.choice(("pause", "rollback")), shell=shell, program=program)
+            shell, program = self._rng.choice(
+                (("sh", RUNNING_SCRIPT), ("sh", RUNNING_SCRIPT), ("sh", FAILING_SCRIPT), ("no-such-shell", RUNNING_SCRIPT))
+            )
+            release = self._random_release(self._rng.choice(("pause", "rollback")), shell=shell, program=program)
             await self.deploy(release)
-            await self._rest_and_look()
+            await self._pause_and_verify()
 
-    async def steadily(self) -> None:
+    async def deploy_steady_releases(self) -> None:
         """Keep redeploying the service that must never drop below its minimum number of running tasks."""
         while True:
             await self.deploy(STEADY)
-            await asyncio.sleep(self._chance.uniform(1.0, 5.0))
+            await asyncio.sleep(self._rng.uniform(1.0, 5.0))
 
     async def deploy(self, release: Release) -> bool:
         """Deploy the next release of the stack. Return True if the command succeeded."""
-        asked, number = self._recorder.next_release(self._stack, goes_back=self._goes_back)
+        expected, number = self._recorder.next_release(self._stack, may_roll_back=self._may_roll_back)
         if release.shell != "sh":
             self._recorder.failing.add((self._stack, number))
-        file = self._ground.directory / f"{self._stack}.yaml"
+        file = self._testbed.directory / f"{self._stack}.yaml"
         file.write_text(release.text(self._stack, number, self._records))
-        manager = self._ground.one_of(self._recorder.managers(), self._chance)
-        ended = await self._ground.command(manager, "apply", "-f", str(file), "--detach", "--yes")
-        if ended.is_acknowledged:
-            asked.note_acknowledged(number)
-        self._recorder.count(f"deploys-{ended.word}")
-        self._recorder.tell(f"deploy {number} of {self._stack} at {manager.name}: {ended.word} {ended.said.strip()}")
-        return ended.is_acknowledged
+        manager = self._testbed.random_node(self._recorder.managers(), self._rng)
+        result = await self._testbed.command(manager, "apply", "-f", str(file), "--detach", "--yes")
+        if result.is_acknowledged:
+            expected.note_acknowledged(number)
+        self._recorder.count(f"deploys-{result.outcome}")
+        self._recorder.log(f"deploy {number} of {self._stack} at {manager.name}: {result.outcome} {result.err.strip()}")
+        return result.is_acknowledged
 
-    async def look(self) -> None:
+    async def verify_release(self) -> None:
         """Read the stack's release from a random manager. Raises Violation if an acknowledged release was lost."""
-        manager = self._ground.one_of(self._recorder.managers(), self._chance)
-        ended = await self._ground.command(manager, "service", "inspect", f"{self._stack}_job", "-o", "json")
-        if ended.is_acknowledged:
+        manager = self._testbed.random_node(self._recorder.managers(), self._rng)
+        result = await self._testbed.command(manager, "service", "inspect", f"{self._stack}_job", "-o", "json")
+        if result.is_acknowledged:
             self._recorder.count("reads")
-            check_release(self._recorder, self._stack, ended.json())
+            check_release(self._recorder, self._stack, result.json())
 
-    async def _rest_and_look(self) -> None:
-        await asyncio.sleep(self._chance.uniform(0.1, 2.0))
-        await self.look()
+    async def _pause_and_verify(self) -> None:
+        await asyncio.sleep(self._rng.uniform(0.1, 2.0))
+        await self.verify_release()
 
-    def _any_release(self, on_failure: str, *, shell: str = "sh", program: str = RUNS) -> Release:
+    def _random_release(self, on_failure: str, *, shell: str = "sh", program: str = RUNNING_SCRIPT) -> Release:
         return Release(
-            replicas=self._chance.randint(1, 5),
-            parallelism=self._chance.randint(1, 3),
-            order=self._chance.choice(("stop-first", "start-first")),
+            replicas=self._rng.randint(1, 5),
+            parallelism=self._rng.randint(1, 3),
+            order=self._rng.choice(("stop-first", "start-first")),
             on_failure=on_failure,
             shell=shell,
             program=program,
         )
 
 
-async def watch_the_floor(recorder: Recorder, stack: str, records: Path) -> None:
+async def monitor_minimum_running(recorder: Recorder, stack: str, records: Path) -> None:
     """Count the steady stack's running slots four times a second.
 
     Raises Violation if fewer run than its update parallelism allows, not counting tasks that had to leave their node.
@@ -184,8 +195,8 @@ async def watch_the_floor(recorder: Recorder, stack: str, records: Path) -> None
         started = latest_starts(records) if misses else {}
         running = set(processes_of(stack, records).values())
         misses = misses + 1 if len(running) < floor else 0
-        if misses > MISSES:
-            check_floor(floor, running, started, recorder.leaving)
+        if misses > MAX_MISSES:
+            check_minimum_running(floor, running, started, recorder.leaving)
         if not misses:
             recorder.lowest_running = min(recorder.lowest_running, len(running))
-        await asyncio.sleep(0.02 if 0 < misses <= MISSES else 0.25)
+        await asyncio.sleep(0.02 if 0 < misses <= MAX_MISSES else 0.25)

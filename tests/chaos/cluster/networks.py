@@ -9,14 +9,14 @@ from __future__ import annotations
 import time
 
 from tests.chaos.cluster.recorder import Recorder
-from tests.chaos.cluster.testbed import ENGINE_NODE, IMAGE, Ground
+from tests.chaos.cluster.testbed import ENGINE_NODE, IMAGE, ChaosTestbed
 
 STACK = "talk"
 
 _CHECKS = ("networks", "all nodes")
 """Names of the network checks of `stackd doctor`: one for the local node and one for the whole cluster."""
 
-TEXT = """\
+STACK_FILE = """\
 name: {stack}
 services:
   web:
@@ -52,52 +52,52 @@ cannot join the overlay network.
 """
 
 
-class Networks:
+class NetworkChecker:
     """Deploys a web service with clients, and checks the networks of each node."""
 
-    def __init__(self, ground: Ground, recorder: Recorder) -> None:
-        self._ground = ground
+    def __init__(self, testbed: ChaosTestbed, recorder: Recorder) -> None:
+        self._testbed = testbed
         self._recorder = recorder
-        self._place = ground.records.parent / STACK
-        self._place.mkdir()
-        (self._place / "word").write_text("hello\n")
+        self._directory = testbed.records.parent / STACK
+        self._directory.mkdir()
+        (self._directory / "word").write_text("hello\n")
 
     async def deploy(self) -> bool:
         """Deploy the web service and its clients. Return True if the command succeeded."""
-        file = self._ground.directory / f"{STACK}.yaml"
-        elsewhere = self._ground.nodes[ENGINE_NODE].name
-        file.write_text(TEXT.format(stack=STACK, image=IMAGE, place=self._place, elsewhere=elsewhere))
-        node = next(node for node in self._ground.nodes if node.name in self._recorder.managers())
-        ended = await self._ground.command(node, "apply", "-f", str(file), "--detach", "--yes")
-        return ended.is_acknowledged
+        file = self._testbed.directory / f"{STACK}.yaml"
+        excluded_node = self._testbed.nodes[ENGINE_NODE].name
+        file.write_text(STACK_FILE.format(stack=STACK, image=IMAGE, place=self._directory, elsewhere=excluded_node))
+        node = next(node for node in self._testbed.nodes if node.name in self._recorder.managers())
+        result = await self._testbed.command(node, "apply", "-f", str(file), "--detach", "--yes")
+        return result.is_acknowledged
 
-    async def are_clean(self, name: str, but: str = "") -> bool:
+    async def passes_doctor(self, name: str, ignored_stack: str = "") -> bool:
         """Return True if `stackd doctor` finds no network problem on the node or, on a manager, in the cluster.
 
         Problems of `ignored_stack` don't count, because its tasks and networks are constantly created and removed.
         """
-        node = next(node for node in self._ground.nodes if node.name == name)
-        ended = await self._ground.command(node, "doctor", "--data-dir", str(node.data), "-o", "json")
-        if not ended.out:
+        node = next(node for node in self._testbed.nodes if node.name == name)
+        result = await self._testbed.command(node, "doctor", "--data-dir", str(node.data), "-o", "json")
+        if not result.out:
             return False  # the command timed out
-        found = [one for one in ended.json()["items"] if one["name"] in _CHECKS]
+        found = [one for one in result.json()["items"] if one["name"] in _CHECKS]
         faults = [one["message"] for one in found if one["level"] != "ok"]
-        faults = [fault for fault in faults if not (but and fault.startswith(f"{but}_"))]
-        is_silent = name in self._recorder.sure_managers() and not any(one["name"] == _CHECKS[1] for one in found)
-        for fault in faults or (["the cluster-wide network check is missing"] if is_silent else []):
-            self._recorder.tell(f"doctor on {name}: {fault}")
-        return not faults and not is_silent
+        faults = [fault for fault in faults if not (ignored_stack and fault.startswith(f"{ignored_stack}_"))]
+        lacks_cluster_check = name in self._recorder.certain_managers() and not any(one["name"] == _CHECKS[1] for one in found)
+        for fault in faults or (["the cluster-wide network check is missing"] if lacks_cluster_check else []):
+            self._recorder.log(f"doctor on {name}: {fault}")
+        return not faults and not lacks_cluster_check
 
-    async def lead_everywhere(self) -> bool:
+    async def is_reachable_from_all_nodes(self) -> bool:
         """Return True if the client on every node got a response within the last five seconds."""
         now = time.time()
-        silent = [node.name for node in self._ground.nodes[:ENGINE_NODE] if now - self._answered_at(node.name) > 5]
-        if silent:
-            self._recorder.tell(f"{STACK} is unreachable from {' '.join(silent)}")
-        return not silent
+        unreachable = [node.name for node in self._testbed.nodes[:ENGINE_NODE] if now - self._last_response_time(node.name) > 5]
+        if unreachable:
+            self._recorder.log(f"{STACK} is unreachable from {' '.join(unreachable)}")
+        return not unreachable
 
-    def _answered_at(self, node: str) -> float:
+    def _last_response_time(self, node: str) -> float:
         try:
-            return float((self._place / node).read_text() or 0)
+            return float((self._directory / node).read_text() or 0)
         except FileNotFoundError:
             return 0.0

@@ -18,7 +18,7 @@ from typing import Any, Generic, TypeVar
 
 T = TypeVar("T")
 
-MARK = "STACKD_CHAOS"
+STACK_VARIABLE = "STACKD_CHAOS"
 """Environment variable that holds the stack's name in every task of a chaos run."""
 
 
@@ -27,7 +27,7 @@ class Violation(Exception):
 
 
 @dataclass
-class Asked(Generic[T]):
+class ExpectedValue(Generic[T]):
     """The values that one setting may have, given the requests sent so far.
 
     `acknowledged` is the last value that a command confirmed. `open` has the values of requests with an unknown outcome.
@@ -37,7 +37,7 @@ class Asked(Generic[T]):
     acknowledged: T
     open: set[T] = field(default_factory=set)
     earlier: set[T] = field(default_factory=set)
-    goes_back: bool = False
+    may_roll_back: bool = False
 
     @property
     def possible(self) -> set[T]:
@@ -46,7 +46,7 @@ class Asked(Generic[T]):
 
     def note_acknowledged(self, value: T) -> None:
         """Record that a request for `value` succeeded, which supersedes all earlier requests."""
-        self.earlier = self.possible - {value} if self.goes_back else set()
+        self.earlier = self.possible - {value} if self.may_roll_back else set()
         self.acknowledged = value
         self.open.clear()
 
@@ -64,11 +64,11 @@ class Recorder:
     tasks may have been evicted.
     """
 
-    releases: dict[str, Asked[int]] = field(default_factory=dict)
+    releases: dict[str, ExpectedValue[int]] = field(default_factory=dict)
     failing: set[tuple[str, int]] = field(default_factory=set)
     """The (stack, release) pairs whose tasks can never start."""
-    roles: dict[str, Asked[str]] = field(default_factory=dict)
-    availability: dict[str, Asked[str]] = field(default_factory=dict)
+    roles: dict[str, ExpectedValue[str]] = field(default_factory=dict)
+    availability: dict[str, ExpectedValue[str]] = field(default_factory=dict)
     leaving: dict[str, float] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)
     lowest_running: int = sys.maxsize
@@ -77,24 +77,24 @@ class Recorder:
     def count(self, what: str) -> None:
         self.counts[what] = self.counts.get(what, 0) + 1
 
-    def tell(self, what: str) -> None:
+    def log(self, what: str) -> None:
         """Add a timestamped event to the timeline, which is used to debug a failed run."""
         self.timeline.append(f"{datetime.now(UTC):%H:%M:%S.%f} {what}")
 
-    def next_release(self, stack: str, *, goes_back: bool) -> tuple[Asked[int], int]:
+    def next_release(self, stack: str, *, may_roll_back: bool) -> tuple[ExpectedValue[int], int]:
         """Allocate the stack's next release number and mark it as requested. Return the stack's expected value and the
         number.
         """
-        asked = self.releases.setdefault(stack, Asked(0, goes_back=goes_back))
-        release = max(asked.possible) + 1
-        asked.open.add(release)
-        return asked, release
+        expected = self.releases.setdefault(stack, ExpectedValue(0, may_roll_back=may_roll_back))
+        release = max(expected.possible) + 1
+        expected.open.add(release)
+        return expected, release
 
     def managers(self) -> set[str]:
         """Return the names of the nodes that may be managers."""
         return {name for name, role in self.roles.items() if "manager" in role.possible}
 
-    def sure_managers(self) -> set[str]:
+    def certain_managers(self) -> set[str]:
         """Return the names of the nodes that are certain to have the manager role."""
         return {name for name, role in self.roles.items() if role.possible == {"manager"}}
 
@@ -104,13 +104,13 @@ class Recorder:
     def end_drain(self, node: str) -> None:
         self.leaving[node] = time.time()
 
-    def note_given_up(self, node: str) -> None:
+    def note_long_outage(self, node: str) -> None:
         """Record that a node is returning from an outage that was long enough for its tasks to be rescheduled."""
         self.leaving[node] = max(self.leaving.get(node, 0.0), time.time())
 
 
 @dataclass(frozen=True)
-class Start:
+class StartRecord:
     """The record that a task writes when it starts. `at` is a Unix time."""
 
     release: int
@@ -124,22 +124,22 @@ def check_release(recorder: Recorder, stack: str, detail: Any) -> None:
 
     Raises Violation if the release is unexpected, or if a release that cannot start is reported as running.
     """
-    asked, release, service = recorder.releases[stack], release_in(detail), detail["service"]
-    if release not in asked.possible:
+    expected, release, service = recorder.releases[stack], release_in(detail), detail["service"]
+    if release not in expected.possible:
         raise Violation(
-            f"{stack} has release {release}, expected one of {sorted(asked.possible)} (last acknowledged: {asked.acknowledged})"
+            f"{stack} has release {release}, expected one of {sorted(expected.possible)} (last acknowledged: {expected.acknowledged})"
         )
     if (stack, release) in recorder.failing and (service["converged"] or service["updated"]):
         raise Violation(f"release {release} of {stack} can't run, but is reported as running: {service}")
     if service["converged"]:
-        asked.note_completed(release)
+        expected.note_completed(release)
 
 
-def check_asked(what: str, asked: Asked[str], shown: str) -> None:
+def check_expected(what: str, expected: ExpectedValue[str], reported: str) -> None:
     """Raise Violation if the reported value of a setting is not among its expected values."""
-    if shown not in asked.possible:
+    if reported not in expected.possible:
         raise Violation(
-            f"{what} is {shown}, expected one of {sorted(asked.possible)} (last acknowledged: {asked.acknowledged})"
+            f"{what} is {reported}, expected one of {sorted(expected.possible)} (last acknowledged: {expected.acknowledged})"
         )
 
 
@@ -153,7 +153,9 @@ def release_in(detail: Any) -> int:
     raise Violation(f"the service has no RELEASE variable: {environment}")
 
 
-def check_floor(floor: int, running: Collection[str], started: Mapping[str, Start], leaving: Mapping[str, float]) -> None:
+def check_minimum_running(
+    floor: int, running: Collection[str], started: Mapping[str, StartRecord], leaving: Mapping[str, float]
+) -> None:
     """Raise Violation if fewer than `floor` slots of a service are running.
 
     `running` has the running slots, and `started` has the latest start record of each slot. A slot whose task was evicted from
@@ -186,14 +188,14 @@ def check_log(log: Path) -> None:
         raise Violation(f"{log.parent.name} logged a traceback: {before[-300:]}{bug}{after[:3000]}")
 
 
-def latest_starts(records: Path) -> dict[str, Start]:
+def latest_starts(records: Path) -> dict[str, StartRecord]:
     """Return the latest start record of each slot, from a stack's record directory."""
-    found: dict[str, Start] = {}
+    found: dict[str, StartRecord] = {}
     for path in records.iterdir():
         words = path.read_text().split()
         if len(words) < 3:
             continue  # the task is still writing the file
-        start = Start(int(words[0]), words[1], words[2], path.stat().st_mtime)
+        start = StartRecord(int(words[0]), words[1], words[2], path.stat().st_mtime)
         if start.slot not in found or found[start.slot].at < start.at:
             found[start.slot] = start
     return found
@@ -202,13 +204,13 @@ def latest_starts(records: Path) -> dict[str, Start]:
 def processes_of(stack: str, records: Path) -> dict[str, str]:
     """Return the slot, by task ID, of each task of the stack that is running and has written its start record."""
     found: dict[str, str] = {}
-    mark, ours = f"{MARK}={stack}".encode(), os.fsencode(records)
-    for place in Path("/proc").glob("[0-9]*"):
+    mark, ours = f"{STACK_VARIABLE}={stack}".encode(), os.fsencode(records)
+    for proc_dir in Path("/proc").glob("[0-9]*"):
         try:
-            said = (place / "cmdline").read_bytes()
-            if not said.startswith(b"sh\0") or ours not in said:
+            cmdline = (proc_dir / "cmdline").read_bytes()
+            if not cmdline.startswith(b"sh\0") or ours not in cmdline:
                 continue
-            environment = (place / "environ").read_bytes().split(b"\0")
+            environment = (proc_dir / "environ").read_bytes().split(b"\0")
         except OSError:
             continue
         if mark in environment:

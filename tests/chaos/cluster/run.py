@@ -34,61 +34,61 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tests.chaos.cluster.commands import Ended
+from tests.chaos.cluster.commands import CommandResult
 from tests.chaos.cluster.database import STACK as DATABASE
 from tests.chaos.cluster.database import Database
-from tests.chaos.cluster.deployers import STEADY, STEADY_REPLICAS, Deployer, Release, watch_the_floor
-from tests.chaos.cluster.faults import Faults
-from tests.chaos.cluster.networks import Networks
+from tests.chaos.cluster.deployers import STEADY, STEADY_REPLICAS, Deployer, Release, monitor_minimum_running
+from tests.chaos.cluster.faults import FaultInjector
+from tests.chaos.cluster.networks import NetworkChecker
 from tests.chaos.cluster.operators import Operator
-from tests.chaos.cluster.recorder import Asked, Recorder, Violation, check_log, check_starts, processes_of, release_in
-from tests.chaos.cluster.testbed import MANAGERS, Ground, prepared
+from tests.chaos.cluster.recorder import ExpectedValue, Recorder, Violation, check_log, check_starts, processes_of, release_in
+from tests.chaos.cluster.testbed import MANAGERS, ChaosTestbed, chaos_testbed
 from tests.support.needs import lack_of
 
 RANDOM_STACKS = ("red", "green", "blue")
-MISTAKEN = "grey"
+FAULTY_STACK = "grey"
 STEADY_STACK = "steady"
 SETTLE_SECONDS = 90.0
 """Time allowed for convergence after the faults end, scaled up on a slow machine.
 
 It covers the 15 seconds until a partitioned node is marked down, and the deployment that supersedes a paused one.
 """
-HEAL_SECONDS = 80.0
+FAULT_PHASE_SECONDS = 80.0
 """Length of one fault phase, in seconds. After each phase, the cluster must recover."""
 
-TOLD_LAST = 40
-LAST = Release(replicas=3, parallelism=2)
+REPORTED_EVENTS = 40
+FINAL_RELEASE = Release(replicas=3, parallelism=2)
 """The final release that is deployed to every stack."""
 
 
 @dataclass
-class People:
+class Workloads:
     """All simulated users of a chaos run, grouped by their role."""
 
     deployers: dict[str, Deployer]
     operators: dict[str, Operator]
     database: Database
-    networks: Networks
+    networks: NetworkChecker
 
     @classmethod
-    def of(cls, ground: Ground, recorder: Recorder, seed: int) -> People:
-        stacks = (*RANDOM_STACKS, MISTAKEN, STEADY_STACK)
+    def of(cls, testbed: ChaosTestbed, recorder: Recorder, seed: int) -> Workloads:
+        stacks = (*RANDOM_STACKS, FAULTY_STACK, STEADY_STACK)
         return cls(
-            {stack: Deployer(ground, recorder, stack, seed, goes_back=stack == MISTAKEN) for stack in stacks},
-            {what: Operator(ground, recorder, seed, what) for what in ("drains", "roles", "looks")},
-            Database(ground, recorder, seed),
-            Networks(ground, recorder),
+            {stack: Deployer(testbed, recorder, stack, seed, may_roll_back=stack == FAULTY_STACK) for stack in stacks},
+            {what: Operator(testbed, recorder, seed, what) for what in ("drains", "roles", "looks")},
+            Database(testbed, recorder, seed),
+            NetworkChecker(testbed, recorder),
         )
 
-    def work(self) -> list[Coroutine[Any, Any, None]]:
+    def coroutines(self) -> list[Coroutine[Any, Any, None]]:
         """Return the coroutines of all simulated users. Each runs until it is cancelled."""
         return [
-            *(self.deployers[stack].at_random() for stack in RANDOM_STACKS),
-            self.deployers[MISTAKEN].with_mistakes(),
-            self.deployers[STEADY_STACK].steadily(),
+            *(self.deployers[stack].deploy_random_releases() for stack in RANDOM_STACKS),
+            self.deployers[FAULTY_STACK].deploy_faulty_releases(),
+            self.deployers[STEADY_STACK].deploy_steady_releases(),
             self.operators["drains"].drain_in_turn(),
             self.operators["roles"].change_roles(),
-            self.operators["looks"].look_around(),
+            self.operators["looks"].run_read_commands(),
             self.database.work(),
         ]
 
@@ -101,24 +101,24 @@ async def run(
     The timeline and the daemon logs are copied to `logs`, if it is given.
     """
     recorder = Recorder()
-    with prepared(directory, with_engine=with_engine) as ground:
-        for place, node in enumerate(ground.nodes):
-            recorder.roles[node.name] = Asked("manager" if place < MANAGERS else "worker")
-            recorder.availability[node.name] = Asked("active")
-        people = People.of(ground, recorder, seed)
+    with chaos_testbed(directory, with_engine=with_engine) as testbed:
+        for index, node in enumerate(testbed.nodes):
+            recorder.roles[node.name] = ExpectedValue("manager" if index < MANAGERS else "worker")
+            recorder.availability[node.name] = ExpectedValue("active")
+        workloads = Workloads.of(testbed, recorder, seed)
         try:
-            await _chaos(ground, recorder, people, seed, seconds)
-            settled = await _settle(ground, recorder, people)
-            starts, rows = check_starts(ground.records), people.database.told
-            for node in ground.nodes:
+            await _chaos(testbed, recorder, workloads, seed, seconds)
+            settled = await _settle(testbed, recorder, workloads)
+            starts, rows = check_starts(testbed.records), workloads.database.last_row
+            for node in testbed.nodes:
                 check_log(node.log)
         except Violation as violation:
-            recorder.tell(f"VIOLATION: {violation}")
-            violation.add_note(_report(ground, recorder))
+            recorder.log(f"VIOLATION: {violation}")
+            violation.add_note(_report(testbed, recorder))
             raise
         finally:
             if logs is not None:
-                _keep_logs(ground, recorder, logs)
+                _keep_logs(testbed, recorder, logs)
     return {
         "seed": seed,
         "seconds": seconds,
@@ -126,30 +126,32 @@ async def run(
         "lowest_running": recorder.lowest_running,
         "rows_written": rows,
         "settled_s": round(settled, 1),
-        "slowness": round(ground.slowness, 1),
+        "slowness": round(testbed.slowness, 1),
         **dict(sorted(recorder.counts.items())),
     }
 
 
-async def _chaos(ground: Ground, recorder: Recorder, people: People, seed: int, seconds: float) -> None:
+async def _chaos(testbed: ChaosTestbed, recorder: Recorder, workloads: Workloads, seed: int, seconds: float) -> None:
     """Alternate between fault phases and recovery checks for `seconds`."""
-    faults, steady = Faults(ground, recorder, random.Random(seed)), people.deployers[STEADY_STACK]
-    await until(ground, partial(steady.deploy, STEADY), "the first deploy is accepted")
-    await until(ground, partial(_runs, ground, STEADY_STACK), "the steady service runs")
-    await until(ground, people.networks.deploy, "the deploy of the network check is accepted")
+    faults, steady = FaultInjector(testbed, recorder, random.Random(seed)), workloads.deployers[STEADY_STACK]
+    await wait_until(testbed, partial(steady.deploy, STEADY), "the first deploy is accepted")
+    await wait_until(testbed, partial(_all_replicas_running, testbed, STEADY_STACK), "the steady service runs")
+    await wait_until(testbed, workloads.networks.deploy, "the deploy of the network check is accepted")
     end = time.monotonic() + seconds
     while time.monotonic() < end:
-        await _trouble(ground, recorder, people, faults, min(end, time.monotonic() + HEAL_SECONDS))
-        await _heal(ground, recorder, people)
+        await _run_fault_phase(testbed, recorder, workloads, faults, min(end, time.monotonic() + FAULT_PHASE_SECONDS))
+        await _heal(testbed, recorder, workloads)
 
 
-async def _trouble(ground: Ground, recorder: Recorder, people: People, faults: Faults, until_time: float) -> None:
+async def _run_fault_phase(
+    testbed: ChaosTestbed, recorder: Recorder, workloads: Workloads, faults: FaultInjector, until_time: float
+) -> None:
     """Run the faults and the simulated users concurrently. The first violation cancels both."""
     try:
         async with asyncio.TaskGroup() as group:
-            working = [group.create_task(work) for work in people.work()]
-            records = ground.records / STEADY_STACK
-            working.append(group.create_task(watch_the_floor(recorder, STEADY_STACK, records)))
+            working = [group.create_task(work) for work in workloads.coroutines()]
+            records = testbed.records / STEADY_STACK
+            working.append(group.create_task(monitor_minimum_running(recorder, STEADY_STACK, records)))
             await faults.run(until_time)
             for task in working:
                 task.cancel()
@@ -157,97 +159,97 @@ async def _trouble(ground: Ground, recorder: Recorder, people: People, faults: F
         raise violations.exceptions[0] from None
 
 
-async def _heal(ground: Ground, recorder: Recorder, people: People, but: str = MISTAKEN) -> None:
+async def _heal(testbed: ChaosTestbed, recorder: Recorder, workloads: Workloads, ignored_stack: str = FAULTY_STACK) -> None:
     """End all faults and activate all nodes, then wait until every node's networks are correct and reach the test service."""
-    recorder.tell("all faults have ended")
-    await asyncio.to_thread(ground.heal)
-    for name, asked in recorder.availability.items():
-        if asked.possible != {"active"}:
-            await until(ground, partial(people.operators["drains"].activate, name), f"{name} is active again")
-    await until(ground, people.networks.lead_everywhere, "every node reaches a service by its name")
-    for node in ground.nodes:
-        clean = partial(people.networks.are_clean, node.name, but)
-        await until(ground, clean, f"doctor finds no network problem on {node.name}")
+    recorder.log("all faults have ended")
+    await asyncio.to_thread(testbed.heal)
+    for name, expected in recorder.availability.items():
+        if expected.possible != {"active"}:
+            await wait_until(testbed, partial(workloads.operators["drains"].activate, name), f"{name} is active again")
+    await wait_until(testbed, workloads.networks.is_reachable_from_all_nodes, "every node reaches a service by its name")
+    for node in testbed.nodes:
+        clean = partial(workloads.networks.passes_doctor, node.name, ignored_stack)
+        await wait_until(testbed, clean, f"doctor finds no network problem on {node.name}")
 
 
-async def _settle(ground: Ground, recorder: Recorder, people: People) -> float:
+async def _settle(testbed: ChaosTestbed, recorder: Recorder, workloads: Workloads) -> float:
     """Deploy a final release of each stack, and wait until the cluster has converged on it. Return the elapsed seconds."""
     began = time.monotonic()
     for stack in recorder.releases:
-        await until(ground, partial(people.deployers[stack].deploy, LAST), f"a deploy of {stack} is accepted")
+        await wait_until(testbed, partial(workloads.deployers[stack].deploy, FINAL_RELEASE), f"a deploy of {stack} is accepted")
     for stack in recorder.releases:
-        await until(ground, partial(_is_right, ground, recorder, stack), f"{stack} runs its final release")
-    await until(ground, people.database.deploy, f"a deploy of {DATABASE} is accepted")
-    await until(ground, people.database.writes, f"{DATABASE} writes to its volume")
-    await until(ground, partial(_roles_are_right, ground, recorder), "all nodes have their requested roles")
-    await _heal(ground, recorder, people, but="")
+        await wait_until(testbed, partial(_runs_final_release, testbed, recorder, stack), f"{stack} runs its final release")
+    await wait_until(testbed, workloads.database.deploy, f"a deploy of {DATABASE} is accepted")
+    await wait_until(testbed, workloads.database.is_writing, f"{DATABASE} writes to its volume")
+    await wait_until(testbed, partial(_roles_match, testbed, recorder), "all nodes have their requested roles")
+    await _heal(testbed, recorder, workloads, ignored_stack="")
     return time.monotonic() - began
 
 
-async def _is_right(ground: Ground, recorder: Recorder, stack: str) -> bool:
+async def _runs_final_release(testbed: ChaosTestbed, recorder: Recorder, stack: str) -> bool:
     """Return True if the service has its final release, and its tasks in the store match the running processes exactly."""
-    ended = await _ask(ground, recorder, "service", "inspect", f"{stack}_job", "-o", "json")
-    if not ended.is_acknowledged or release_in(ended.json()) != recorder.releases[stack].acknowledged:
+    result = await _query_managers(testbed, recorder, "service", "inspect", f"{stack}_job", "-o", "json")
+    if not result.is_acknowledged or release_in(result.json()) != recorder.releases[stack].acknowledged:
         return False
-    ended = await _ask(ground, recorder, "service", "ps", f"{stack}_job", "--no-history", "-o", "json")
-    if not ended.is_acknowledged:
+    result = await _query_managers(testbed, recorder, "service", "ps", f"{stack}_job", "--no-history", "-o", "json")
+    if not result.is_acknowledged:
         return False
-    tasks = ended.json()["items"]
+    tasks = result.json()["items"]
     running = {task["id"] for task in tasks if task["state"] == "running"}
-    return len(tasks) == len(running) == LAST.replicas and running == set(processes_of(stack, ground.records / stack))
+    return len(tasks) == len(running) == FINAL_RELEASE.replicas and running == set(processes_of(stack, testbed.records / stack))
 
 
-async def _roles_are_right(ground: Ground, recorder: Recorder) -> bool:
+async def _roles_match(testbed: ChaosTestbed, recorder: Recorder) -> bool:
     """Return True if every node is ready, is active and has its requested role."""
-    ended = await _ask(ground, recorder, "node", "ls", "-o", "json")
-    if not ended.is_acknowledged:
+    result = await _query_managers(testbed, recorder, "node", "ls", "-o", "json")
+    if not result.is_acknowledged:
         return False
-    nodes = {node["hostname"]: node for node in ended.json()["items"]}
+    nodes = {node["hostname"]: node for node in result.json()["items"]}
     return nodes.keys() == recorder.roles.keys() and all(
-        nodes[name]["role"] in asked.possible
+        nodes[name]["role"] in expected.possible
         and (nodes[name]["manager_status"] in ("leader", "reachable")) == (nodes[name]["role"] == "manager")
         and (nodes[name]["state"], nodes[name]["availability"]) == ("ready", "active")
-        for name, asked in recorder.roles.items()
+        for name, expected in recorder.roles.items()
     )
 
 
-async def _ask(ground: Ground, recorder: Recorder, *arguments: str) -> Ended:
+async def _query_managers(testbed: ChaosTestbed, recorder: Recorder, *arguments: str) -> CommandResult:
     """Run a command on each manager in turn until it succeeds, and return the last result."""
-    for node in ground.nodes:
+    for node in testbed.nodes:
         if node.name in recorder.managers():
-            ended = await ground.command(node, *arguments)
-            if ended.is_acknowledged:
+            result = await testbed.command(node, *arguments)
+            if result.is_acknowledged:
                 break
-    return ended
+    return result
 
 
-async def _runs(ground: Ground, stack: str) -> bool:
-    return len(processes_of(stack, ground.records / stack)) == STEADY_REPLICAS
+async def _all_replicas_running(testbed: ChaosTestbed, stack: str) -> bool:
+    return len(processes_of(stack, testbed.records / stack)) == STEADY_REPLICAS
 
 
-async def until(ground: Ground, is_so: Callable[[], Awaitable[bool]], what: str) -> None:
+async def wait_until(testbed: ChaosTestbed, condition: Callable[[], Awaitable[bool]], what: str) -> None:
     """Poll until `condition` returns True. Raises Violation after SETTLE_SECONDS, scaled by the machine's slowness."""
     began = time.monotonic()
-    while not await is_so():
-        ground.check_daemons()
-        await ground.measure()
-        if time.monotonic() - began > (seconds := SETTLE_SECONDS * ground.slowness):
+    while not await condition():
+        testbed.check_daemons()
+        await testbed.measure_slowness()
+        if time.monotonic() - began > (seconds := SETTLE_SECONDS * testbed.slowness):
             raise Violation(f"timed out after {seconds:.0f} s waiting until {what}")
         await asyncio.sleep(0.2)
 
 
-def _report(ground: Ground, recorder: Recorder) -> str:
+def _report(testbed: ChaosTestbed, recorder: Recorder) -> str:
     """Return a failure report with the state of each node and the end of the timeline."""
-    for node in ground.nodes:
+    for node in testbed.nodes:
         if node.is_running:
             node.resume()
-    return "\n".join([ground.cluster.report(), "===== end of the timeline", *recorder.timeline[-TOLD_LAST:]])
+    return "\n".join([testbed.cluster.report(), "===== end of the timeline", *recorder.timeline[-REPORTED_EVENTS:]])
 
 
-def _keep_logs(ground: Ground, recorder: Recorder, logs: Path) -> None:
+def _keep_logs(testbed: ChaosTestbed, recorder: Recorder, logs: Path) -> None:
     logs.mkdir(parents=True, exist_ok=True)
     (logs / "timeline.log").write_text("\n".join([*recorder.timeline, ""]))
-    for node in ground.nodes:
+    for node in testbed.nodes:
         shutil.copyfile(node.log, logs / f"{node.name}.log")
 
 

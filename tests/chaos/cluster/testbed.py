@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.chaos.cluster.commands import COMMAND_SECONDS, Ended, command
+from tests.chaos.cluster.commands import COMMAND_SECONDS, CommandResult, command
 from tests.chaos.cluster.recorder import Violation
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
@@ -25,13 +25,13 @@ ENGINE_NODE = NODES - 1
 IMAGE = "chaos:1"
 DISK = "size=64m"
 WRONG_CLOCK = Path(__file__).parents[2] / "support" / "wrong_clock"
-QUICK_SECONDS = 0.6
+BASELINE_SECONDS = 0.6
 """Duration of `stackd version` on a machine of normal speed while all daemons run. It is the reference for `slowness`."""
 SLOWNESS_MAX = 5.0
 
 
 @dataclass
-class Ground:
+class ChaosTestbed:
     """The cluster of a chaos run, with its files under `directory`.
 
     `records` is the directory where tasks write their start records. `down` has the nodes whose daemon was killed on purpose.
@@ -42,7 +42,7 @@ class Ground:
     directory: Path
     records: Path
     down: set[str] = field(default_factory=set)
-    is_over: bool = False
+    is_closing: bool = False
     """True once teardown has begun. Daemons are then no longer restarted."""
     slowness: float = 1.0
     """Factor by which the machine is currently slower than normal. Timeouts are multiplied by it."""
@@ -51,19 +51,19 @@ class Ground:
     def nodes(self) -> Sequence[ClusterNode]:
         return self.cluster.nodes
 
-    async def command(self, node: ClusterNode, *arguments: str) -> Ended:
+    async def command(self, node: ClusterNode, *arguments: str) -> CommandResult:
         """Run a stackd command against a node, with a timeout scaled by the machine's slowness."""
         return await command(node, *arguments, seconds=COMMAND_SECONDS * self.slowness)
 
-    def one_of(self, names: Set[str], chance: random.Random) -> ClusterNode:
+    def random_node(self, names: Set[str], rng: random.Random) -> ClusterNode:
         """Return a random node among those with the given names."""
-        return chance.choice([node for node in self.nodes if node.name in names])
+        return rng.choice([node for node in self.nodes if node.name in names])
 
-    async def measure(self) -> None:
+    async def measure_slowness(self) -> None:
         """Update `slowness` by timing `stackd version`, which contacts no daemon."""
         began = time.monotonic()
         await command(self.nodes[0], "version", seconds=COMMAND_SECONDS * SLOWNESS_MAX)
-        now = (time.monotonic() - began) / QUICK_SECONDS
+        now = (time.monotonic() - began) / BASELINE_SECONDS
         self.slowness = min(max((self.slowness + now) / 2, 1.0), SLOWNESS_MAX)
 
     def set_clock(self, node: ClusterNode, seconds: float) -> None:
@@ -89,8 +89,8 @@ class Ground:
         if node.is_running:
             node.kill()
 
-    def bring_back(self, node: ClusterNode) -> None:
-        if not node.is_running and not self.is_over:
+    def restart(self, node: ClusterNode) -> None:
+        if not node.is_running and not self.is_closing:
             node.start_soon()
         self.down.discard(node.name)
 
@@ -102,7 +102,7 @@ class Ground:
         if self.engine is not None:
             self.engine.revive()
         for node in self.nodes:
-            self.bring_back(node)
+            self.restart(node)
 
     def check_daemons(self) -> None:
         """Raise Violation if a daemon has exited without being killed by a fault."""
@@ -112,7 +112,7 @@ class Ground:
 
 
 @contextlib.contextmanager
-def prepared(directory: Path, *, with_engine: bool) -> Iterator[Ground]:
+def chaos_testbed(directory: Path, *, with_engine: bool) -> Iterator[ChaosTestbed]:
     """Start a cluster of NODES nodes with MANAGERS managers, wait until it is ready, and remove it on exit."""
     records = directory / "records"
     records.mkdir()
@@ -124,7 +124,7 @@ def prepared(directory: Path, *, with_engine: bool) -> Iterator[Ground]:
             engine.import_image(IMAGE, busybox_archive())
         engines = [*[None] * ENGINE_NODE, engine]
         cluster = stack.enter_context(cluster_of(NODES, engines=engines, home=directory, started=False))
-        ground = Ground(cluster, engine, directory, records)
+        testbed = ChaosTestbed(cluster, engine, directory, records)
         for node in cluster.nodes:
             _clock(node).write_bytes(bytes(8))
             path = os.pathsep.join(filter(None, (str(WRONG_CLOCK), os.environ.get("PYTHONPATH"))))
@@ -132,9 +132,9 @@ def prepared(directory: Path, *, with_engine: bool) -> Iterator[Ground]:
         cluster.start()
         cluster.form(MANAGERS)
         try:
-            yield ground
+            yield testbed
         finally:
-            ground.is_over = True
+            testbed.is_closing = True
 
 
 def _clock(node: ClusterNode) -> Path:

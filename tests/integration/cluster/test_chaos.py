@@ -11,16 +11,16 @@ from typing import Any
 
 import pytest
 
-from tests.chaos.cluster.commands import Ended
+from tests.chaos.cluster.commands import CommandResult
 from tests.chaos.cluster.deployers import STEADY, Release
 from tests.chaos.cluster.recorder import (
-    Asked,
+    ExpectedValue,
     Recorder,
-    Start,
+    StartRecord,
     Violation,
-    check_asked,
-    check_floor,
+    check_expected,
     check_log,
+    check_minimum_running,
     check_release,
     check_starts,
     latest_starts,
@@ -48,7 +48,7 @@ def inspect_output(release: int, *, converged: bool = False, updated: int = 0) -
     }
 
 
-def recorder_of(asked: Asked[int]) -> Recorder:
+def recorder_of(asked: ExpectedValue[int]) -> Recorder:
     return Recorder(releases={"red": asked})
 
 
@@ -71,7 +71,7 @@ def test_check_log_detects_a_traceback_in_the_daemon_log(tmp_path: Path) -> None
 
 
 def test_check_release_detects_a_lost_acknowledged_release() -> None:
-    recorder = recorder_of(Asked(3, open={4, 5}))
+    recorder = recorder_of(ExpectedValue(3, open={4, 5}))
     for release in (3, 4, 5):
         check_release(recorder, "red", inspect_output(release))
     for release in (2, 6):
@@ -81,15 +81,15 @@ def test_check_release_detects_a_lost_acknowledged_release() -> None:
 
 def test_chaos_recorder_discards_unconfirmed_releases_after_an_acknowledgement() -> None:
     recorder = Recorder()
-    recorder.next_release("red", goes_back=False)
-    asked, release = recorder.next_release("red", goes_back=False)
+    recorder.next_release("red", may_roll_back=False)
+    asked, release = recorder.next_release("red", may_roll_back=False)
     assert (release, asked.possible) == (2, {0, 1, 2})
     asked.note_acknowledged(release)
     assert asked.possible == {2}
 
 
 def test_check_release_allows_a_rolled_back_release_until_the_update_completes() -> None:
-    asked = Asked(1, goes_back=True)
+    asked = ExpectedValue(1, may_roll_back=True)
     asked.note_acknowledged(2)
     asked.note_acknowledged(3)
     recorder = recorder_of(asked)
@@ -101,7 +101,7 @@ def test_check_release_allows_a_rolled_back_release_until_the_update_completes()
 
 
 def test_check_release_detects_a_broken_release_reported_as_running() -> None:
-    recorder = recorder_of(Asked(1))
+    recorder = recorder_of(ExpectedValue(1))
     recorder.failing.add(("red", 1))
     check_release(recorder, "red", inspect_output(1))
     for lie in (inspect_output(1, converged=True), inspect_output(1, updated=1)):
@@ -110,18 +110,18 @@ def test_check_release_detects_a_broken_release_reported_as_running() -> None:
 
 
 def test_chaos_check_detects_a_node_role_that_was_never_requested() -> None:
-    check_asked("the role of node1", Asked("manager", open={"worker"}), "worker")
+    check_expected("the role of node1", ExpectedValue("manager", open={"worker"}), "worker")
     with pytest.raises(Violation, match="the role of node1 is worker"):
-        check_asked("the role of node1", Asked("manager"), "worker")
+        check_expected("the role of node1", ExpectedValue("manager"), "worker")
 
 
 def test_chaos_check_detects_too_few_running_tasks_unless_they_were_evicted() -> None:
-    started = {slot: Start(1, slot, "node1", at=10.0) for slot in ("1", "2", "3", "4")}
-    check_floor(3, {"1", "2", "3"}, started, leaving={})
+    started = {slot: StartRecord(1, slot, "node1", at=10.0) for slot in ("1", "2", "3", "4")}
+    check_minimum_running(3, {"1", "2", "3"}, started, leaving={})
     with pytest.raises(Violation, match="2 slots run"):
-        check_floor(3, {"1", "2"}, started, leaving={"node2": math.inf, "node1": 9.0})
-    check_floor(3, {"1", "2"}, started, leaving={"node1": math.inf})
-    check_floor(3, {"1", "2"}, started, leaving={"node1": 11.0})  # evicted at 11.0; stops once its node learns of it
+        check_minimum_running(3, {"1", "2"}, started, leaving={"node2": math.inf, "node1": 9.0})
+    check_minimum_running(3, {"1", "2"}, started, leaving={"node1": math.inf})
+    check_minimum_running(3, {"1", "2"}, started, leaving={"node1": 11.0})  # evicted at 11.0; stops once its node learns of it
 
 
 def test_latest_starts_returns_the_most_recent_start_of_each_slot(tmp_path: Path) -> None:
@@ -129,7 +129,7 @@ def test_latest_starts_returns_the_most_recent_start_of_each_slot(tmp_path: Path
         (tmp_path / task).write_text(f"7 1 {node}\n")
         os.utime(tmp_path / task, (number, number))
     (tmp_path / "task3").write_text("")  # created but not written yet
-    assert latest_starts(tmp_path) == {"1": Start(7, "1", "node2", at=1.0)}
+    assert latest_starts(tmp_path) == {"1": StartRecord(7, "1", "node2", at=1.0)}
 
 
 def test_chaos_releases_are_valid_stack_files() -> None:
@@ -140,8 +140,8 @@ def test_chaos_releases_are_valid_stack_files() -> None:
 
 
 def test_chaos_command_result_is_classified_as_acknowledged_refused_unknown_or_failed() -> None:
-    assert Ended(0, "", "").is_acknowledged
-    assert Ended(3, "", "error[node.demote.quorum]: ...").is_refused
-    assert not Ended(3, "", "error[daemon.not_a_manager]: ...").is_refused  # another node might accept the command
-    assert Ended(None, "", "").is_unknown
-    assert [Ended(code, "", "").word for code in (0, 3, None, 1)] == ["acknowledged", "refused", "unknown", "failed"]
+    assert CommandResult(0, "", "").is_acknowledged
+    assert CommandResult(3, "", "error[node.demote.quorum]: ...").is_refused
+    assert not CommandResult(3, "", "error[daemon.not_a_manager]: ...").is_refused  # another node might accept the command
+    assert CommandResult(None, "", "").is_unknown
+    assert [CommandResult(code, "", "").outcome for code in (0, 3, None, 1)] == ["acknowledged", "refused", "unknown", "failed"]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.chaos.raft import Recorder, Violation, check, prepared, run
+from tests.chaos.raft import Recorder, Violation, check, raft_testbed, run
 from tests.simulation.raft.linearizability import Operation, Read, Write
 
 CHAOS_SECONDS = 12.0
@@ -23,13 +23,13 @@ def test_raft_chaos_run_loses_no_acknowledged_write(tmp_path: Path) -> None:
 def test_chaos_checker_detects_lost_writes_and_non_linearizable_histories(tmp_path: Path) -> None:
     async def scenario() -> None:
         recorder = Recorder()
-        async with prepared(tmp_path) as ground:
+        async with raft_testbed(tmp_path) as ground:
             leader = await ground.cluster.leader()
             await leader.kv.put([("kept", b"")])
             recorder.note_acknowledged("kept")
-            recorder.history.append(Operation("r0", Write("1"), recorder.place(), recorder.place()))
+            recorder.history.append(Operation("r0", Write("1"), recorder.next_timestamp(), recorder.next_timestamp()))
             await check(ground.cluster, recorder)
-            recorder.history.append(Operation("r0", Read(None), recorder.place(), recorder.place()))
+            recorder.history.append(Operation("r0", Read(None), recorder.next_timestamp(), recorder.next_timestamp()))
             with pytest.raises(Violation, match="no order"):
                 await check(ground.cluster, recorder)
             recorder.history.pop()
