@@ -55,6 +55,16 @@ METHODS = (
 )
 
 CALLED: dict[str, str] = {
+    "engine.AttachedContainer": "engine.Guest",
+    "engine.CertificateAuthority": "engine.Authority",
+    "engine.CertificateOrder": "engine.NameOrder",
+    "engine.FailureEvidence": "engine.Evidence",
+    "engine.NodeCondition": "engine.NodeTrouble",
+    "engine.NotificationSettings": "engine.Outlets",
+    "engine.ProxyEndpoint": "engine.Doorway",
+    "engine.SentNotification": "engine.Told",
+    "engine.SkippedCommit": "engine.PassedCommit",
+    "engine.VolumeLocation": "engine.VolumeHome",
     "raft.PreVoteRequest": "raft.AskPreVote",
     "raft.PreVoteResponse": "raft.PreVote",
     "raft.VoteRequest": "raft.AskVote",

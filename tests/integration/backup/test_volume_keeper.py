@@ -66,10 +66,10 @@ class FakeNode:
         return self._workers
 
     @asynccontextmanager
-    async def withheld(self, volume: str) -> AsyncGenerator[None]:
+    async def lock_volume(self, volume: str) -> AsyncGenerator[None]:
         yield
 
-    async def until_unused(self, volume: str) -> None:
+    async def wait_unused(self, volume: str) -> None:
         self.stopped += 1
         self._workers = []
 

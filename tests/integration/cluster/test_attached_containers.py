@@ -106,7 +106,7 @@ def test_standalone_container_attaches_to_and_detaches_from_an_overlay_network(c
 
     # A rejected attachment reports the reason.
     for container, network, reason in (
-        ("shop", "closed", "only tasks may be on"),
+        ("shop", "closed", "is not attachable"),
         ("shop", "nothing", 'no network named "nothing"'),
         ("over", "common", "has stopped"),
         ("nobody", "common", 'no container named "nobody" on this node'),

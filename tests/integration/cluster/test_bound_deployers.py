@@ -74,7 +74,10 @@ def test_deployer_cannot_bind_mount_the_daemon_data_directory(cluster: Cluster) 
 
     direct = ann.apply("direct", data)
     assert direct.returncode == 3
-    assert f"direct.yaml:6:9: error[policy.path]: direct_job binds {data}, which ann (deployer) may not" in direct.stderr
+    assert (
+        f"direct.yaml:6:9: error[policy.path]: direct_job bind-mounts {data}, which is not allowed for ann (deployer)"
+        in direct.stderr
+    )
 
     for name, source in (("link", ann.open / "link"), ("template", f"{ann.open}/{{{{.Service.Labels.where}}}}")):
         assert ann.apply(name, source).returncode == 5

@@ -53,7 +53,7 @@ def test_task_waits_for_the_down_node_with_its_volume_until_the_volume_is_releas
         "the pending task names its down node",
     )
     page = manager.cli("service", "ps", "db_pg", "-o", "json").out
-    assert f"its volume db_data is on {home.name}, which is down" in page
+    assert f"volume db_data is on {home.name}, which is down" in page
     home.start()
     manager.eventually(lambda: "rows=2" in rows(cluster), "the task restarts with its data")
     assert volume_node(cluster) is home

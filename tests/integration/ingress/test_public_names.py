@@ -26,7 +26,7 @@ def test_acme_order_survives_leader_failures_and_counts_failed_validations(tmp_p
     assert "app.example.com" in found["https"]
 
     refused = found["refused"]
-    assert "the authority refused" in refused["trouble"]
+    assert "the ACME server rejected the request" in refused["trouble"]
     assert (refused["certificate"], refused["attempts"], refused["wait"]) == (False, 1, 60)
     assert found["too_early"] == refused
     assert found["again"]["certificate"]

@@ -90,6 +90,6 @@ def test_crashing_release_is_fully_rolled_out_with_failure_action_continue(node:
     rollout = services["work_job"].rollout
     assert rollout is not None
     assert rollout.failed >= 3
-    assert "failed on the way" in rollout.message
+    assert "failed tasks" in rollout.message
     assert not node.services()["work_job"].converged
     assert node.cli("apply", "-f", file, "--timeout", "500ms").code == 4

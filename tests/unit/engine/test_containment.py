@@ -31,21 +31,21 @@ MODES = {
 }
 
 STAGES = [
-    ("replicated", step, "account_failures"),
-    ("replicated", step, "advance"),
-    ("replicated", advance, "_follow_ended"),
+    ("replicated", step, "count_failures"),
+    ("replicated", step, "advance_slot"),
+    ("replicated", advance, "_restart_ended"),
     ("replicated", advance, "_start_due"),
     ("replicated", replicated, "reconcile"),
     ("global", global_service, "reconcile"),
     ("replicated job", jobs, "reconcile_replicated"),
     ("global job", jobs, "reconcile_global"),
-    ("dependent", step, "is_held_back"),
-    ("dependent", dependencies, "_obstacle"),
+    ("dependent", step, "waits_for_dependencies"),
+    ("dependent", dependencies, "_unmet_condition"),
     ("replicated", step, "update"),
-    ("replicated", step, "describe"),
+    ("replicated", step, "update_rollout_message"),
     ("replicated", reap, "reap"),
     ("replicated", assign, "_assign_group"),
-    ("replicated", allocate, "_serve"),
+    ("replicated", allocate, "_allocate_service"),
 ]
 
 
@@ -96,7 +96,7 @@ def test_error_in_any_stage_freezes_only_the_affected_service(
     [
         (step, "allocate", "allocate"),
         (step, "assign", "assign"),
-        (step, "follow_revisions", "revisions"),
+        (step, "finish_revisions", "revisions"),
         (revisions, "_outcome", "revisions"),
     ],
 )

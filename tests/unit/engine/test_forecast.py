@@ -197,7 +197,7 @@ def test_forecast_completes_job_runs_and_then_starts_the_dependent_service() -> 
     assert 10 * SECOND < begun[-1].after < 20 * SECOND
 
 
-@pytest.mark.parametrize("limit", ["EVENTS_MAX", "LOOKS_MAX"])
+@pytest.mark.parametrize("limit", ["EVENTS_MAX", "SCANNED_TASKS_MAX"])
 def test_forecast_is_incomplete_when_it_reaches_a_work_limit(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, limit, 5)
     assert not update(a_cluster(4)).complete

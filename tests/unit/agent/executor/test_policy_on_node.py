@@ -82,5 +82,5 @@ def test_host_policy_never_allows_the_data_directory_through_a_path_entry(host: 
 
 
 def test_host_policy_rejects_a_privileged_container(host: Host) -> None:
-    with pytest.raises(TaskFault, match="asks for privileged"):
+    with pytest.raises(TaskFault, match="requests privileged mode"):
         host.check(host.open, privileged=True)

@@ -41,7 +41,7 @@ def test_stack_waits_for_approval_while_other_stacks_deploy() -> None:
             "bbbb2222",
             ["shop"],
         )
-        assert "shop waits for an approval" in [event.message for event in manager.view.events_after(0)]
+        assert "shop is waiting for approval" in [event.message for event in manager.view.events_after(0)]
         began = source.waits[0].since
         assert began is not None
         latest = (await manager.calls.call(HISTORY, HistoryRequest(), ANN)).items[0]

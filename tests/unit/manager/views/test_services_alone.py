@@ -49,7 +49,7 @@ def test_standalone_service_cannot_take_an_existing_stacks_name() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         await manager.apply(a_stack())
-        with pytest.raises(Refused, match='there is a stack "web" already'):
+        with pytest.raises(Refused, match='stack "web" already exists'):
             await manager.calls.call(APPLY, alone(a_stack("a:2")), ANN)
         assert manager.service("web_web").name == "web_web"
 
