@@ -31,7 +31,7 @@ from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, SpecRow, Task
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Store, Transaction
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState, Owner, Principal, PrincipalKind
 from stackd.engine.step import step
 from stackd.manager.deploy.plan import PlanOptions, make_plan

@@ -30,7 +30,7 @@ from typing import Any
 from benchmarks.support.figures import figure, ratio
 from stackd.agent.executor.network.proxy_namespace import PROXIES_DIR
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
-from tests.support.clients import host_name_clients as name_clients
+from tests.support.clients import host_name_clients
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 
 SERVER = """
@@ -102,7 +102,7 @@ def apply(node: ClusterNode, text: str) -> None:
 def start_load(cluster: Cluster, address: str, requests: int, connections: int, connection_mode: str) -> subprocess.Popen[str]:
     """Start an HTTP load generator on the third host, which is not an entry node."""
     arguments = (address, "plain.test", str(requests), str(connections), connection_mode)
-    command = [*cluster[2].host_of.enter, sys.executable, name_clients.__file__, *arguments]
+    command = [*cluster[2].host_of.enter, sys.executable, host_name_clients.__file__, *arguments]
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
 

@@ -27,7 +27,7 @@ from pathlib import Path
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks
-from stackd.net.overlay import reconciler as wiring
+from stackd.net.overlay import reconciler
 from stackd.net.overlay.endpoint import OverlayEndpoint
 from stackd.net.overlay.isolation import IsolationFilter
 from stackd.net.overlay.load_balancer import VipBackends
@@ -73,7 +73,7 @@ def attach(networks: OverlayReconciler, namespaces: Sequence[str]) -> list[float
         name = f"sdbench{number}"
         plugs = veths_of(name, [Attachment(network=FRONT, v4=f"{address(number)}/16")])
         gate = IsolationFilter(str(LOCAL_SUBNET[number + 2]), LOCAL_SUBNET)
-        member = wiring.OverlayMember(TaskId(f"t{number}"), name, plugs, gate.address, lambda: True, isolation=gate)
+        member = reconciler.OverlayMember(TaskId(f"t{number}"), name, plugs, gate.address, lambda: True, isolation=gate)
         began = time.perf_counter()
         networks.attach(member, file)
         took.append(time.perf_counter() - began)

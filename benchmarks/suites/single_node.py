@@ -27,7 +27,7 @@ from stackd.api.transport.client import Client
 from stackd.api.views import ServiceView
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
-from stackd.spec.surroundings import LoadContext
+from stackd.spec.load_context import LoadContext
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd, wait_until
 
 WAIT_SECONDS = 180.0

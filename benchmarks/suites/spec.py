@@ -17,7 +17,7 @@ from pathlib import Path
 from benchmarks.support.figures import figure
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
-from stackd.spec.surroundings import LoadContext
+from stackd.spec.load_context import LoadContext
 
 SERVICES = 2000
 STACKS = 200

@@ -17,8 +17,8 @@ from stackd.base.errors import StackdError
 from stackd.engine.state.values import Availability, Role
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
+from stackd.spec.load_context import LoadContext
 from stackd.spec.stack import StackSpec
-from stackd.spec.surroundings import LoadContext
 from tests.support.hosts.cluster import Cluster
 
 SERVICE = "bench_web"

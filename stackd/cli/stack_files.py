@@ -18,10 +18,10 @@ from stackd.cli.core.options import StackSelection
 from stackd.gitops.directory import DirectoryFiles, DirectoryTree
 from stackd.gitops.discovery import drop_used_override_warnings, filter_load_problems, find_stack_files, is_override
 from stackd.spec.load import LoadedDocument, LoadedStack, load_document, load_stack
+from stackd.spec.load_context import FileText, LoadContext
 from stackd.spec.problems import in_file_order
 from stackd.spec.report import format_problems
 from stackd.spec.stack import StackSpec
-from stackd.spec.surroundings import FileText, LoadContext
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,7 +208,7 @@ def _overrides(candidate: _Candidate, selection: StackSelection) -> tuple[FileTe
     """
     texts = [FileText(other.files.text(other.file), other.display_path) for other in candidate.overrides]
     if selection.project_name is not None:
-        from stackd.spec.yamltext import yaml_text
+        from stackd.spec.yaml_writer import yaml_text
 
         texts.append(FileText(yaml_text({"name": selection.project_name}).encode(), "--project-name"))
     return tuple(texts)

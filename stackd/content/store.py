@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import IO, NamedTuple
 
 from stackd.base.errors import NotFound, Refused, Retry, StackdError
-from stackd.base.sizes import format_binary_size
+from stackd.base.formatting import format_binary_size
 
 RESERVED_DISK_DIVISOR = 20
 """New content must leave 1/20 of the disk free, because the Raft log is on the same disk."""

@@ -9,11 +9,11 @@ from stackd.docker_api.fields import ZERO_TIME, format_time, with_stack
 from stackd.docker_api.request import DockerApiRequest, find_one
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.spec.docker.body import Body, omit_empty
-from stackd.spec.hiding import redact_values
+from stackd.spec.redact import redact_values
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Port, TaskSpec
 
 _SWARM = "com.docker.swarm"

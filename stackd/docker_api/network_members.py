@@ -8,7 +8,7 @@ from stackd.docker_api.containers import container_of, task_name
 from stackd.docker_api.nodes import LOOPBACK_ADDRESS, hostname_of
 from stackd.docker_api.request import DockerApiRequest
 from stackd.engine.state.model import Network, Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment
 from stackd.engine.state.view import View
 from stackd.spec.docker.body import Body, omit_empty

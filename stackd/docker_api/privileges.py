@@ -11,7 +11,7 @@ from typing import Any
 from stackd.http.messages import HttpError
 from stackd.spec.docker.body import Body
 from stackd.spec.stack import ContainerSpec
-from stackd.takeover import answers as docker
+from stackd.takeover import swarm_types
 
 NO_NEW_PRIVILEGES = "no-new-privileges:true"
 
@@ -23,7 +23,7 @@ _NO_PROFILE = "apparmor=unconfined"
 _DEFAULT_MODES = (None, "", "default")
 
 
-def options_of(privileges: docker.Privileges) -> tuple[str, ...]:
+def options_of(privileges: swarm_types.Privileges) -> tuple[str, ...]:
     """Convert Docker's `Privileges` to the equivalent security options. Raises HttpError(400)."""
     selinux, found = privileges.selinux or {}, [NO_NEW_PRIVILEGES] if privileges.no_new_privileges else []
     found += [_UNLABELLED] if selinux.get("Disable") else []

@@ -8,16 +8,16 @@ from stackd.docker_api.nodes import node_named
 from stackd.docker_api.objects import network_object
 from stackd.docker_api.request import DockerApiRequest, Filters, find_one
 from stackd.docker_api.spec_to_json import endpoint_spec, port_body, service_spec, task_spec
-from stackd.engine.slots.runs import runs_of, wanted_completions
+from stackd.engine.slots.job_runs import runs_of, wanted_completions
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Network, Service, Task
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.spec.docker.body import Body, omit_empty
-from stackd.spec.hiding import redact_values
+from stackd.spec.redact import redact_values
 from stackd.spec.stack import PublishMode, ServiceMode, TaskSpec
 
 

@@ -56,7 +56,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
-from stackd.takeover import answers as docker
+from stackd.takeover import swarm_types
 
 T = TypeVar("T")
 W = TypeVar("W", EndpointMode, FailureAction, MountType, PublishMode, RestartCondition, UpdateOrder)
@@ -92,7 +92,7 @@ def decode_json_object(body: bytes) -> dict[str, Any]:
 def convert_json(data: dict[str, Any], form: type[T]) -> T:
     """Convert decoded JSON to the struct type `form`. Raises HttpError(400)."""
     try:
-        return msgspec.convert(_normalize_case(docker.without_null(data), form), form)
+        return msgspec.convert(_normalize_case(swarm_types.without_null(data), form), form)
     except msgspec.ValidationError as error:
         raise bad_request(f"invalid request: {error}") from error
 
@@ -124,7 +124,7 @@ def _struct_in(form: Any) -> type[msgspec.Struct] | None:
 
 def parse_service_spec(view: View, data: dict[str, Any]) -> ParsedService:
     """Parse Docker's JSON service spec. Raises HttpError, or StackdError for an invalid value such as a constraint."""
-    given = convert_json({"Name": "", **data}, docker.ServiceSpec)
+    given = convert_json({"Name": "", **data}, swarm_types.ServiceSpec)
     task, labels = given.task_template, dict(given.labels)
     if task.container_spec is None or task.runtime not in ("", "container"):
         raise bad_request("only container services are supported, not plugins")
@@ -156,7 +156,7 @@ def _has_networks(data: dict[str, Any]) -> bool:
     return any(name.lower() == "networks" and value is not None for name, value in lower["tasktemplate"].items())
 
 
-def _settings(given: docker.ServiceSpec, labels: dict[str, str]) -> ServiceSettings:
+def _settings(given: swarm_types.ServiceSpec, labels: dict[str, str]) -> ServiceSettings:
     mode, replicas, at_once = _mode(given.mode)
     if not 0 <= replicas <= REPLICAS_MAX:
         raise bad_request(f"replicas must be between 0 and {REPLICAS_MAX}, not {replicas}")
@@ -171,7 +171,7 @@ def _settings(given: docker.ServiceSpec, labels: dict[str, str]) -> ServiceSetti
     )
 
 
-def _mode(mode: docker.Mode) -> tuple[ServiceMode, int, int]:
+def _mode(mode: swarm_types.Mode) -> tuple[ServiceMode, int, int]:
     """Return the service mode, the number of replicas or completions, and the maximum concurrency."""
     if sum(one is not None for one in (mode.replicated, mode.global_, mode.replicated_job, mode.global_job)) > 1:
         raise bad_request("must specify only one service mode")
@@ -191,7 +191,7 @@ def _parse_enum(kind: type[W], text: str, default: W, what: str) -> W:
         raise bad_request(f'invalid {what} "{text}": must be one of {", ".join(kind)}') from None
 
 
-def _update(update: docker.Update | None) -> UpdateConfig:
+def _update(update: swarm_types.Update | None) -> UpdateConfig:
     default = UpdateConfig()
     if update is None:
         return default
@@ -207,7 +207,7 @@ def _update(update: docker.Update | None) -> UpdateConfig:
     )
 
 
-def _restart(policy: docker.Restart) -> RestartPolicy:
+def _restart(policy: swarm_types.Restart) -> RestartPolicy:
     default = RestartPolicy()
     return RestartPolicy(
         condition=_parse_enum(RestartCondition, policy.condition, default.condition, "restart condition"),
@@ -217,7 +217,7 @@ def _restart(policy: docker.Restart) -> RestartPolicy:
     )
 
 
-def _placement(placement: docker.Placement) -> Placement:
+def _placement(placement: swarm_types.Placement) -> Placement:
     for text in placement.constraints:
         constraints.parse(text)
     return Placement(
@@ -227,7 +227,7 @@ def _placement(placement: docker.Placement) -> Placement:
     )
 
 
-def _platform(platforms: Sequence[docker.Platform]) -> str:
+def _platform(platforms: Sequence[swarm_types.Platform]) -> str:
     """Return the required platform, or "" for any. The Docker CLI lists all platforms of a multi-platform image, and then any
     node may try.
     """
@@ -236,7 +236,7 @@ def _platform(platforms: Sequence[docker.Platform]) -> str:
     return f"{platforms[0].os}/{platforms[0].architecture}".rstrip("/")
 
 
-def _resources(amounts: docker.Amounts) -> Resources:
+def _resources(amounts: swarm_types.Amounts) -> Resources:
     if min(amounts.nano_cpus, amounts.memory_bytes, amounts.pids) < 0:
         raise bad_request("resources cannot be negative")
     counted = [one.discrete_resource_spec for one in amounts.generic_resources]
@@ -246,7 +246,7 @@ def _resources(amounts: docker.Amounts) -> Resources:
     return Resources(nano_cpus=amounts.nano_cpus, memory_bytes=amounts.memory_bytes, pids=amounts.pids, generic=generic)
 
 
-def _port(port: docker.Port) -> Port:
+def _port(port: swarm_types.Port) -> Port:
     if not 0 < port.target_port <= PORT_MAX or not 0 <= port.published_port <= PORT_MAX:
         raise bad_request(f"ports must be between 1 and {PORT_MAX}")
     if port.protocol not in ("tcp", "udp", "sctp"):
@@ -255,14 +255,14 @@ def _port(port: docker.Port) -> Port:
     return Port(target=port.target_port, published=port.published_port, protocol=port.protocol, mode=mode)
 
 
-def _attachment(view: View, data: docker.Attachment) -> NetworkAttachment:
+def _attachment(view: View, data: swarm_types.Attachment) -> NetworkAttachment:
     name = data.target
     if name not in PREDEFINED:
         name = find_one(view.networks.values(), data.target, "network", lambda row: row.id, lambda row: row.name).name
     return NetworkAttachment(network=name, aliases=data.aliases, driver_options=pairs(data.driver_opts))
 
 
-def _container(view: View, data: docker.Container, platform: str) -> ContainerSpec:
+def _container(view: View, data: swarm_types.Container, platform: str) -> ContainerSpec:
     shorthand.image(data.image)
     default = ContainerSpec(image=data.image)
     credentials = data.privileges.credential_spec
@@ -304,8 +304,8 @@ def _container(view: View, data: docker.Container, platform: str) -> ContainerSp
     )
 
 
-def _healthcheck(data: docker.Healthcheck | None) -> Healthcheck | None:
-    if data is None or data == docker.Healthcheck():
+def _healthcheck(data: swarm_types.Healthcheck | None) -> Healthcheck | None:
+    if data is None or data == swarm_types.Healthcheck():
         return None
     return Healthcheck(
         test=data.test,
@@ -317,7 +317,7 @@ def _healthcheck(data: docker.Healthcheck | None) -> Healthcheck | None:
     )
 
 
-def _mount(data: docker.Mount) -> Mount:
+def _mount(data: swarm_types.Mount) -> Mount:
     kind = _parse_enum(MountType, data.type, MountType.BIND, "mount type")
     if not posixpath.isabs(data.target):
         raise bad_request(f'invalid mount target "{data.target}": must be an absolute path')
@@ -342,7 +342,9 @@ def _mount(data: docker.Mount) -> Mount:
     )
 
 
-def _files(view: View, kind: ExternalKind, data: Iterable[tuple[str, str, docker.TargetFile | None]]) -> tuple[FileRef, ...]:
+def _files(
+    view: View, kind: ExternalKind, data: Iterable[tuple[str, str, swarm_types.TargetFile | None]]
+) -> tuple[FileRef, ...]:
     """Resolve config or secret references to their current content. A reference without a target file is a credential spec, and
     is skipped.
     """
@@ -367,7 +369,7 @@ def _files(view: View, kind: ExternalKind, data: Iterable[tuple[str, str, docker
 
 def parse_network_spec(data: dict[str, Any]) -> tuple[NetworkSpec, str]:
     """Parse Docker's JSON network spec, and return it with the name of its stack. Raises HttpError."""
-    given = convert_json({"Id": "", **data}, docker.Network)
+    given = convert_json({"Id": "", **data}, swarm_types.Network)
     if data.get("Ingress") or data.get("ConfigOnly") or (data.get("ConfigFrom") or {}).get("Network"):
         raise bad_request("ingress and config-only networks are not supported: every node already serves published ports")
     labels = dict(given.labels)

@@ -18,11 +18,11 @@ from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
 from stackd.engine.admit.inputs import Input, Reply, ReportTasks, Wake
-from stackd.engine.slots.turns import update_blockers
+from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Store, Transaction, View
-from stackd.engine.state.taskstate import Step, TaskState, is_terminal, next_step
+from stackd.engine.state.task_state import Step, TaskState, is_terminal, next_step
 from stackd.engine.state.values import ACTIVE, NodeState
 from stackd.engine.step import step
 

@@ -18,34 +18,34 @@ from typing import assert_never
 import msgspec
 
 from stackd.base.ids import Entropy, ServiceId
-from stackd.base.texts import truncate_middle
 from stackd.base.time import Instant
+from stackd.base.truncation import truncate_middle
 from stackd.engine.admit import admit
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.admit.references import collect_objects
 from stackd.engine.admit.revert import revert_failed
 from stackd.engine.admit.revisions import finish_revisions, trim_revisions
-from stackd.engine.admit.turns import apply_pending_version
-from stackd.engine.allocate.allocate import allocate, release_unused
-from stackd.engine.allocate.doorways import reconcile_proxy_endpoints
-from stackd.engine.schedule.assign import assign
+from stackd.engine.admit.update_order import apply_pending_version
+from stackd.engine.allocate.allocator import allocate, release_unused
+from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
 from stackd.engine.schedule.rebalance import rebalance
-from stackd.engine.slots import global_service, jobs, reap, replicated
-from stackd.engine.slots.advance import advance_slot
+from stackd.engine.schedule.scheduler import assign
+from stackd.engine.slots import global_service, jobs, reaper, replicated
 from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
+from stackd.engine.slots.lifecycle import advance_slot
 from stackd.engine.slots.orphans import orphan_lost
 from stackd.engine.slots.rollout import count_failures
-from stackd.engine.slots.steady import schedule_stability_check
-from stackd.engine.slots.tasks import SlotSet
-from stackd.engine.slots.turns import is_update_blocked, still_waits
-from stackd.engine.slots.update import update, update_rollout_message
+from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.stability import schedule_stability_check
+from stackd.engine.slots.update_order import is_update_blocked, still_waits
+from stackd.engine.slots.updater import update, update_rollout_message
 from stackd.engine.slots.volumes import reconcile_volumes
 from stackd.engine.state.dirty import CONTENT, REVERTING, Dirty, slot_key
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.store import Tables, Transaction
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ServiceMode
 
 _ERROR_LENGTH = 300
@@ -105,7 +105,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     run_stage("revisions", partial(finish_revisions, draft, dirty))
     if dirty.garbage or CONTENT in dirty.services:
         run_stage("objects", partial(collect_objects, draft))
-        run_stage("content", partial(reap.collect_content, draft))
+        run_stage("content", partial(reaper.collect_content, draft))
         run_stage("history", partial(trim_revisions, draft))
     run_stage("networks", partial(release_unused, draft))
     transaction, rest = draft.transaction(), _deferred_work(draft)
@@ -143,7 +143,7 @@ def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
     slots = SlotSet(draft, service, dirty.services[service_id])
     reconcile_volumes(slots)
     if service.removing:
-        reap.remove_all(slots)
+        reaper.remove_all(slots)
         return
     count_failures(slots)
     present = draft.services.get(service_id) or service
@@ -195,10 +195,10 @@ def _finalize_service(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None
     if service is None:
         return
     update_rollout_message(draft, service)
-    scope = None if service_id in dirty.stability_due else reap.with_removed_slots(draft, service, dirty.services[service_id])
+    scope = None if service_id in dirty.stability_due else reaper.with_removed_slots(draft, service, dirty.services[service_id])
     slots = SlotSet(draft, service, scope)
     schedule_stability_check(slots)
-    reap.reap(slots)
+    reaper.reap(slots)
     dirty.garbage = dirty.garbage or service_id not in draft.services
     if service_id in dirty.waiting and not still_waits(draft, service):
         draft.more[service_id] = None

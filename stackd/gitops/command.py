@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from stackd.base.errors import Retry, StackdError
-from stackd.base.texts import truncate_middle
+from stackd.base.truncation import truncate_middle
 from stackd.gitops.credentials import CredentialFiles, Credentials
 from stackd.gitops.remote import Remote
 

@@ -13,7 +13,7 @@ from typing import Protocol
 from stackd.base.errors import StackdError
 from stackd.gitops.discovery import SUFFIXES
 from stackd.gitops.git import FILES, LINK, SUBMODULE, TreeEntry
-from stackd.gitops.mounted import MountPacker
+from stackd.gitops.mount_packing import MountPacker
 from stackd.gitops.placeholders import reject_placeholder
 from stackd.spec.files import MAX_FILE_BYTES, Packed
 from stackd.spec.load import MAX_BYTES

@@ -19,7 +19,7 @@ from stackd.gitops.discovery import StackFile, drop_used_override_warnings, filt
 from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
 from stackd.spec.files import Files, Packed
 from stackd.spec.load import LoadedStack, load_stack
-from stackd.spec.surroundings import LoadContext
+from stackd.spec.load_context import LoadContext
 
 
 @dataclass(frozen=True, slots=True)

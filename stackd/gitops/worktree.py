@@ -10,7 +10,7 @@ from pathlib import Path
 
 from stackd.gitops.git import LINK, TreeEntry
 from stackd.gitops.git_tree import GitTree
-from stackd.gitops.mounted import MountPacker, MountStore
+from stackd.gitops.mount_packing import MountPacker, MountStore
 
 _GIT = ".git"
 

@@ -17,7 +17,7 @@ from email.utils import formatdate
 from pathlib import Path
 
 from stackd.base.errors import Refused
-from stackd.http.conversation import HttpConnection
+from stackd.http.connection import HttpConnection
 from stackd.http.messages import Hijack, HttpError, HttpHandler, Request, RequestHead, Response
 from stackd.http.stream import Stream
 

@@ -17,10 +17,10 @@ from typing import BinaryIO
 import msgspec
 
 from stackd.base.errors import StackdError
+from stackd.images.disk_space import DiskSpaceGuard
+from stackd.images.manifests import MAX_MANIFEST_BYTES, copy_verified, image_from_config, resolve_image
 from stackd.images.model import Descriptor, Image, Manifest, Platform, parse_json
-from stackd.images.offers import MAX_MANIFEST_BYTES, copy_verified, image_from_config, resolve_image
 from stackd.images.reference import normalize_image_name
-from stackd.images.room import DiskSpaceGuard
 from stackd.images.store import ImageSource, ImageStore, ProgressCallback
 
 _ENTRIES_LIMIT = 100_000

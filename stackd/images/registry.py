@@ -21,13 +21,13 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from stackd.base.errors import Retry, StackdError
-from stackd.base.sizes import format_binary_size
+from stackd.base.formatting import format_binary_size
 from stackd.images.credentials import RegistryCredentials, docker_config_dir, find_credentials, registry_tls_context
+from stackd.images.disk_space import DiskSpaceGuard
 from stackd.images.logins import RegistryLogin
+from stackd.images.manifests import MAX_MANIFEST_BYTES, copy_verified, resolve_image
 from stackd.images.model import Descriptor, Image, Platform
-from stackd.images.offers import MAX_MANIFEST_BYTES, copy_verified, resolve_image
 from stackd.images.reference import DEFAULT_REGISTRY, ImageReference, normalize_image_name, parse_reference
-from stackd.images.room import DiskSpaceGuard
 from stackd.images.store import ImageStore, ProgressCallback
 from stackd.util.http import Redirects, opener
 

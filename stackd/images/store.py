@@ -29,9 +29,9 @@ import msgspec
 
 from stackd.base.errors import NotFound, Refused, Retry, StackdError
 from stackd.base.records import Record, decoder, encode
+from stackd.images.disk_space import DISK_FULL_ERRNOS
 from stackd.images.model import Image
 from stackd.images.reference import matches, normalize_image_name
-from stackd.images.room import DISK_FULL_ERRNOS
 from stackd.util.files import sync_directory, write_atomic
 
 CLAIM_FILE = "image"

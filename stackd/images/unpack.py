@@ -22,7 +22,7 @@ import tarfile
 import zlib
 
 from stackd.images import userns, zstd
-from stackd.images.room import DISK_FULL_ERRNOS, DiskSpaceGuard
+from stackd.images.disk_space import DISK_FULL_ERRNOS, DiskSpaceGuard
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

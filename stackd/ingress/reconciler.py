@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from stackd.base.errors import StackdError
-from stackd.base.latest import LatencyWindow
+from stackd.base.latency import LatencyWindow
 from stackd.engine.state.values import Attachment
 from stackd.ingress.desired_state import NO_INGRESS, NodeIngress, merge_ingress_update
 from stackd.ingress.haproxy_config import BACKENDS, CHROOT, FILES, config_description, render_config

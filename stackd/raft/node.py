@@ -21,19 +21,18 @@ from typing import assert_never
 
 from stackd.base.errors import StackdError, Unavailable
 from stackd.raft.backup import Content
-from stackd.raft.changes import MembershipChanges
 from stackd.raft.compaction import Compaction
+from stackd.raft.connected_peers import ConnectedPeers
 from stackd.raft.consensus import InstalledSnapshot, NotLeader, SnapshotView
-from stackd.raft.contacts import ConnectedPeers
 from stackd.raft.disk import Disk
 from stackd.raft.entry import Entry, StorageFailed, check_entry_size
 from stackd.raft.frame import Kind, RaftIdentity
 from stackd.raft.hardened import HardenedSyncObj
-from stackd.raft.installation import SnapshotReceiver
 from stackd.raft.journal import Journal
-from stackd.raft.leaderterm import LeaderTerm
+from stackd.raft.leader_term import LeaderTerm
 from stackd.raft.library import RaftContext
 from stackd.raft.membership import Membership
+from stackd.raft.membership_changes import MembershipChanges
 from stackd.raft.message import (
     AnyMessage,
     AppendEntriesResponse,
@@ -48,6 +47,7 @@ from stackd.raft.replication import Replication
 from stackd.raft.sealing import Keyring
 from stackd.raft.settings import DEFAULT_SETTINGS, Settings
 from stackd.raft.snapshot import SnapshotJob
+from stackd.raft.snapshot_receiver import SnapshotReceiver
 from stackd.raft.state import EntryPosition
 from stackd.raft.storage import open_storage
 from stackd.raft.ticket import NodeOutput, Ticket

@@ -12,7 +12,7 @@ from collections.abc import Callable, Set
 from stackd.base.errors import Refused, Unavailable
 from stackd.raft.hardened import HardenedSyncObj
 from stackd.raft.journal import Journal
-from stackd.raft.leaderterm import LeaderTerm
+from stackd.raft.leader_term import LeaderTerm
 from stackd.raft.settings import Settings
 from stackd.raft.ticket import Ticket
 

@@ -15,14 +15,14 @@ import msgspec
 from stackd.base.ids import ServiceId
 from stackd.engine.admit.inputs import Wake
 from stackd.engine.check import check_state, check_transition
-from stackd.engine.slots.places import END_OF_SLOTS
+from stackd.engine.slots.update_slots import END_OF_SLOTS
 from stackd.engine.state.ledger import Ledger
 from stackd.engine.state.model import Event, Row, Service, Task
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Tables
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 from stackd.engine.step import step
-from stackd.simulation.promises import TemporalInvariants
+from stackd.simulation.invariants import TemporalInvariants
 
 FULL_CHECK_ENTRIES = 4
 """Number of log entries between two checks of the whole state."""

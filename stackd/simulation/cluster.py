@@ -19,7 +19,7 @@ from stackd.base.ids import NodeId, new_id
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import DeployRevision, Input, RaiseLevel, Reply
 from stackd.engine.check import check_state
-from stackd.engine.slots.manifests import contents_of
+from stackd.engine.slots.manifest_retention import contents_of
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, Owner
 from stackd.engine.state.view import View
@@ -29,13 +29,13 @@ from stackd.manager.deploy.staging import deploy, prepare
 from stackd.raft.ensemble import Ensemble, EnsembleTiming
 from stackd.security.keys import KEY_BYTES, RootKey
 from stackd.simulation.checker import Checker, differing_tables
-from stackd.simulation.data import VolumeDataChecker
-from stackd.simulation.engines import EngineFailureChecker
-from stackd.simulation.fences import FencingChecker
+from stackd.simulation.convergence import find_convergence_gaps
+from stackd.simulation.engine_failures import EngineFailureChecker
+from stackd.simulation.fencing import FencingChecker
 from stackd.simulation.host import FakeHost
 from stackd.simulation.manager import SimulatedManager
 from stackd.simulation.node import SimulatedNode
-from stackd.simulation.settled import find_convergence_gaps
+from stackd.simulation.volume_data import VolumeDataChecker
 from stackd.spec.stack import StackSpec
 
 T = TypeVar("T")

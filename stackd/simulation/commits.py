@@ -23,7 +23,7 @@ from stackd.engine.admit.inputs import ApproveSource, PutSource, Rejected
 from stackd.engine.admit.sources import SKIPPED_COMMITS_MAX
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.store import Changes
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, RevisionState, SkippedCommit, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.runner import SourceRunner

@@ -16,7 +16,7 @@ from stackd.engine.schedule.filters import FILTERS
 from stackd.engine.state.model import Event
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.taskstate import Step, TaskState, is_terminal, next_step
+from stackd.engine.state.task_state import Step, TaskState, is_terminal, next_step
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 

@@ -11,18 +11,18 @@ from collections.abc import Coroutine
 from dataclasses import dataclass, field
 from typing import Any
 
-from stackd.engine.slots import advance, reap, rollout, update
+from stackd.engine.slots import lifecycle, reaper, rollout, updater
 from stackd.manager.core.cluster_time import SLOWEST
 from stackd.raft.ensemble import EnsembleTiming
 from stackd.simulation.branches import BranchCoverage
 from stackd.simulation.cluster import SimulatedCluster
-from stackd.simulation.corners import GRAIN, NODES, SCENARIOS, SEED
 from stackd.simulation.coverage import Counts, CoverageRecorder, required_events
 from stackd.simulation.faults import FaultInjector
 from stackd.simulation.loop import run
-from stackd.simulation.population import diversify_nodes
+from stackd.simulation.scenario_driver import ScenarioDriver
+from stackd.simulation.scenarios import GRAIN, NODES, SCENARIOS, SEED
 from stackd.simulation.source import KINDS, SimulatedSource
-from stackd.simulation.stage import ScenarioDriver
+from stackd.simulation.spec_generator import diversify_nodes
 from stackd.simulation.workload import Workload
 
 CHANGES = 500
@@ -44,7 +44,7 @@ LARGE_EVERY = 50
 MANY_NODES = 50
 """Size of the large cluster that one in `LARGE_EVERY` seeds uses. Such a seed costs several times as much as the others."""
 
-INSTRUMENTED_MODULES = (update, rollout, advance, reap)
+INSTRUMENTED_MODULES = (updater, rollout, lifecycle, reaper)
 """Engine modules in which every branch must be covered."""
 
 branches = BranchCoverage()

@@ -28,7 +28,7 @@ from stackd.api.agent.messages import REMOVES_VOLUMES
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import decoder, encode
 from stackd.base.time import Instant
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription
 from stackd.spec.stack import Resources
 

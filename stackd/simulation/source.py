@@ -21,10 +21,10 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.simulation.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster
 from stackd.simulation.loop import VirtualClock
-from stackd.simulation.population import GOOD_IMAGES, LAST_IMAGE
+from stackd.simulation.spec_generator import GOOD_IMAGES, LAST_IMAGE
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.load import LoadedStack
-from stackd.spec.sourcemap import SourceMap
+from stackd.spec.source_map import SourceMap
 
 NAME = "main"
 REPOSITORIES = ("here", "there")

@@ -35,7 +35,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.values import SYSTEM, Availability, Owner
 from stackd.manager.deploy.staging import PreparedStacks, prepare
 from stackd.simulation.cluster import SimulatedCluster, Violation
-from stackd.simulation.population import SpecGenerator, make_runnable
+from stackd.simulation.spec_generator import SpecGenerator, make_runnable
 from stackd.spec.stack import ServiceSpec, StackSpec
 
 STACK_NAMES = ("shop", "blog", "mail", "wiki")

@@ -21,7 +21,9 @@ from stackd.spec import environment as variables
 from stackd.spec.decoding import decoded
 from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
 from stackd.spec.interpolate import ENCODING_HINT, interpolate, is_text
+from stackd.spec.load_context import FileText, LoadContext, layered
 from stackd.spec.merge import merge_services, merge_stacks, with_defaults
+from stackd.spec.merge_tags import remove_path, tagged_paths
 from stackd.spec.nodes import Mapping as MappingNode
 from stackd.spec.nodes import Node
 from stackd.spec.problems import Problems
@@ -29,9 +31,7 @@ from stackd.spec.read.ports import MAX_PORTS
 from stackd.spec.read.service import Base, WrittenService
 from stackd.spec.read.stack import Include, WrittenStack, read_stack
 from stackd.spec.rebase import rebased_service, rebased_stack
-from stackd.spec.sourcemap import SourceMap
-from stackd.spec.surroundings import FileText, LoadContext, layered
-from stackd.spec.taken import remove_path, tagged_paths
+from stackd.spec.source_map import SourceMap
 
 T = TypeVar("T")
 

@@ -12,8 +12,8 @@ from typing import Any
 
 import msgspec
 
+from stackd.base.formatting import format_binary_size, format_short_duration
 from stackd.base.records import Pairs
-from stackd.base.sizes import format_binary_size, format_short_duration
 
 _SECTIONS = {
     "mode": "deploy.mode",

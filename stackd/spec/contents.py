@@ -8,7 +8,7 @@ from stackd.base.errors import StackdError
 from stackd.spec.document import FileObjectDocument
 from stackd.spec.encrypted import is_encrypted, split_key
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_FILE_BYTES, MAX_SECRET_BYTES, Files
-from stackd.spec.placed import PathProblems
+from stackd.spec.path_problems import PathProblems
 
 MAX_TOTAL_BYTES = 64 * 1024 * 1024
 """Maximum total size of a stack's configs and secrets, counting each use separately."""

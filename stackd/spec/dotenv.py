@@ -18,9 +18,9 @@ from stackd.base.errors import Position, StackdError
 from stackd.spec.decoding import decoded, lines_of
 from stackd.spec.encrypted import is_encrypted
 from stackd.spec.interpolate import Interpolation
+from stackd.spec.load_context import FileText, LoadContext, layered
 from stackd.spec.nodes import Scalar, SourceText, shortened
 from stackd.spec.problems import Problems
-from stackd.spec.surroundings import FileText, LoadContext, layered
 
 VARIABLES_FILE = ".env"
 

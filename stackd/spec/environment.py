@@ -12,9 +12,9 @@ from collections.abc import Mapping
 
 from stackd.base.errors import Position, StackdError
 from stackd.spec.decoding import decoded, lines_of
+from stackd.spec.load_context import FileText
 from stackd.spec.nodes import shortened
 from stackd.spec.problems import Problems
-from stackd.spec.surroundings import FileText
 
 _QUOTED = re.compile(
     r"""(?:"[^"]*"|'[^']*'|[\u201c\u201e][^\u201c\u201d]*[\u201c\u201d]|[\u2018\u201a][^\u2019]*\u2019)\s*(?:\s#.*)?"""

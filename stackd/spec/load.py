@@ -32,13 +32,13 @@ from stackd.spec.decoding import decoded
 from stackd.spec.document import StackDocument
 from stackd.spec.dotenv import with_variable_files
 from stackd.spec.encrypted import reject_encrypted
+from stackd.spec.load_context import FileText, LoadContext
 from stackd.spec.nodes import Node, Scalar, SourceText
 from stackd.spec.problems import Problems
 from stackd.spec.profiles import with_profiles
 from stackd.spec.resolve.stack import resolve
-from stackd.spec.sourcemap import SourceMap
+from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import StackSpec
-from stackd.spec.surroundings import FileText, LoadContext
 from stackd.spec.tree import Event, Kind, build
 
 T = TypeVar("T")
@@ -255,12 +255,9 @@ def _paste_error(source: SourceText, line: int) -> StackdError | None:
 
     This detects lines that are not part of the file, and lookalike characters on this line or the previous one.
     """
-    from stackd.spec import (
-        lookalikes,  # imported lazily: only needed for invalid YAML
-        pasted,  # imported lazily: only needed for invalid YAML
-    )
+    from stackd.spec import lookalikes, paste_artifacts
 
-    found = pasted.find_pasted_line(source, line)
+    found = paste_artifacts.find_pasted_line(source, line)
     if found is not None:
         number, what, hint = found
         position = source.position(number, 0, len(source.lines[number]))

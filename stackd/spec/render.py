@@ -24,7 +24,7 @@ from stackd.spec.document import (
     StackDocument,
     UlimitDocument,
 )
-from stackd.spec.hostpaths import host_path
+from stackd.spec.host_paths import host_path
 from stackd.spec.interpolate import SECTIONS, escaped
 from stackd.spec.read.value import EXTENSION
 from stackd.spec.stack import BackupSettings, MountType, Route

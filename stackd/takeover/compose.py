@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from stackd.spec.resolve.links import DEFAULT_NETWORK
-from stackd.takeover.containers import NETWORK, PROJECT, Config, Container, Engine, HostConfig, MountPoint
-from stackd.takeover.found import Body, ImportedStack, Note, non_empty
+from stackd.spec.resolve.references import DEFAULT_NETWORK
+from stackd.takeover.container_types import NETWORK, PROJECT, Config, Container, Engine, HostConfig, MountPoint
 from stackd.takeover.names import KeyAllocator, folder_of
+from stackd.takeover.result import Body, ImportedStack, Note, non_empty
 from stackd.takeover.service import cpus_text, environment_of, healthcheck_body, size_text
 
 _COMPOSE = "com.docker.compose."

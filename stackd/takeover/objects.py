@@ -6,10 +6,10 @@ import ipaddress
 import re
 
 from stackd.spec.docker.body import IMAGE_LABEL, NAMESPACE_LABEL
-from stackd.spec.resolve.links import DEFAULT_NETWORK
-from stackd.takeover.answers import Cluster, ConfigUse, Labels, Mount, Network, Object, Pool, SecretUse, Swarm, TargetFile
-from stackd.takeover.found import Body, Note, non_empty
+from stackd.spec.resolve.references import DEFAULT_NETWORK
 from stackd.takeover.names import KeyAllocator
+from stackd.takeover.result import Body, Note, non_empty
+from stackd.takeover.swarm_types import Cluster, ConfigUse, Labels, Mount, Network, Object, Pool, SecretUse, Swarm, TargetFile
 
 SECRETS = "secrets"
 """The directory for secret values, which is ignored by git."""

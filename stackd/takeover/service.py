@@ -10,11 +10,22 @@ from collections.abc import Sequence
 from stackd.base.time import SECOND
 from stackd.spec.docker.body import IMAGE_LABEL
 from stackd.spec.render import duration_text
-from stackd.spec.resolve.links import DEFAULT_NETWORK
+from stackd.spec.resolve.references import DEFAULT_NETWORK
 from stackd.spec.stack import ServiceMode
-from stackd.takeover.answers import Amounts, Attachment, Container, Healthcheck, Mode, Mount, Port, Restart, ServiceSpec, Update
-from stackd.takeover.found import Body, Note, non_empty
 from stackd.takeover.objects import StackObjects
+from stackd.takeover.result import Body, Note, non_empty
+from stackd.takeover.swarm_types import (
+    Amounts,
+    Attachment,
+    Container,
+    Healthcheck,
+    Mode,
+    Mount,
+    Port,
+    Restart,
+    ServiceSpec,
+    Update,
+)
 
 
 def service_body(key: str, spec: ServiceSpec, container: Container, objects: StackObjects) -> Body:

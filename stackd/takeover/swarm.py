@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from stackd.spec.docker.body import NAMESPACE_LABEL
-from stackd.takeover.answers import Mount, Service, Swarm
-from stackd.takeover.found import Body, ImportedStack, Note
 from stackd.takeover.names import KeyAllocator, folder_of
 from stackd.takeover.objects import StackObjects
+from stackd.takeover.result import Body, ImportedStack, Note
 from stackd.takeover.service import service_body
+from stackd.takeover.swarm_types import Mount, Service, Swarm
 
 LOOSE = "loose"
 """The directory for services that are not in a stack (`docker service create`)."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from stackd.engine.state.policy import DATA_FOLDERS, HostAccess, denied_access, host_access_of
+from stackd.engine.state.host_policy import DATA_FOLDERS, HostAccess, denied_access, host_access_of
 from stackd.spec.load import LoadedDocument
 from stackd.spec.resolve.stack import resolve
 from tests.corpus.test_corpus import folders

@@ -148,13 +148,13 @@ def _no_wakeups(original: Any) -> Any:
 
 
 BUGS = (
-    Bug("updates exceed their parallelism by one", "stackd.engine.slots.update:update_config_of", _one_more_in_parallel),
+    Bug("updates exceed their parallelism by one", "stackd.engine.slots.updater:update_config_of", _one_more_in_parallel),
     Bug("the scheduler ignores port conflicts", "stackd.engine.schedule.filters:FILTERS", _without("schedule.port_in_use")),
     Bug("the scheduler uses unavailable nodes", "stackd.engine.schedule.filters:FILTERS", _without("schedule.not_ready")),
     Bug("drained nodes keep their tasks", "stackd.engine.slots.slots:node_eviction_reason", _ignores_drains),
     Bug("a new leader forgets the failures of an update", "stackd.engine.admit:_full_pass", _forgets_failures),
-    Bug("restarts are not counted", "stackd.engine.slots.advance:attempts_after", _returns_empty),
-    Bug("a replacement doesn't wait for the old task", "stackd.engine.slots.tasks:still_stopping", _returns_none),
+    Bug("restarts are not counted", "stackd.engine.slots.lifecycle:attempts_after", _returns_empty),
+    Bug("a replacement doesn't wait for the old task", "stackd.engine.slots.slot_set:still_stopping", _returns_none),
     Bug("a slot number is allocated twice", "stackd.engine.slots.replicated:free_numbers", _all_numbers),
     Bug("node changes trigger no reconciliation", "stackd.engine.state.dirty:Dirty.mark_node", _returns_empty),
     Bug("agent sessions are never closed", "stackd.manager.dispatcher.session:AgentSession.end", _returns_empty),
@@ -175,34 +175,34 @@ BUGS = (
     Bug("a restarted agent doesn't inspect its tasks", "stackd.agent.tasks.runner:TaskRunner.__init__", _knows_the_host),
     Bug(
         "the end of a job's last attempt is ignored",
-        "stackd.engine.slots.runs:_undetermined_slots",
+        "stackd.engine.slots.job_runs:_undetermined_slots",
         _no_slots,
         found_by=("tests/property/engine/test_job_properties.py",),
     ),
     Bug(
         "a removed generic resource is assigned again",
-        "stackd.engine.schedule.nodes:still_offered",
+        "stackd.engine.schedule.node_info:still_offered",
         _keeps_held_resources,
         found_by=("tests/unit/engine/test_scheduling.py",),
     ),
     Bug(
         "prepared tasks never release their resources",
-        "stackd.engine.slots.update:_UpdatePass._preempt_prepared",
+        "stackd.engine.slots.updater:_UpdatePass._preempt_prepared",
         _returns_empty,
-        found_by=("tests/unit/engine/test_progress.py",),
+        found_by=("tests/unit/engine/test_stalled_updates.py",),
     ),
     Bug("an outdated spec counts as current", "stackd.engine.slots.slots:DesiredSpec.is_up_to_date", _returns_true),
     Bug(
         "a rolled-back revision counts as converged",
         "stackd.engine.admit.revisions:_was_rolled_back",
         _returns_false,
-        found_by=("tests/simulation/test_commit_histories.py",),
+        found_by=("tests/simulation/test_commits.py",),
     ),
     Bug(
         "a changed source is deployed from a stale cache",
         "stackd.gitops.snapshot:_Parsed.is_current",
         _returns_true,
-        found_by=("tests/simulation/test_commit_histories.py",),
+        found_by=("tests/simulation/test_commits.py",),
     ),
     Bug(
         "tasks are not spread",
@@ -235,8 +235,8 @@ def detect_bug(number: int, seeds: Sequence[int]) -> tuple[int, str]:
         with redirect_stdout(StringIO()):
             failed = pytest.main(["-q", "-x", "-p", "no:cacheprovider", *bug.found_by]) != 0
         return (0, "the listed tests fail") if failed else (-1, "")
-    from stackd.simulation.corners import SCENARIOS
     from stackd.simulation.history import play, play_scenario
+    from stackd.simulation.scenarios import SCENARIOS
 
     for played, seed in enumerate(seeds, start=1):
         if error := play(seed).error:

@@ -39,7 +39,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability
 from stackd.engine.state.view import View
 from stackd.simulation.cluster import SimulatedCluster, Violation

@@ -9,7 +9,7 @@ import pytest
 
 from stackd.engine.admit.inputs import Applied, RemoveStack, RollbackService, ScaleService, UpdateNode
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeState, RolloutState
 from stackd.simulation.cluster import SimulatedCluster
 from stackd.simulation.loop import run

@@ -9,7 +9,7 @@ import pytest
 
 from stackd.base.time import HOUR, SECOND, Duration
 from stackd.engine.admit.inputs import Applied, RemoveStack, ScaleService
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.raft.consensus import NotLeader
 from stackd.simulation.cluster import SimulatedCluster

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.simulation.corners import SCENARIOS
 from stackd.simulation.coverage import format_table, missing_events
 from stackd.simulation.history import CHANGES, FAULTS, RunResult
+from stackd.simulation.scenarios import SCENARIOS
 from stackd.simulation.soak import load_required_coverage, run_all, total_coverage
 
 REGRESSION_SEEDS = (

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
-from stackd.engine.state.policy import HOST, HostAccess, denied_access, host_access_of, is_within
+from stackd.engine.state.host_policy import HOST, HostAccess, denied_access, host_access_of, is_within
 
 
 async def check_host_access(context: TaskContext, hidden: Path) -> None:

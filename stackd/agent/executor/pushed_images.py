@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from stackd.base.errors import StackdError
-from stackd.content.carrier import ContentFetcher
+from stackd.content.fetcher import ContentFetcher
 from stackd.engine.state.values import PushedImage
 from stackd.images.reference import normalize_image_name
 

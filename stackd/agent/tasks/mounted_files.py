@@ -17,7 +17,7 @@ import msgspec
 
 from stackd.base.errors import StackdError
 from stackd.content.archive import ROOT, unpack
-from stackd.content.carrier import ContentFetcher
+from stackd.content.fetcher import ContentFetcher
 from stackd.spec.mounts import contents_of
 from stackd.spec.stack import TaskSpec
 

@@ -26,11 +26,11 @@ from stackd.agent.executor.pid_limit import is_out_of_processes
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
 from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, StackdError, TaskFault
-from stackd.base.texts import truncate_middle
 from stackd.base.time import Clock, Instant
+from stackd.base.truncation import truncate_middle
 from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.taskstate import Step, TaskState, fault_state, is_terminal, is_valid_transition, next_step
+from stackd.engine.state.task_state import Step, TaskState, fault_state, is_terminal, is_valid_transition, next_step
 from stackd.spec.stack import TaskSpec
 from stackd.util.retry import Backoff
 

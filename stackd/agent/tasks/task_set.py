@@ -27,7 +27,7 @@ from stackd.base.ids import BlobDigest, NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Clock, Instant
 from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage
 from stackd.spec.stack import ContainerSpec, NetworkSpec, TaskSpec
 from stackd.util.retry import Backoff

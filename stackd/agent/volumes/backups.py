@@ -27,9 +27,9 @@ from stackd.api.agent.volumes import BackUp, BackupResult, Restore
 from stackd.backup.restic import Restic, SnapshotResult
 from stackd.backup.snapshots import CONSISTENT_TAG, NODE_TAG_PREFIX
 from stackd.base.errors import Retry, StackdError
-from stackd.base.texts import truncate_middle
 from stackd.base.time import SECOND, Duration
-from stackd.engine.state.taskstate import TaskState
+from stackd.base.truncation import truncate_middle
+from stackd.engine.state.task_state import TaskState
 
 log = logging.getLogger(__name__)
 

@@ -13,9 +13,9 @@ from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
-from stackd.engine.state.policy import EVERYTHING
+from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogin
 from stackd.ingress.desired_state import NodeIngress

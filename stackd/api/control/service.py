@@ -38,7 +38,7 @@ from stackd.api.views import (
     VolumeView,
 )
 from stackd.engine.state.values import UserRole, VolumeLocation
-from stackd.spec.places import KeyPosition
+from stackd.spec.key_positions import KeyPosition
 from stackd.spec.stack import ExternalKind, NetworkSpec, StackSpec
 
 

@@ -14,7 +14,7 @@ import msgspec
 
 from stackd.api.rpc.method import Message
 from stackd.base.errors import NotFound, Position, Refused, StackdError, Unavailable
-from stackd.base.texts import truncate_middle
+from stackd.base.truncation import truncate_middle
 
 CONTROL_SERVICE = "stackd.v1.Control"
 DISPATCHER_SERVICE = "stackd.v1.Dispatcher"

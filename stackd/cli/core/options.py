@@ -48,7 +48,7 @@ def example(*commands: str) -> str:
 
 def normalize_host_paths(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
     """Normalize the host paths given with `--allow` (a click callback)."""
-    from stackd.engine.state.policy import normalize_entry  # lazy import: the spec types would slow down `stackd version`
+    from stackd.engine.state.host_policy import normalize_entry  # lazy import: the spec types would slow down `stackd version`
 
     try:
         return tuple(map(normalize_entry, values))

@@ -9,7 +9,7 @@ from stackd.api.views import ClusterInfoView, ClusterView
 from stackd.base.time import Instant
 from stackd.cli.render.formats import format_details
 from stackd.cli.render.humanize import ago, count, format_expiry, human_duration
-from stackd.engine.state.policy import HOST, format_allowlist
+from stackd.engine.state.host_policy import HOST, format_allowlist
 
 _STATES = {
     "idle": "not in a cluster; run `stackd cluster init` or `stackd cluster join`",

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from stackd.api.views import API_VERSION, WarningView
-from stackd.base import texts
+from stackd.base import truncation
 
 _GAP = "   "
 
@@ -41,7 +41,7 @@ def warning_lines(warnings: Iterable[WarningView]) -> list[str]:
 
 def truncate_middle(text: str, width: int) -> str:
     """Collapse `text` to one line and shorten it to `width` characters by cutting out the middle."""
-    return texts.truncate_middle(" ".join(text.split()), width)
+    return truncation.truncate_middle(" ".join(text.split()), width)
 
 
 def list_document(kind: str, items: Iterable[object]) -> str:

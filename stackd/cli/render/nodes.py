@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from stackd.api.views import NodeView
-from stackd.base.sizes import format_binary_size
+from stackd.base.formatting import format_binary_size
 from stackd.base.time import Instant
 from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import SHORT_ID, format_expiry

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from stackd.api.control.service import ConfigDetail
 from stackd.api.views import AttachmentView, ConfigView, NetworkNodeView, NetworkView, SecretView, VolumeView
-from stackd.base.sizes import format_binary_size
+from stackd.base.formatting import format_binary_size
 from stackd.base.time import Instant
 from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import SHORT_ID, ago, yes_no

@@ -12,7 +12,7 @@ import msgspec
 
 from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView, ViolationView
 from stackd.base.errors import Forbidden, Problem, Refused
-from stackd.base.sizes import format_short_duration
+from stackd.base.formatting import format_short_duration
 from stackd.cli.render.formats import truncate, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.stack_files import StackFile

@@ -24,7 +24,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.daemon.roles.base import Role
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.engine.state.values import Principal, PrincipalKind
-from stackd.gitops.hooks import WebhookSignature
+from stackd.gitops.webhooks import WebhookSignature
 from stackd.http.messages import HttpError, Request, Response
 from stackd.http.routes import Route, Routes
 from stackd.http.server import Limits, serve_tcp

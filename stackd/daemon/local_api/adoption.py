@@ -12,7 +12,7 @@ from stackd.base.errors import Refused, TaskFault, Unavailable
 from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ServiceMode, StackSpec
 
 if TYPE_CHECKING:

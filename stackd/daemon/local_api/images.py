@@ -93,7 +93,7 @@ class ImageHandlers:
     @handles(SAVE_IMAGE)
     async def save(self, request: SaveImageRequest, caller: Caller) -> AsyncIterator[ImageProgress]:
         """Save an image to an archive. Raises NotFound("image.unknown")."""
-        from stackd.images.packing import save
+        from stackd.images.export import save
 
         store = self._store()
 

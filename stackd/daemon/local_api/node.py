@@ -46,14 +46,14 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.local_api.adoption import plan_adoption, release
 from stackd.daemon.local_api.attached_containers import attach, detach
-from stackd.daemon.roles import base as roles
+from stackd.daemon.roles import base
 from stackd.daemon.roles.listen_addresses import Addresses, check_free, resolve_addresses
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.daemon.state.identity import Identity
 from stackd.engine.admit.inputs import CreateAuthority, UpdateCluster
+from stackd.engine.state.host_policy import DATA_FOLDERS, EVERYTHING
 from stackd.engine.state.model import CertificateAuthority
-from stackd.engine.state.policy import DATA_FOLDERS, EVERYTHING
 from stackd.engine.state.values import Principal, PrincipalKind, Role
 from stackd.manager.auth.issuer import check_root, new_authority
 from stackd.manager.cluster.role_manager import status_of
@@ -94,7 +94,7 @@ class NodeHandlers:
         identity, role = self._data_dir.saved_identity, self._supervisor.current_role
         credentials = self._data_dir.credentials
         state = role.state if role is not None else str(self._data_dir.mode)
-        belongs = identity is not None and state != roles.IDLE
+        belongs = identity is not None and state != base.IDLE
         return LocalNodeView(
             node_id=identity.node_id if identity and belongs else "",
             cluster=identity.cluster_id if identity and belongs else "",
@@ -107,7 +107,7 @@ class NodeHandlers:
             doing=self._progress,
         )
 
-    async def _waiting_for(self, role: roles.Role) -> str:
+    async def _waiting_for(self, role: base.Role) -> str:
         """Describe what the node is waiting for. A missing leader takes precedence, because it causes all other problems."""
         membership = self._supervisor.membership
         if membership is not None and membership.manager_client.is_removed:
@@ -128,13 +128,13 @@ class NodeHandlers:
         """
         async with self._command_lock:
             state = self._supervisor.role.state
-            if state not in (roles.IDLE, roles.ALONE):
+            if state not in (base.IDLE, base.ALONE):
                 raise _in_cluster("run `stackd cluster join-token worker` to see how other nodes can join it")
             addresses = resolve_addresses(*self._requested_addresses(request.listen, request.advertise))
             check_free(addresses.listen)
             if request.root:
                 check_root(request.root, request.key, self._supervisor.clock.now())
-            if state == roles.IDLE:
+            if state == base.IDLE:
                 self._supervisor.create_cluster()
                 await self._switch_role(self._is_initialized)
                 await self._restrict_host_access(caller)
@@ -145,7 +145,7 @@ class NodeHandlers:
     async def join(self, request: JoinClusterRequest, caller: Caller) -> LocalNodeView:
         """Join a cluster. Raises Refused("daemon.in_cluster"), or the errors of `api.transport.join_protocol.join`."""
         async with self._command():
-            if self._supervisor.role.state != roles.IDLE:
+            if self._supervisor.role.state != base.IDLE:
                 raise _in_cluster("run `stackd cluster leave` to leave that cluster first")
             requested = self._requested_addresses(request.listen, request.advertise)
             resolve_addresses(*requested, seen_as=_PLACEHOLDER_ADDRESS)
@@ -170,8 +170,8 @@ class NodeHandlers:
         """
         async with self._command():
             role = self._supervisor.role
-            if role.state == roles.IDLE:
-                raise roles.NO_CLUSTER
+            if role.state == base.IDLE:
+                raise base.NO_CLUSTER
             if not request.force:
                 self._progress = "asking the managers to remove this node"
                 await self._request_leave(role)
@@ -204,7 +204,7 @@ class NodeHandlers:
     async def unlock(self, request: UnlockRequest, caller: Caller) -> LocalNodeView:
         """Unlock an autolocked manager. Raises Refused("daemon.not_locked"), or the error for a wrong key."""
         async with self._command_lock:
-            if self._supervisor.role.state != roles.LOCKED:
+            if self._supervisor.role.state != base.LOCKED:
                 raise Refused("daemon.not_locked", "this node is not locked")
             self._data_dir.open_keys(request.key)
             self._supervisor.unlock_key = request.key
@@ -256,7 +256,7 @@ class NodeHandlers:
     def _is_initialized(self) -> bool:
         """Return True once this node is a single-node cluster whose state is at the current feature level."""
         role = self._supervisor.role
-        cluster = role.manager.writer.view.cluster if isinstance(role, ManagerRole) and role.state == roles.ALONE else None
+        cluster = role.manager.writer.view.cluster if isinstance(role, ManagerRole) and role.state == base.ALONE else None
         return cluster is not None and cluster.feature_level == FEATURE_LEVEL
 
     async def _make_joinable(self, addresses: Addresses, request: InitRequest, caller: Caller) -> None:
@@ -288,11 +288,11 @@ class NodeHandlers:
 
     def _is_leader(self) -> bool:
         role = self._supervisor.current_role
-        return isinstance(role, ManagerRole) and role.state == roles.MANAGER and role.manager.role.dispatcher is not None
+        return isinstance(role, ManagerRole) and role.state == base.MANAGER and role.manager.role.dispatcher is not None
 
     # Leaving
 
-    async def _request_leave(self, role: roles.Role) -> None:
+    async def _request_leave(self, role: base.Role) -> None:
         """Ask the cluster to remove this node. Raises the cluster's refusal, or Unavailable."""
         membership = self._supervisor.membership
         if membership is None:

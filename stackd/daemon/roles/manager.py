@@ -32,7 +32,7 @@ from stackd.api.transport.server import grpc_handlers
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SteadyClock
-from stackd.content.carrier import ContentFetcher
+from stackd.content.fetcher import ContentFetcher
 from stackd.daemon.roles.advertise import keep_address
 from stackd.daemon.roles.base import ALONE, MANAGER, REMOVED
 from stackd.daemon.roles.control_factory import ControlFactory

@@ -17,7 +17,7 @@ from stackd.api.rpc.stream import Stream
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.api.transport.node_client import call_manager, open_node_stream, stream
 from stackd.base.errors import NotFound, StackdError, Unavailable
-from stackd.content.carrier import ContentChunk
+from stackd.content.fetcher import ContentChunk
 from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir
 

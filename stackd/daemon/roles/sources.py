@@ -19,13 +19,13 @@ from stackd.content.store import ContentStore
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.initial_source import InitialSourceRegistration, source_from_options
 from stackd.engine.admit.inputs import SuspendSource
+from stackd.engine.state.host_policy import EVERYTHING, HOST, variables_of
 from stackd.engine.state.model import Source
-from stackd.engine.state.policy import EVERYTHING, HOST, variables_of
 from stackd.engine.state.values import SYSTEM, NodeState, Role, SourceKind
 from stackd.engine.state.view import View
+from stackd.gitops.git_source import GitLocation, GitSource
 from stackd.gitops.runner import SnapshotProvider, SourceRunner, SourceRunners
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.gitops.source_git import GitLocation, GitSource
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
@@ -346,7 +346,7 @@ def create_origin(
             credentials=unseal_credentials(source, key),
             mount_store=MountedFileStore(contents.store) if contents is not None else None,
         )
-    from stackd.gitops.source_dir import DirectorySource  # lazy: git sources don't need watchdog
+    from stackd.gitops.directory_source import DirectorySource  # lazy: git sources don't need watchdog
 
     return DirectorySource(
         Path(source.location),

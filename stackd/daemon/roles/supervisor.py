@@ -25,7 +25,7 @@ from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, NodeConfi
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
-from stackd.content.carrier import ContentChunk, ContentFetcher
+from stackd.content.fetcher import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.executors import DOCKER, build_executor, choose_executor, docker_host, import_executor

@@ -9,14 +9,13 @@ from __future__ import annotations
 from typing import assert_never
 
 from stackd.base.levels import FEATURE_LEVEL, required_level
-from stackd.engine.admit.authority import create_authority, finish_root_rotation, rotate_root, rotate_token
+from stackd.engine.admit.attached_containers import attach_container, detach_container
 from stackd.engine.admit.backups import move_volumes, record_restore, report_backup, restart_volume_users, set_backup_target
-from stackd.engine.admit.byhand import create_service, record_task_action
+from stackd.engine.admit.ca import create_authority, finish_root_rotation, rotate_root, rotate_token
 from stackd.engine.admit.certificates import put_certificates
 from stackd.engine.admit.cluster import add_file_key, put_user, raise_level, remove_user, update_cluster
-from stackd.engine.admit.contents import update_file
+from stackd.engine.admit.content_updates import update_file
 from stackd.engine.admit.deploy import deploy_revision, stage_content
-from stackd.engine.admit.guests import attach_container, detach_container
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
     AddFileKey,
@@ -79,14 +78,15 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
     Wake,
 )
+from stackd.engine.admit.manual_commands import create_service, record_task_action
 from stackd.engine.admit.membership import admit_node, leave_cluster, report_managers, update_node
-from stackd.engine.admit.nodekeys import renew_network_keys
+from stackd.engine.admit.network_keys import renew_network_keys
 from stackd.engine.admit.nodes import register_node, remove_node, report_node, report_tasks, reset_node_states
 from stackd.engine.admit.objects import create_file, create_network, relabel_file, remove_object
-from stackd.engine.admit.pausing import pause_service
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.registries import set_images, set_login
 from stackd.engine.admit.removal import remove_service, remove_stack
+from stackd.engine.admit.rollout_pause import pause_service
 from stackd.engine.admit.services import force_update, rollback_service, scale_service, set_spec
 from stackd.engine.admit.sources import (
     approve_source,

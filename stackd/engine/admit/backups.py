@@ -9,14 +9,14 @@ from stackd.base.time import Instant
 from stackd.engine.admit.inputs import Applied, MoveVolumes, RecordRestore, ReportBackup, RestartVolumeUsers, SetBackupTarget
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.rollout import active_rollout
+from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.tasks import SlotSet
 from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.taskstate import is_terminal
+from stackd.engine.state.task_state import is_terminal
 
 TARGETS_MAX = 64
 """Maximum number of backup targets. They are stored in the cluster record, which is always rewritten as a whole."""

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from stackd.base.texts import truncate_middle
+from stackd.base.truncation import truncate_middle
 from stackd.engine.state.model import Service
 from stackd.engine.state.values import Change, ChangeAction
 from stackd.engine.state.view import View
 from stackd.spec.changes import changed_fields, summarize_change
-from stackd.spec.places import KeyPosition
+from stackd.spec.key_positions import KeyPosition
 
 CHANGES_KEPT = 30
 """Maximum number of changes stored per revision. Longer lists are hard to read and enlarge every snapshot."""

@@ -9,13 +9,13 @@ from itertools import combinations
 import msgspec
 
 from stackd.base.time import DAY, HOUR, Duration, Instant
+from stackd.engine.admit.host_policy import update_allowlist
 from stackd.engine.admit.inputs import AddFileKey, Applied, PutUser, RaiseLevel, RemoveUser, UpdateCluster
-from stackd.engine.admit.policy import update_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.host_policy import format_allowlist
 from stackd.engine.state.model import Cluster, User
-from stackd.engine.state.policy import format_allowlist
 from stackd.engine.state.values import Acme
 
 HISTORY_MAX = 100

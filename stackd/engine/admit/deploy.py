@@ -14,10 +14,10 @@ from stackd.base.ids import ManifestDigest, RevisionId, ServiceId, SpecDigest
 from stackd.base.time import after
 from stackd.engine.admit.certificates import check_routes
 from stackd.engine.admit.changes import ChangeCollector
-from stackd.engine.admit.contents import update_content_users
+from stackd.engine.admit.content_updates import update_content_users
+from stackd.engine.admit.dependency_checks import check_dependencies
+from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
-from stackd.engine.admit.order import check_dependencies
-from stackd.engine.admit.policy import HostAccessChecker
 from stackd.engine.admit.ports import check_ports
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.removal import drop_stack
@@ -25,16 +25,16 @@ from stackd.engine.admit.revisions import keep_manifests, latest_revision
 from stackd.engine.admit.services import change_service, drop_service, existing_spec
 from stackd.engine.admit.sources import approver_of, check_source_may_deploy, hold_source, reverts_on_failure
 from stackd.engine.admit.stack_objects import StackObjects, check_externals, check_networks, with_contents
-from stackd.engine.admit.turns import may_wait
+from stackd.engine.admit.update_order import may_wait
 from stackd.engine.admit.volumes import record_volume_locations
-from stackd.engine.slots.reap import STAGED_CONTENT_TTL
+from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
+from stackd.engine.state.base_version import base_version
 from stackd.engine.state.dirty import CONTENT, JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service, SpecRow, Stack
 from stackd.engine.state.values import NextVersion, PrincipalKind, RevisionState
 from stackd.engine.state.view import View
-from stackd.engine.state.written import base_version
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ServiceSettings
 

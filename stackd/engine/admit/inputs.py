@@ -37,7 +37,7 @@ from stackd.engine.state.values import (
     VolumeLocation,
     Wait,
 )
-from stackd.spec.places import KeyPosition
+from stackd.spec.key_positions import KeyPosition
 from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, ExternalKind, NetworkSpec, ServiceSettings
 
 

@@ -6,17 +6,17 @@ import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
-from stackd.engine.admit.guests import delete_attached_containers, report_attached_container
+from stackd.engine.admit.attached_containers import delete_attached_containers, report_attached_container
 from stackd.engine.admit.inputs import Applied, RegisterNode, RemoveNode, ReportNode, ReportTasks
-from stackd.engine.admit.nodekeys import activate_next_keys
+from stackd.engine.admit.network_keys import activate_next_keys
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.slots.tasks import task_name
+from stackd.engine.slots.slot_set import task_name
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.ledger import is_schedulable
 from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NODE_CONDITION_LEVEL, NodeStatus, TaskStatus
-from stackd.engine.state.taskstate import TaskState, is_terminal, is_valid_transition
+from stackd.engine.state.task_state import TaskState, is_terminal, is_valid_transition
 from stackd.engine.state.values import NodeState, Role
 
 

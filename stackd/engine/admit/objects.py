@@ -10,7 +10,7 @@ import re
 import msgspec
 
 from stackd.base.ids import NetworkId
-from stackd.engine.admit.founding import ensure_stack
+from stackd.engine.admit.implicit_stacks import ensure_stack
 from stackd.engine.admit.inputs import Applied, CreateFile, CreateNetwork, RelabelFile, RemoveObject
 from stackd.engine.admit.references import (
     NamedObject,
@@ -20,7 +20,7 @@ from stackd.engine.admit.references import (
     services_using,
 )
 from stackd.engine.admit.refusal import Refusal, check_not_owned
-from stackd.engine.allocate.ipmath import AddressRange, address_space, subnet_range
+from stackd.engine.allocate.ip_ranges import AddressRange, address_space, subnet_range
 from stackd.engine.allocate.networks import PREDEFINED, initial_status
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft

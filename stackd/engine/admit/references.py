@@ -13,7 +13,7 @@ import msgspec
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Config, Network, Secret
-from stackd.engine.state.taskstate import is_terminal
+from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind, TaskSpec
 

@@ -13,8 +13,8 @@ import msgspec
 
 from stackd.base.ids import ManifestDigest, ServiceId
 from stackd.base.records import encode
-from stackd.engine.admit.evidence import evidence_of
-from stackd.engine.slots.explain import FAILED, service_health
+from stackd.engine.admit.failure_evidence import evidence_of
+from stackd.engine.slots.health import FAILED, service_health
 from stackd.engine.state.dirty import REVERTING, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest, manifest_of

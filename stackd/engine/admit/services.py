@@ -10,8 +10,8 @@ from typing import Any
 import msgspec
 
 from stackd.base.ids import RevisionId, SpecDigest
+from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import Applied, ForceUpdate, RollbackService, ScaleService, SetSpec
-from stackd.engine.admit.policy import HostAccessChecker
 from stackd.engine.admit.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned, service_of
 from stackd.engine.slots.rollout import next_iteration, present_as_previous, roll_back

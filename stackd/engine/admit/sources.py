@@ -6,6 +6,7 @@ import msgspec
 
 from stackd.base.levels import downgrade
 from stackd.base.time import Instant, after
+from stackd.engine.admit.host_policy import validate_allowlist
 from stackd.engine.admit.inputs import (
     Applied,
     ApproveSource,
@@ -16,7 +17,6 @@ from stackd.engine.admit.inputs import (
     ReportSource,
     SuspendSource,
 )
-from stackd.engine.admit.policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.revisions import latest_revision
 from stackd.engine.state.draft import Draft

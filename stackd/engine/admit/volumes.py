@@ -14,7 +14,7 @@ from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Holder, Volume
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import VolumeLocation
 from stackd.engine.state.view import View
 

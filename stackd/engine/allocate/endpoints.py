@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from stackd.engine.allocate.pick import AddressAllocator, AllocationError, networks_without_address
+from stackd.engine.allocate.ipam import AddressAllocator, AllocationError, networks_without_address
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Endpoint, NetworkStatus

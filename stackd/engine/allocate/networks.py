@@ -10,7 +10,7 @@ import hashlib
 
 import msgspec
 
-from stackd.engine.allocate.ipmath import AddressRange, UsedRanges, address_number, address_space, subnet_range
+from stackd.engine.allocate.ip_ranges import AddressRange, UsedRanges, address_number, address_space, subnet_range
 from stackd.engine.state.addresses import addresses_of, proxy_attachments
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Cluster, Network

@@ -12,13 +12,13 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.check.allocation import check_allocation, check_placements
 from stackd.engine.check.services import check_services
-from stackd.engine.schedule.nodes import shared_listeners
-from stackd.engine.slots.move import is_move_replacement
+from stackd.engine.schedule.node_info import shared_listeners
 from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.slots.slots import DesiredSpec, accepts_tasks, is_live, slots_of, task_eviction_reason
+from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.state.ledger import UNUSED, Listener, Usage, charge_of, listeners
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ACTIVE, Availability, NodeState
 from stackd.engine.state.view import TABLE_OF, View
 from stackd.spec.stack import UpdateOrder

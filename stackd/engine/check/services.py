@@ -10,13 +10,13 @@ from collections.abc import Iterator
 import msgspec
 
 from stackd.engine.slots.dependencies import dependencies_of, has_started, unmet_dependencies
-from stackd.engine.slots.move import is_move_replacement
+from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.rollout import update_config_of
-from stackd.engine.slots.runs import runs_of
 from stackd.engine.slots.slots import Slot, is_down, is_live, is_lost, slots_of, spec_of
-from stackd.engine.slots.turns import update_blockers
+from stackd.engine.slots.task_moves import is_move_replacement
+from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode, UpdateOrder

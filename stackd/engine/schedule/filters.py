@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
-from stackd.engine.schedule.nodes import NodeInfo, TaskRequirements
+from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.state.constraints import matches
 from stackd.engine.state.resources import covers
 from stackd.engine.state.values import Availability, NodeState

@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from stackd.base.ids import NodeId, TaskId
+from stackd.engine.schedule.filter_details import describe_shortfall
 from stackd.engine.schedule.filters import Filter, applicable_filters, first_failed_filter
-from stackd.engine.schedule.nodes import NodeInfo, ReusableResources, TaskRequirements
-from stackd.engine.schedule.shortfall import describe_shortfall
+from stackd.engine.schedule.node_info import NodeInfo, ReusableResources, TaskRequirements
 from stackd.engine.schedule.spread import NodeProvider, SpreadTree
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.resources import Generic

@@ -12,18 +12,18 @@ from collections.abc import Callable, Iterator
 
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import SECOND, Duration, after
-from stackd.engine.schedule.accounts import NodeSet
 from stackd.engine.schedule.filters import applicable_filters, first_failed_filter
-from stackd.engine.schedule.nodes import NodeInfo, TaskRequirements
-from stackd.engine.slots.move import is_move_replacement, last_move_attempt, move_task
+from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
+from stackd.engine.schedule.node_set import NodeSet
 from stackd.engine.slots.rollout import active_rollout
+from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
-from stackd.engine.slots.tasks import SlotSet, task_name
+from stackd.engine.slots.task_moves import is_move_replacement, last_move_attempt, move_task
 from stackd.engine.slots.volumes import persistent_volumes
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ServiceMode
 
 NODE_READY_DELAY = Duration(30 * SECOND)

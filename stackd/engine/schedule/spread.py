@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from stackd.base.ids import NodeId
-from stackd.engine.schedule.nodes import NodeInfo
+from stackd.engine.schedule.node_info import NodeInfo
 
 FAILURE_THRESHOLD = 5
 """Number of recent failures of a spec at which a node is chosen only if all others are failing too (semantics 12.6)."""

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from typing import assert_never
 
 from stackd.base.time import Instant
-from stackd.engine.slots.runs import runs_of, wanted_completions
+from stackd.engine.slots.job_runs import runs_of, wanted_completions
 from stackd.engine.slots.slots import accepts_tasks, is_live, slots_of, spec_of
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
-from stackd.engine.state.tally import running_of
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_counts import running_of
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.stack import Dependency, DependencyCondition, ServiceMode
 

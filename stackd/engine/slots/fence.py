@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.model import Task
-from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 

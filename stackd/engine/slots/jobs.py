@@ -12,10 +12,10 @@ from itertools import count, islice
 
 from stackd.base.ids import NodeId
 from stackd.engine.slots.fill import empty_slot, fill_slot, pending_task_budget
-from stackd.engine.slots.runs import runs_of, wanted_slots
-from stackd.engine.slots.tasks import SlotSet
+from stackd.engine.slots.job_runs import runs_of, wanted_slots
+from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.dirty import SlotKey
-from stackd.engine.state.taskstate import is_terminal
+from stackd.engine.state.task_state import is_terminal
 
 
 def reconcile_replicated(slots: SlotSet) -> None:

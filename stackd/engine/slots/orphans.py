@@ -7,12 +7,12 @@ from collections.abc import Iterator
 import msgspec
 
 from stackd.base.time import DAY, Duration, after
+from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_lost
-from stackd.engine.slots.tasks import SlotSet
 from stackd.engine.state.dirty import DEADLINE
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import NodeStatus
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeState
 
 ORPHANED_AFTER = Duration(DAY)

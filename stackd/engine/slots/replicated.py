@@ -11,10 +11,10 @@ from itertools import count, islice
 
 from stackd.base.ids import NodeId
 from stackd.engine.slots.fill import empty_slot, fill_slot, pending_task_budget
+from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_finished
-from stackd.engine.slots.tasks import SlotSet
 from stackd.engine.state.dirty import UNFILLED, SlotKey, slot_key
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 
 _NO_NODE = NodeId("")

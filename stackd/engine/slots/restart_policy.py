@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.base.time import Instant
 from stackd.engine.state.model import Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.stack import RestartCondition, RestartPolicy
 

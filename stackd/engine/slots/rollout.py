@@ -12,15 +12,15 @@ import msgspec
 
 from stackd.base.ids import SpecDigest
 from stackd.base.time import SECOND, Instant, after
-from stackd.engine.slots.explain import explain_task
+from stackd.engine.slots.health import explain_task
 from stackd.engine.slots.restart_policy import may_restart
+from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, slots_of
-from stackd.engine.slots.tasks import SlotSet, task_name
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, PreviousSpec, RolloutState
 from stackd.engine.state.view import View
 from stackd.spec.stack import FailureAction, UpdateConfig

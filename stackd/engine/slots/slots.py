@@ -10,14 +10,14 @@ from collections.abc import Iterable
 from operator import attrgetter
 
 from stackd.base.ids import NodeId, SpecDigest
+from stackd.engine.slots.capacity import still_fits
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.restart_policy import may_restart
-from stackd.engine.slots.room import still_fits
 from stackd.engine.state.constraints import matches
 from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey, slot_key
 from stackd.engine.state.model import Node, Service, SpecRow, Task
 from stackd.engine.state.status import NodeStatus
-from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
 from stackd.spec.digest import without_placement

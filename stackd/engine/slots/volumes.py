@@ -14,12 +14,12 @@ import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
+from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.tasks import SlotSet, task_name
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Holder, Volume
-from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
 from stackd.spec.mounts import is_node_local

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from stackd.base.ids import NetworkId
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import NetworkStatus, TaskStatus
-from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import Attachment
 
 Attachments = tuple[Attachment, ...]

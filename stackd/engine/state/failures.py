@@ -15,7 +15,7 @@ from stackd.base.time import Instant
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.tables import Index
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 
 
 class Failure(NamedTuple):

@@ -23,13 +23,13 @@ import msgspec
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.addresses import AddressIndex, Attachments, attachments_held
 from stackd.engine.state.failures import Failure, Failures, failure_of
-from stackd.engine.state.fates import JobRun, RunOutcomes, run_of
 from stackd.engine.state.model import Node, SpecRow, Task
 from stackd.engine.state.resources import NOTHING, minus, plus
+from stackd.engine.state.run_outcomes import JobRun, RunOutcomes, run_of
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.tables import Counts, Rows, SortedKeys
-from stackd.engine.state.tally import TaskCounts, running_of, underway_of
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_counts import TaskCounts, running_of, underway_of
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Resources, TaskSpec
 

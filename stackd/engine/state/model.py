@@ -18,8 +18,8 @@ from stackd.base.ids import BlobDigest, ManifestDigest, NetworkId, NodeId, Revis
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import DAY, SECOND, Duration, Instant
+from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.manifest import Manifest
-from stackd.engine.state.policy import EVERYTHING
 from stackd.engine.state.status import (
     Endpoint,
     NetworkStatus,
@@ -30,7 +30,7 @@ from stackd.engine.state.status import (
     Volume,
     VolumeBackup,
 )
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
     SYSTEM,

@@ -7,7 +7,7 @@ from functools import lru_cache
 from stackd.base.records import Pairs
 from stackd.engine.state.model import ENTRY_LABEL, Node, Service
 from stackd.engine.state.view import View
-from stackd.spec.labels import LabelRoutes, routes_in
+from stackd.spec.proxy_labels import LabelRoutes, routes_in
 from stackd.spec.stack import Route
 
 DEFAULT_INGRESS_PORTS = 80, 443

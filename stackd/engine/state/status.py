@@ -12,7 +12,7 @@ from stackd.base.ids import NetworkId, NodeId, RevisionId, ServiceId, SpecDigest
 from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
     Attachment,

@@ -17,8 +17,8 @@ from stackd.base.ids import NodeId
 from stackd.base.records import Record, decoder, encode
 from stackd.base.time import Instant
 from stackd.engine.state.addresses import proxy_attachments
-from stackd.engine.state.entry import pack, unpack
 from stackd.engine.state.ledger import Ledger, account_of, is_schedulable
+from stackd.engine.state.log_entry import pack, unpack
 from stackd.engine.state.model import AttachedContainer, Event, Node, Row, Task
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, TaskStatus
 from stackd.engine.state.tables import Index

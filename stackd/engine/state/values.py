@@ -13,7 +13,7 @@ from stackd.base.ids import NetworkId, NodeId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Instant
-from stackd.engine.state.policy import EVERYTHING
+from stackd.engine.state.host_policy import EVERYTHING
 from stackd.spec.stack import ROUTES_LEVEL, Resources, ServiceSettings
 
 BACKUPS_LEVEL = 5

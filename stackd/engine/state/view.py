@@ -37,7 +37,7 @@ from stackd.engine.state.model import (
 )
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
 from stackd.engine.state.tables import Rows
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeState, RevisionState
 
 R = TypeVar("R")

@@ -27,7 +27,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import EventView, NodeView, ServiceView, StatusView, TaskView
 from stackd.base.ids import NodeId, TaskId
-from stackd.engine.slots.explain import ServiceCondition, service_condition
+from stackd.engine.slots.health import ServiceCondition, service_condition
 from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes

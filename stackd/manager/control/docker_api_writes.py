@@ -53,7 +53,7 @@ from stackd.manager.deploy.image_tags import TagResolver, with_digest
 from stackd.spec.digest import spec_digest
 from stackd.spec.docker.body import NAMESPACE_LABEL
 from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
-from stackd.takeover import answers as docker
+from stackd.takeover import swarm_types
 
 NO_LOGIN = "this client's registry credentials are not stored: run `stackd registry login` to set credentials for all nodes"
 
@@ -159,7 +159,7 @@ class DockerWrites:
         return _json_response(201, {"Id": network_named(self._view, spec.name).id, "Warning": ""})
 
     async def _create_file(self, kind: ExternalKind, request: DockerRequest, caller: Caller) -> DockerResponse:
-        body = convert_json(decode_json_object(request.body), docker.ObjectSpec)
+        body = convert_json(decode_json_object(request.body), swarm_types.ObjectSpec)
         if body.driver.name:
             raise HttpError(400, f"{kind} drivers are not supported: provide the content instead")
         labels = dict(body.labels)
@@ -189,7 +189,10 @@ class DockerWrites:
         self, kind: ExternalKind, identifier: str, request: DockerRequest, caller: Caller
     ) -> DockerResponse:
         """Update the labels of a config or secret; nothing else may change. `docker stack deploy` resends all of them."""
-        row, body = file_named(self._view, kind, identifier), convert_json(decode_json_object(request.body), docker.ObjectSpec)
+        row, body = (
+            file_named(self._view, kind, identifier),
+            convert_json(decode_json_object(request.body), swarm_types.ObjectSpec),
+        )
         version = DockerApiRequest(path=request.path, query=request.query).number("version")
         labels = dict(body.labels)
         if body.name != row.name or labels.pop(NAMESPACE_LABEL, "") != row.stack:

@@ -19,7 +19,7 @@ from stackd.base.time import Instant
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Task
 from stackd.engine.state.store import View
-from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.manager.control.logs import Block, LogOrigin, describe_failure, tail_logs
 from stackd.manager.dispatcher.session import SessionLookup
 

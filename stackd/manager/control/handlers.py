@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
-from stackd.api.control import service as control
+from stackd.api.control import service
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import CallerView
@@ -67,37 +67,37 @@ class DaemonHandlers:
     def _view(self) -> View:
         return self._writer.view
 
-    @handles(control.VERSION)
-    async def version(self, request: Empty, caller: Caller) -> control.VersionResponse:
+    @handles(service.VERSION)
+    async def version(self, request: Empty, caller: Caller) -> service.VersionResponse:
         identity = self._identity
-        return control.VersionResponse(
+        return service.VersionResponse(
             version=identity.version, data_dir=identity.data_dir, pid=identity.pid, node_id=identity.node_id
         )
 
-    @handles(control.WHO)
+    @handles(service.WHO)
     async def who(self, request: Empty, caller: Caller) -> CallerView:
         return CallerView(name=caller.principal.name, role=caller.role.value)
 
-    @handles(control.DOWN)
-    async def down(self, request: control.DownRequest, caller: Caller) -> AsyncIterator[control.DownProgress]:
+    @handles(service.DOWN)
+    async def down(self, request: service.DownRequest, caller: Caller) -> AsyncIterator[service.DownProgress]:
         """Stop polling sources, remove all stacks, wait until no task is left, and shut the daemon down."""
         await self._sources.stop_sources()
         if request.remove:
             async for progress in self._remove_everything(caller):
                 yield progress
             await self._node_idle()
-        yield control.DownProgress(remaining=len(self._view.tasks), done=True)
+        yield service.DownProgress(remaining=len(self._view.tasks), done=True)
         await self._stop()
 
-    async def _remove_everything(self, caller: Caller) -> AsyncIterator[control.DownProgress]:
+    async def _remove_everything(self, caller: Caller) -> AsyncIterator[service.DownProgress]:
         names = [stack.name for stack in self._view.stacks.values()]
         if names:
             await self._writer.submit_all([RemoveStack(name=name, principal=caller.principal, override=True) for name in names])
-        last: control.DownProgress | None = None
+        last: service.DownProgress | None = None
         while self._view.services or self._view.tasks:
             index = self._writer.applied.index
             errors = (self._view.status_of(task.id).error for task in self._view.tasks.values())
-            progress = control.DownProgress(remaining=len(self._view.tasks), message=next(filter(None, errors), ""))
+            progress = service.DownProgress(remaining=len(self._view.tasks), message=next(filter(None, errors), ""))
             if progress != last:
                 yield progress
                 last = progress

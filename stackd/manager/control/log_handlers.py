@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing
 
-from stackd.api.control import service as control
+from stackd.api.control import service
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.api.views import LogLineView
@@ -33,8 +33,8 @@ class LogHandlers:
     def _view(self) -> View:
         return self._writer.view
 
-    @handles(control.LOGS)
-    async def logs(self, request: control.LogsRequest, caller: Caller) -> AsyncIterator[LogLineView | tuple[LogLineView, ...]]:
+    @handles(service.LOGS)
+    async def logs(self, request: service.LogsRequest, caller: Caller) -> AsyncIterator[LogLineView | tuple[LogLineView, ...]]:
         tasks = self._tasks_for_logs(request.name)
         if request.follow:
             blocks = follow_logs(

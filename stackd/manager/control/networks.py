@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 
-from stackd.api.control import service as control
+from stackd.api.control import service
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.api.views import NetworkNodeView
@@ -35,8 +35,8 @@ class NetworkHandlers:
         self._get_view = view
         self._session_of = session_of
 
-    @handles(control.NETWORK_NODES)
-    async def network_nodes(self, request: control.NameRequest, caller: Caller) -> control.NetworkNodes:
+    @handles(service.NETWORK_NODES)
+    async def network_nodes(self, request: service.NameRequest, caller: Caller) -> service.NetworkNodes:
         """Return the status of a network on each node that has tasks on it, or of all networks if no name is given."""
         view = self._get_view()
         if request.name and request.name not in view.networks:
@@ -46,7 +46,7 @@ class NetworkHandlers:
         nodes = [status.id for status in view.node_statuses.values() if status.state is NodeState.READY]
         found = await asyncio.gather(*(self._check_node(node, request.name) for node in nodes))
         items = sorted((one for several in found for one in several), key=lambda one: (one.network, one.node))
-        return control.NetworkNodes(items=tuple(items))
+        return service.NetworkNodes(items=tuple(items))
 
     async def _check_node(self, node: NodeId, name: str) -> list[NetworkNodeView]:
         """Check a node's networks, reporting only the faults that persist in a second check."""

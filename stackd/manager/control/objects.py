@@ -16,12 +16,12 @@ from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import BlobDigest
 from stackd.base.records import pairs
 from stackd.engine.admit.inputs import CreateFile, CreateNetwork, RemoveObject, RenewNetworkKeys, StageContent, UpdateFile
-from stackd.engine.admit.nodekeys import nodes_on_encrypted_networks
+from stackd.engine.admit.network_keys import nodes_on_encrypted_networks
 from stackd.engine.admit.references import names_in
-from stackd.engine.allocate.ipmath import address_space
+from stackd.engine.allocate.ip_ranges import address_space
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Config, Network, Secret
-from stackd.engine.state.nodekeys import key_round_of
+from stackd.engine.state.network_keys import key_round_of
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.store import View
 from stackd.engine.state.values import NodeState, Principal

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.api.control import service as control
+from stackd.api.control import service
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.engine.admit.inputs import (
@@ -24,16 +24,16 @@ class StackHandlers:
     def _view(self) -> View:
         return self._writer.view
 
-    @handles(control.HISTORY)
-    async def history(self, request: control.HistoryRequest, caller: Caller) -> control.Revisions:
-        return control.Revisions(items=views.history(self._view, request.source, request.limit, passed=request.passed))
+    @handles(service.HISTORY)
+    async def history(self, request: service.HistoryRequest, caller: Caller) -> service.Revisions:
+        return service.Revisions(items=views.history(self._view, request.source, request.limit, passed=request.passed))
 
-    @handles(control.STACKS)
-    async def stacks(self, request: Empty, caller: Caller) -> control.Stacks:
-        return control.Stacks(items=tuple(views.stack_view(self._view, stack) for stack in views.shown_stacks(self._view)))
+    @handles(service.STACKS)
+    async def stacks(self, request: Empty, caller: Caller) -> service.Stacks:
+        return service.Stacks(items=tuple(views.stack_view(self._view, stack) for stack in views.shown_stacks(self._view)))
 
-    @handles(control.REMOVE_STACK)
-    async def remove_stack(self, request: control.NameRequest, caller: Caller) -> Empty:
+    @handles(service.REMOVE_STACK)
+    async def remove_stack(self, request: service.NameRequest, caller: Caller) -> Empty:
         command = RemoveStack(name=request.name, principal=caller.principal, override=request.override)
         accepted(await self._writer.submit(command))
         return Empty()

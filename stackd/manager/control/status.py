@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 import msgspec
 
-from stackd.api.control import service as control
+from stackd.api.control import service
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import ClusterView, EventView, NewerImageView, StatusView
@@ -54,7 +54,7 @@ class StatusHandlers:
     def _view(self) -> View:
         return self._writer.view
 
-    @handles(control.STATUS)
+    @handles(service.STATUS)
     async def status(self, request: Empty, caller: Caller) -> StatusView:
         return self.current()
 
@@ -66,15 +66,15 @@ class StatusHandlers:
         newer = tuple(NewerImageView(image=image, services=names) for image, names in self._tags.newer().items())
         return msgspec.structs.replace(status, newer_images=newer)
 
-    @handles(control.SYNC)
-    async def sync(self, request: control.SyncRequest, caller: Caller) -> StatusView:
+    @handles(service.SYNC)
+    async def sync(self, request: service.SyncRequest, caller: Caller) -> StatusView:
         await self._sources.sync_now(
             request.source, approve_prune=request.approve_prune, adopt=request.adopt, insist=not request.only_news
         )
         return self.current()
 
-    @handles(control.EVENTS)
-    async def events(self, request: control.EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
+    @handles(service.EVENTS)
+    async def events(self, request: service.EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
         """Stream the retained events after `after`, or else the last `limit`. With `follow`, also stream new events."""
         index, after = self._writer.applied.index, self._view.event_seq
         wanted = [event for event in self._view.events_after(request.after) if _matches(event, request)]
@@ -87,13 +87,13 @@ class StatusHandlers:
                 if _matches(event, request):
                     yield views.event_view(self._view, event)
 
-    @handles(control.NODES)
-    async def nodes(self, request: Empty, caller: Caller) -> control.Nodes:
+    @handles(service.NODES)
+    async def nodes(self, request: Empty, caller: Caller) -> service.Nodes:
         nodes = sorted(self._view.nodes.values(), key=lambda node: node_name(self._view, node.id))
-        return control.Nodes(items=tuple(views.node_view(self._view, node, leader=self._identity.node_id) for node in nodes))
+        return service.Nodes(items=tuple(views.node_view(self._view, node, leader=self._identity.node_id) for node in nodes))
 
-    @handles(control.UPDATE_CLUSTER)
-    async def update_cluster(self, request: control.ClusterRequest, caller: Caller) -> ClusterView:
+    @handles(service.UPDATE_CLUSTER)
+    async def update_cluster(self, request: service.ClusterRequest, caller: Caller) -> ClusterView:
         backup = self._cluster_backup(request)
         command = UpdateCluster(
             principal=caller.principal,
@@ -113,7 +113,7 @@ class StatusHandlers:
         await self._writer.execute(command)
         return views.cluster_view(self._view)
 
-    def _cluster_backup(self, request: control.ClusterRequest) -> BackupSettings | None:
+    def _cluster_backup(self, request: service.ClusterRequest) -> BackupSettings | None:
         """Return the new settings for cluster state backups, or None if the request sets none."""
         if request.backup_to == "" or (request.backup_to is None and request.backup_schedule is None):
             return None
@@ -124,6 +124,6 @@ class StatusHandlers:
         return BackupSettings(schedule=schedule, to=target.name, keep=CLUSTER_KEEP)
 
 
-def _matches(event: Event, request: control.EventsRequest) -> bool:
+def _matches(event: Event, request: service.EventsRequest) -> bool:
     is_user_action = event.principal.kind is not PrincipalKind.SYSTEM
     return request.stack in ("", event.stack) and (is_user_action or not request.audit)

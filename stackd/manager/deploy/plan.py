@@ -13,18 +13,18 @@ from stackd.base.ids import ServiceId
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import DeployRevision, Rejected, StageContent
 from stackd.engine.forecast import RUNNING, STOPPED, Forecast, ForecastEvent, forecast
-from stackd.engine.slots.explain import service_health
+from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live
+from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Service
 from stackd.engine.state.store import Store, View
-from stackd.engine.state.taskstate import TaskState
-from stackd.engine.state.written import base_version
+from stackd.engine.state.task_state import TaskState
 from stackd.manager import views
 from stackd.manager.core.lookup import node_name
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.changes import changed_fields
-from stackd.spec.hiding import redact_values
+from stackd.spec.redact import redact_values
 from stackd.spec.stack import CONTAINER
 
 MAX_STEPS_SHOWN = 500

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable
 
-from stackd.api.control import service as control
+from stackd.api.control import service
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import FileKeyView, rfc3339
@@ -32,15 +32,15 @@ class SopsKeyHandlers:
         self._command = command
         self._sealer = sealer
 
-    @handles(control.FILE_KEYS)
-    async def file_keys(self, request: Empty, caller: Caller) -> control.FileKeys:
+    @handles(service.FILE_KEYS)
+    async def file_keys(self, request: Empty, caller: Caller) -> service.FileKeys:
         keys = reversed(file_keys(self._view()))
-        return control.FileKeys(
+        return service.FileKeys(
             items=tuple(FileKeyView(recipient=key.recipient, created_at=rfc3339(key.created_at)) for key in keys)
         )
 
-    @handles(control.ADD_FILE_KEY)
-    async def add_file_key(self, request: control.AddFileKeyRequest, caller: Caller) -> control.FileKeys:
+    @handles(service.ADD_FILE_KEY)
+    async def add_file_key(self, request: service.AddFileKeyRequest, caller: Caller) -> service.FileKeys:
         """Generate or import an age key. Raises StackdError("security.age.key") for an invalid identity."""
         identity = request.identity or age.new_identity()
         recipient = age.recipient_of(identity)
@@ -49,11 +49,11 @@ class SopsKeyHandlers:
         await self._command(AddFileKey(key=key, principal=caller.principal, only_first=request.only_first))
         return await self.file_keys(Empty(), caller)
 
-    @handles(control.OPEN_FILE_KEY)
-    async def open_file_key(self, request: control.OpenFileKeyRequest, caller: Caller) -> control.OpenedFileKey:
+    @handles(service.OPEN_FILE_KEY)
+    async def open_file_key(self, request: service.OpenFileKeyRequest, caller: Caller) -> service.OpenedFileKey:
         key = age.decrypt(request.messages, identities(file_keys(self._view()), self._sealer))
         if key is None:
             hint = "run `stackd secret keygen --show` to print the cluster's keys"
             raise Refused("secret.file.no_key", "cannot decrypt the file: the cluster has none of its keys", hint=hint)
         log.info("decrypted the data key of a SOPS file: who=%s", caller.principal)
-        return control.OpenedFileKey(key=key)
+        return service.OpenedFileKey(key=key)

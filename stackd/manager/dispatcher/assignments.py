@@ -22,7 +22,7 @@ from stackd.engine.allocate.networks import PREDEFINED
 from stackd.engine.slots.rollout import update_config_of
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage, SealedLogin
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin, registry_of

@@ -29,13 +29,13 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
-from stackd.content.carrier import ContentFetcher
+from stackd.content.fetcher import ContentFetcher
 from stackd.engine.state.model import Cluster, Row, SpecRow
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
 from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.writer import Writer
-from stackd.raft import consensus as raft
+from stackd.raft import consensus
 from stackd.spec.mounts import contents_of as mounted_contents
 from stackd.util.retry import Backoff, wait_event
 
@@ -80,7 +80,7 @@ class ContentReplicator:
     """This manager's content store and its RPC handlers. `run` fetches missing content and deletes unused content."""
 
     def __init__(
-        self, carrier: ContentFetcher, writer: Writer, consensus: raft.Cluster, managers: ManagerPeers, hold: Hold
+        self, carrier: ContentFetcher, writer: Writer, consensus: consensus.Cluster, managers: ManagerPeers, hold: Hold
     ) -> None:
         self._carrier = carrier
         self.store = carrier.store

@@ -25,16 +25,14 @@ from stackd.engine.state.model import Certificate, CertificateOrder
 from stackd.engine.state.routes import ingress_ports
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
-from stackd.ingress import dns_check as zone
-from stackd.ingress import dns_hook as hook
-from stackd.ingress import reachability as reach
+from stackd.ingress import dns_check, dns_hook, reachability
 from stackd.ingress.acme import LETS_ENCRYPT, RATE_LIMITED, AcmeClient, AcmeError, Order, new_key, validity_period
 from stackd.ingress.acme_challenges import DNS_01, challenge_for, dns_record_name, dns_record_value
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import BlobSealer, Submit
 from stackd.manager.ingress.key_labels import ACCOUNT, sealing_label
 from stackd.manager.networks.endpoints import address_of
-from stackd.security.names import is_private_name
+from stackd.security.internal_ca import is_private_name
 
 log = logging.getLogger(__name__)
 
@@ -80,8 +78,8 @@ class AcmeOrders:
         clock: Clock,
         settled: Callable[[], float],
         index: Callable[[], int],
-        resolve: reach.Resolve = reach.addresses_of,
-        shows: Callable[[str, str], bool | None] = zone.has_txt_record,
+        resolve: reachability.Resolve = reachability.addresses_of,
+        shows: Callable[[str, str], bool | None] = dns_check.has_txt_record,
         off_loop: OffLoop = asyncio.to_thread,
     ) -> None:
         self._view = view
@@ -182,7 +180,7 @@ class AcmeOrders:
         view = self._view()
         statuses = [view.node_statuses.get(node.id) for node in view.ingress_nodes() if ingress_ports(node) is not None]
         entries = {address for status in statuses if status is not None and (address := address_of(status))}
-        await self._off_loop(reach.check_reachable, order.host, token, answer, entries, challenge, self._resolve)
+        await self._off_loop(reachability.check_reachable, order.host, token, answer, entries, challenge, self._resolve)
 
     async def _begin(self, client: AcmeClient, acme: Acme, order: CertificateOrder, kind: str) -> CertificateOrder:
         """Place an order and publish its challenge response on the ingress nodes, unless it uses dns-01."""
@@ -202,7 +200,7 @@ class AcmeOrders:
         appear.
         """
         name, text = dns_record_name(order.host), dns_record_value(order.answer)
-        await hook.run(program, "present", name, text)
+        await dns_hook.run(program, "present", name, text)
         is_over = True
         try:
             await self._wait_for_record(name, text)
@@ -213,8 +211,8 @@ class AcmeOrders:
         finally:
             if is_over:
                 try:
-                    await hook.run(program, "cleanup", name, text)
-                except hook.HookFailed as error:
+                    await dns_hook.run(program, "cleanup", name, text)
+                except dns_hook.HookFailed as error:
                     log.warning("failed to remove the ACME challenge record from DNS: name=%s error=%s", name, error.message)
 
     async def _wait_for_record(self, name: str, text: str) -> None:
@@ -226,7 +224,9 @@ class AcmeOrders:
                 while await self._off_loop(self._shows, name, text) is False:
                     await asyncio.sleep(_DNS_POLL_SECONDS)
         except TimeoutError:
-            raise reach.DnsNotReady(f"waiting for DNS: the new TXT record of {name} has not reached all name servers") from None
+            raise reachability.DnsNotReady(
+                f"waiting for DNS: the new TXT record of {name} has not reached all name servers"
+            ) from None
 
     async def _finish(self, client: AcmeClient, order: CertificateOrder, kind: str) -> Certificate:
         """Validate and finalize a placed order, and download its certificate. Raises AcmeError."""
@@ -285,7 +285,7 @@ class AcmeOrders:
             if acme.directory == LETS_ENCRYPT and error.kind != RATE_LIMITED:
                 trouble += f", {MAX_FAILURES_PER_HOUR - _failures_last_hour(order.attempts)} of {MAX_FAILURES_PER_HOUR} tries left this hour"
         else:
-            pause = HOOK_RETRY_NS if isinstance(error, hook.HookFailed) else DNS_RETRY_NS
+            pause = HOOK_RETRY_NS if isinstance(error, dns_hook.HookFailed) else DNS_RETRY_NS
         noted = msgspec.structs.replace(order, trouble=trouble, next_try=Instant(now + pause))
         await self._submit(PutCertificates(orders=(noted,)))
 

@@ -19,7 +19,7 @@ from stackd.manager.core.interfaces import BlobSealer, Submit
 from stackd.manager.ingress.acme_orders import AcmeOrders
 from stackd.manager.ingress.custom_certificates import custom_certificate
 from stackd.manager.ingress.key_labels import sealing_label
-from stackd.security import names
+from stackd.security import internal_ca
 from stackd.spec.stack import ROUTES_LEVEL, TLS_AUTO
 
 RENEWAL_CHECK_SECONDS = 15.0
@@ -71,7 +71,7 @@ class CertificateReconciler:
         if view.cluster is None or view.cluster.feature_level < ROUTES_LEVEL:
             return
         wanted = wanted_hosts(view)
-        due = sorted(host for host in wanted if names.is_private_name(host) and _is_due(view.certificates.get(host), now))
+        due = sorted(host for host in wanted if internal_ca.is_private_name(host) and _is_due(view.certificates.get(host), now))
         expired = tuple(
             row.host for row in view.certificates.values() if row.host and row.host not in wanted and row.until < now
         )
@@ -83,7 +83,9 @@ class CertificateReconciler:
         if due:
             await self._sign(view, due, now)
         self._orders.set_hosts(
-            sorted(host for host in wanted if not names.is_private_name(host) and _is_due(view.certificates.get(host), now))
+            sorted(
+                host for host in wanted if not internal_ca.is_private_name(host) and _is_due(view.certificates.get(host), now)
+            )
         )
 
     def _bad_secrets(self, view: View) -> Iterator[CertificateOrder]:
@@ -100,7 +102,7 @@ class CertificateReconciler:
         root = view.certificates.get(ROOT)
         if root is None or _is_due(root, now):
             cluster = view.cluster.id if view.cluster is not None else ""
-            chain, key = await self._off_loop(names.new_root, cluster, now)
+            chain, key = await self._off_loop(internal_ca.new_root, cluster, now)
             root = self._sealed(ROOT, chain, key, now)
             await self._submit(PutCertificates(certificates=(root,)))
         key = self._sealer.open_blob(root.sealed_key, sealing_label(ROOT))
@@ -112,7 +114,7 @@ class CertificateReconciler:
 
     def _sealed(self, host: str, chain: bytes, key: bytes, now: Instant) -> Certificate:
         """Build a certificate record with a sealed key, due for renewal when a third of its lifetime remains."""
-        life = names.LEAF_LIFE_NS if host else names.ROOT_LIFE_NS
+        life = internal_ca.LEAF_LIFE_NS if host else internal_ca.ROOT_LIFE_NS
         return Certificate(
             host=host,
             chain=chain,
@@ -124,7 +126,7 @@ class CertificateReconciler:
 
 
 def _issued(root: bytes, key: bytes, hosts: Sequence[str], now: Instant) -> list[tuple[bytes, bytes]]:
-    return [names.issue(root, key, host, now) for host in hosts]
+    return [internal_ca.issue(root, key, host, now) for host in hosts]
 
 
 def _is_due(certificate: Certificate | None, now: Instant) -> bool:

@@ -6,7 +6,7 @@ from stackd.base.errors import StackdError
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import OpenBlob
-from stackd.security.names import certificate_expiry
+from stackd.security.internal_ca import certificate_expiry
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
 
 

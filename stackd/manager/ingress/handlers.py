@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from stackd.api.control import ingress as api
+from stackd.api.control import ingress
 from stackd.api.control.service import ClusterRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
@@ -77,8 +77,8 @@ class IngressHandlers:
     def __init__(self, view: Callable[[], View]) -> None:
         self._view = view
 
-    @handles(api.INGRESS_ROOT_CA)
-    async def names_root(self, request: Empty, caller: Caller) -> api.IngressRootCa:
+    @handles(ingress.INGRESS_ROOT_CA)
+    async def names_root(self, request: Empty, caller: Caller) -> ingress.IngressRootCa:
         """Return the root of the cluster's ingress CA. Raises NotFound("names.root.missing") until it has signed a
         certificate.
         """
@@ -87,4 +87,4 @@ class IngressHandlers:
         if root is None or view.cluster is None:
             hint = "add an entry node and deploy a service with `x-stackd: {route: app.localhost:8000}`"
             raise NotFound("names.root.missing", "the cluster has not issued a certificate for any host name yet", hint=hint)
-        return api.IngressRootCa(pem=root.chain, cluster=view.cluster.id)
+        return ingress.IngressRootCa(pem=root.chain, cluster=view.cluster.id)

@@ -17,7 +17,7 @@ from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, No
 from stackd.engine.state.routes import ingress_ports, routes_of
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import TLS_ALPN_01
 from stackd.ingress.desired_state import ChallengeResponse, HostCertificate, IngressRoute, NodeIngress, RouteBackend

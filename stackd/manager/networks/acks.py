@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.model import Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 
 

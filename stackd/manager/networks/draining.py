@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Iterable
 
 from stackd.base.ids import NodeId, TaskId
-from stackd.base.latest import LatencyWindow
+from stackd.base.latency import LatencyWindow
 from stackd.engine.state.model import Task
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View

@@ -16,10 +16,10 @@ from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.state.addresses import attachments_held
 from stackd.engine.state.model import AttachedContainer, Task
-from stackd.engine.state.nodekeys import active_key, pending_key
+from stackd.engine.state.network_keys import active_key, pending_key
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment, NodeState
 from stackd.engine.state.view import View
 from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE_ID, ProxyEndpoints, proxy_memberships, proxy_task_id

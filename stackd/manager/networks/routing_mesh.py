@@ -13,7 +13,7 @@ from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Endpoint, NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.networks.endpoints import address_of, is_down
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from stackd.api.control import sources as api
+from stackd.api.control import sources
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, StackdError
@@ -31,8 +31,8 @@ class NotificationHandlers:
         self._keys = keys
         self._off_loop = off_loop
 
-    @handles(api.SEND_TEST_NOTIFICATION)
-    async def send_test(self, request: api.NotificationTestRequest, caller: Caller) -> api.NotificationTestView:
+    @handles(sources.SEND_TEST_NOTIFICATION)
+    async def send_test(self, request: sources.NotificationTestRequest, caller: Caller) -> sources.NotificationTestView:
         """Send a test notification. Raises NotFound if the source does not exist or has no notification targets."""
         status = self._view().source_statuses.get(request.name)
         if request.name not in self._view().sources:
@@ -51,11 +51,11 @@ class NotificationHandlers:
         status = self._view().source_statuses.get(request.name)
         if status is not None and status.untold and not any(one.error for one in items):
             await self._execute(ReportNotifications(name=request.name, told=status.told))
-        return api.NotificationTestView(items=items)
+        return sources.NotificationTestView(items=items)
 
-    async def _send_to(self, name: str, source: str, notification: Notification) -> api.NotificationResultView:
+    async def _send_to(self, name: str, source: str, notification: Notification) -> sources.NotificationResultView:
         try:
             await guard_delivery(self._off_loop(deliver, read_secret(self._view(), self._keys, name), source, (notification,)))
         except StackdError as error:
-            return api.NotificationResultView(name=name, error=error.message, error_code=error.code, hint=error.hint or "")
-        return api.NotificationResultView(name=name)
+            return sources.NotificationResultView(name=name, error=error.message, error_code=error.code, hint=error.hint or "")
+        return sources.NotificationResultView(name=name)

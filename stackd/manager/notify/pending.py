@@ -14,7 +14,7 @@ import msgspec
 from stackd.api.views import ProblemView
 from stackd.base.time import HOUR, Instant
 from stackd.engine.admit.revisions import latest_revision
-from stackd.engine.slots.explain import service_condition
+from stackd.engine.slots.health import service_condition
 from stackd.engine.state.model import Source
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import RevisionState, SentNotification, SourceKind, WaitReason

@@ -17,8 +17,8 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.sops import SopsDecryptor
 from stackd.manager.deploy.staging import CachingPreparer, PreparedStacks, deploy
 from stackd.manager.sources.approvals import DeployablePart, deployable_part
+from stackd.spec.key_positions import KeyPosition, key_positions
 from stackd.spec.mounts import contents_of
-from stackd.spec.places import KeyPosition, key_positions
 
 CONTENT_LEVEL = 4
 """Feature level at which managers start to store mounted content."""

@@ -13,7 +13,7 @@ from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import challenge_for
 from stackd.manager.core.lookup import node_name
-from stackd.security.names import is_private_name
+from stackd.security.internal_ca import is_private_name
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
 
 _NO_ENTRY = "the cluster has no entry node to serve host names"

@@ -5,10 +5,10 @@ from __future__ import annotations
 from stackd.api.views import ClusterInfoView, ClusterView, NodeView, RootRotationView, UserView, rfc3339
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
-from stackd.engine.admit.authority import nodes_with_old_root
+from stackd.engine.admit.ca import nodes_with_old_root
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Cluster, Node, User
-from stackd.engine.state.taskstate import is_terminal
+from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import ManagerStatus, NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from stackd.api.control.why import NodeVerdictView
-from stackd.base.sizes import format_binary_size
-from stackd.engine.schedule.nodes import NodeInfo, TaskRequirements
-from stackd.engine.schedule.objections import FilterReport, build_filter_report
+from stackd.base.formatting import format_binary_size
+from stackd.engine.schedule.filter_report import FilterReport, build_filter_report
+from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.state.constraints import matches, parsed, value_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.values import Availability, NodeState

@@ -12,14 +12,14 @@ from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
 from stackd.api.views import ProblemView, SourceView, StackView, rfc3339
 from stackd.base.ids import ServiceId
 from stackd.base.time import Instant
-from stackd.engine.schedule.refused import find_stuck_task
-from stackd.engine.slots.explain import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
+from stackd.engine.schedule.stuck_tasks import find_stuck_task
+from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState, RolloutState, WaitReason
 from stackd.engine.state.view import View
-from stackd.gitops.advice import hint_for_git_error
+from stackd.gitops.git_hints import hint_for_git_error
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.hints import advice_on, advice_on_node, format_advice
 from stackd.manager.views.placement import change_for

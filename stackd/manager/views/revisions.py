@@ -8,7 +8,7 @@ from stackd.api.control.revisions import EvidenceView, RevisionChangeView, Revis
 from stackd.api.views import rfc3339
 from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND
-from stackd.engine.slots.turns import update_blockers
+from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Revision
 from stackd.engine.state.values import Change, FailureEvidence, RevisionState, SkippedCommit
 from stackd.engine.state.view import View

@@ -7,19 +7,19 @@ from typing import Any
 
 from stackd.api.views import PortView, RefusalView, RolloutView, ServiceView, rfc3339
 from stackd.base.ids import SpecDigest
-from stackd.engine.schedule.refused import find_stuck_task
-from stackd.engine.slots.explain import HEALTHY, service_condition
-from stackd.engine.slots.runs import runs_of
+from stackd.engine.schedule.stuck_tasks import find_stuck_task
+from stackd.engine.slots.health import HEALTHY, service_condition
+from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.problems import Troubles, service_problem
 from stackd.manager.views.replica_counts import desired_task_count
 from stackd.manager.views.tasks import port_view
 from stackd.spec.changes import as_json
-from stackd.spec.hiding import redact_values
+from stackd.spec.redact import redact_values
 from stackd.spec.stack import TaskSpec
 
 

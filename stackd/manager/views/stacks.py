@@ -8,7 +8,7 @@ from stackd.api.views import HoldView, SourceView, StackView, SuspensionView, Wa
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.revisions import latest_revision
 from stackd.engine.admit.sources import UNAPPROVED, deferral_code
-from stackd.engine.slots.explain import HEALTHY, ConditionKind, ServiceCondition, service_condition
+from stackd.engine.slots.health import HEALTHY, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.model import Revision, Source, Stack
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from stackd.api.views import EventView, SourceView, StackView, StatusView, rfc3339
 from stackd.base.time import Instant
-from stackd.engine.slots.explain import service_condition
+from stackd.engine.slots.health import service_condition
 from stackd.engine.state.model import Event
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View

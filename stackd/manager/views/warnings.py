@@ -11,10 +11,10 @@ from collections.abc import Iterable, Iterator
 
 from stackd.api.views import WarningView
 from stackd.base.ids import NodeId
-from stackd.engine.admit.policy import foreign_secrets
+from stackd.engine.admit.host_policy import foreign_secrets
+from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.model import OVERLAY, Service
-from stackd.engine.state.nodekeys import active_key
-from stackd.engine.state.policy import HOST
+from stackd.engine.state.network_keys import active_key
 from stackd.engine.state.routes import has_ingress_node, routes_from_labels
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name

@@ -9,11 +9,11 @@ import msgspec
 
 from stackd.api.control.why import StepView, WaitingView, WhyView
 from stackd.api.views import rfc3339
-from stackd.engine.slots.explain import HEALTHY, explain_task, service_condition
+from stackd.engine.slots.health import HEALTHY, explain_task, service_condition
 from stackd.engine.slots.slots import is_live, slots_of
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.placement import easiest_fix, verdict_view, verdicts_on

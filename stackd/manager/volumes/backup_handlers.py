@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 
 from stackd.api.agent.volumes import BACKUP_FEATURE, OpenRepository
-from stackd.api.control import backups as api
+from stackd.api.control import backups
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import rfc3339
@@ -46,14 +46,14 @@ class BackupHandlers:
 
     # Targets.
 
-    @handles(api.BACKUP_TARGETS)
-    async def targets(self, request: Empty, caller: Caller) -> api.BackupTargets:
+    @handles(backups.BACKUP_TARGETS)
+    async def targets(self, request: Empty, caller: Caller) -> backups.BackupTargets:
         cluster = self._view.cluster
         found = sorted(cluster.backup_targets if cluster is not None else (), key=lambda one: one.name)
-        return api.BackupTargets(items=tuple(map(_target_view, found)))
+        return backups.BackupTargets(items=tuple(map(_target_view, found)))
 
-    @handles(api.ADD_BACKUP_TARGET)
-    async def add_target(self, request: api.AddTargetRequest, caller: Caller) -> api.BackupTargetView:
+    @handles(backups.ADD_BACKUP_TARGET)
+    async def add_target(self, request: backups.AddTargetRequest, caller: Caller) -> backups.BackupTargetView:
         """Add a backup target. Raises StackdError with backup.* if a node cannot reach it or the password is wrong."""
         if not _NAME.fullmatch(request.name):
             hint = "use letters, digits, - _ and ."
@@ -103,15 +103,15 @@ class BackupHandlers:
             raise Refused("backup.restic.missing", "restic is not installed on any node", hint=hint)
         return found
 
-    @handles(api.REMOVE_BACKUP_TARGET)
-    async def remove_target(self, request: api.TargetRequest, caller: Caller) -> Empty:
+    @handles(backups.REMOVE_BACKUP_TARGET)
+    async def remove_target(self, request: backups.TargetRequest, caller: Caller) -> Empty:
         await self._command(SetBackupTarget(name=request.name, target=None, principal=caller.principal))
         return Empty()
 
     # Volumes.
 
-    @handles(api.BACK_UP_VOLUME)
-    async def back_up(self, request: api.BackupRequest, caller: Caller) -> AsyncIterator[api.BackupProgress]:
+    @handles(backups.BACK_UP_VOLUME)
+    async def back_up(self, request: backups.BackupRequest, caller: Caller) -> AsyncIterator[backups.BackupProgress]:
         if request.before and caller.role is not UserRole.ADMIN:
             hint = "omit the command, or set it in the stack file"
             raise Refused("api.access.denied", "only admins may run a command in tasks before a manual backup", hint=hint)
@@ -121,12 +121,12 @@ class BackupHandlers:
         async with aclosing(steps):
             async for step in steps:
                 if isinstance(step, str):
-                    yield api.BackupProgress(step=step)
+                    yield backups.BackupProgress(step=step)
                 else:
-                    yield api.BackupProgress(backup=backup_view(copy, step))
+                    yield backups.BackupProgress(backup=backup_view(copy, step))
 
-    @handles(api.SNAPSHOTS)
-    async def snapshots(self, request: api.SnapshotsRequest, caller: Caller) -> api.Snapshots:
+    @handles(backups.SNAPSHOTS)
+    async def snapshots(self, request: backups.SnapshotsRequest, caller: Caller) -> backups.Snapshots:
         """List a volume's snapshots through the node that has the volume, or through another node if that one is
         unavailable.
         """
@@ -137,15 +137,15 @@ class BackupHandlers:
         target = self._backups.target(request.source, known)
         label = snapshot_label(self._view, copies[0]) if copies else request.volume
         found = await self._backups.snapshots(target, label, here)
-        return api.Snapshots(
+        return backups.Snapshots(
             items=tuple(
-                api.SnapshotView(id=one.id, volume=request.volume, target=target.name, at=rfc3339(one.at), node=one.node)
+                backups.SnapshotView(id=one.id, volume=request.volume, target=target.name, at=rfc3339(one.at), node=one.node)
                 for one in found
             )
         )
 
-    @handles(api.RESTORE_VOLUME)
-    async def restore(self, request: api.RestoreRequest, caller: Caller) -> AsyncIterator[api.RestoreProgress]:
+    @handles(backups.RESTORE_VOLUME)
+    async def restore(self, request: backups.RestoreRequest, caller: Caller) -> AsyncIterator[backups.RestoreProgress]:
         for name in filter(None, (request.volume, request.name)):
             if not _VOLUME.fullmatch(name):
                 raise Refused("volume.name", f'invalid volume name "{name}"', hint="use letters, digits, - _ and .")
@@ -168,19 +168,19 @@ class BackupHandlers:
         async with aclosing(steps):
             async for step in steps:
                 if last:
-                    yield api.RestoreProgress(step=last)
+                    yield backups.RestoreProgress(step=last)
                 last = step
-        restored = api.RestoredView(
+        restored = backups.RestoredView(
             volume=request.name or request.volume,
             node=node_name(self._view, node_id),
             snapshot=snapshot.id,
             at=rfc3339(snapshot.at),
             kept=last,
         )
-        yield api.RestoreProgress(restored=restored)
+        yield backups.RestoreProgress(restored=restored)
 
-    @handles(api.MOVE_VOLUME)
-    async def move(self, request: api.MoveRequest, caller: Caller) -> AsyncIterator[api.MoveProgress]:
+    @handles(backups.MOVE_VOLUME)
+    async def move(self, request: backups.MoveRequest, caller: Caller) -> AsyncIterator[backups.MoveProgress]:
         copy, to = self._copy(request.volume, ""), find_node(self._view, request.to).id
         if not copy.holders:
             raise Refused(
@@ -195,11 +195,11 @@ class BackupHandlers:
         steps = self._moves.move(self._view, copies, target, to, caller.principal)
         async with aclosing(steps):
             async for step in steps:
-                yield api.MoveProgress(step=step)
+                yield backups.MoveProgress(step=step)
         names = tuple(one.name for one in copies)
-        yield api.MoveProgress(moved=api.MovedView(volumes=names, source=copy.hostname, node=node_name(self._view, to)))
+        yield backups.MoveProgress(moved=backups.MovedView(volumes=names, source=copy.hostname, node=node_name(self._view, to)))
 
-    def _destination(self, request: api.RestoreRequest, copies: list[Volume]) -> NodeId:
+    def _destination(self, request: backups.RestoreRequest, copies: list[Volume]) -> NodeId:
         """Return the node to restore on: the requested node, the node that has the volume, or the only node."""
         if request.to:
             return find_node(self._view, request.to).id
@@ -235,7 +235,7 @@ class BackupHandlers:
         return [copy for copy in found if copy.holders] or found
 
 
-def _target_view(target: BackupTarget) -> api.BackupTargetView:
-    return api.BackupTargetView(
+def _target_view(target: BackupTarget) -> backups.BackupTargetView:
+    return backups.BackupTargetView(
         name=target.name, location=target.location, credentials=target.parts, changed_at=rfc3339(target.created_at)
     )

@@ -12,7 +12,7 @@ from functools import partial
 from ipaddress import ip_interface
 from pathlib import Path
 
-from stackd.net.dns import sockets as dns_sockets
+from stackd.net.dns import sockets
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.conntrack import UdpFlow, delete_flows, has_flows, has_udp_senders
 from stackd.net.kernel.netlink import Netlink
@@ -116,7 +116,7 @@ class OverlayEndpoint:
         """Delete our load balancer and DNS tables. Errors are ignored, because leftover rules are harmless without a
         network.
         """
-        for table in (load_balancer.TABLE, dns_sockets.TABLE):
+        for table in (load_balancer.TABLE, sockets.TABLE):
             with suppress(NftFailed):
                 self._run(f"add table {table}\ndelete table {table}\n")
 

@@ -24,7 +24,7 @@ from contextlib import suppress
 from ipaddress import IPv6Address, IPv6Interface, ip_address
 from pathlib import Path
 
-from stackd.engine.state import nodekeys
+from stackd.engine.state import network_keys
 from stackd.net.desired_state import WireGuardPeer
 from stackd.net.kernel.netlink import Netlink
 from stackd.util.files import write_atomic
@@ -117,11 +117,11 @@ class WireGuard:
         """Return the feature flags that report this host's keys and rotation state to managers."""
         if not self.key:
             return ()
-        next_key = (f"{nodekeys.NEXT}{self._next}",) if self._next else ()
-        ready = nodekeys.ready_feature(peer.next for peer in self._peers if peer.next != self._next)
+        next_key = (f"{network_keys.NEXT}{self._next}",) if self._next else ()
+        ready = network_keys.ready_feature(peer.next for peer in self._peers if peer.next != self._next)
         number = self._round()
-        done = (f"{nodekeys.ROUND}{number}",) if number else ()
-        return (f"{nodekeys.KEY}{self.key}", *next_key, *((ready,) if ready else ()), *done)
+        done = (f"{network_keys.ROUND}{number}",) if number else ()
+        return (f"{network_keys.KEY}{self.key}", *next_key, *((ready,) if ready else ()), *done)
 
     def sync(self, peers: Sequence[WireGuardPeer], key_round: int = 0) -> None:
         """Configure the device for `peers`, which include this host, or delete it if there are no other peers.

@@ -7,7 +7,7 @@ from ipaddress import IPv4Network
 
 from stackd.net.kernel import masquerade
 from stackd.net.kernel.nftables import Nft, NftFailed, open_nft
-from stackd.net.ports import rules as ports
+from stackd.net.ports import rules
 
 _PROBE_TABLE = "stackd-trial"
 _PROBE_SUBNET = IPv4Network("192.0.2.0/24")
@@ -47,7 +47,7 @@ def detect_port_backend() -> PortBackend:
         return _relay("neither libnftables nor the nft command is installed")
     try:
         nft.run(
-            ports.render_table(_PROBE_TABLE, _PROBE_SUBNET) + ports.drop_table(_PROBE_TABLE)
+            rules.render_table(_PROBE_TABLE, _PROBE_SUBNET) + rules.drop_table(_PROBE_TABLE)
         )  # one transaction, so the table is never visible
     except NftFailed as error:
         return _relay(f"the kernel rejected the rules: {error.message}")

@@ -28,11 +28,11 @@ from stackd.security.sops.cipher import (
     type_of,
 )
 from stackd.security.sops.document import PREFIX, Comment, FileFormat, Leaf, SopsDocument
-from stackd.security.sops.dotenvform import DOTENV
-from stackd.security.sops.iniform import INI
-from stackd.security.sops.jsonform import JSON
+from stackd.security.sops.dotenv_format import DOTENV
+from stackd.security.sops.ini_format import INI
+from stackd.security.sops.json_format import JSON
 from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, VERSION, EncryptionRules, SopsMetadata, parse_metadata
-from stackd.security.sops.yamlform import YAML
+from stackd.security.sops.yaml_format import YAML
 from stackd.spec.decoding import decoded
 from stackd.spec.nodes import SourceText
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from stackd.spec.document import ServiceDocument, StackDocument
 from stackd.spec.nodes import nearest
-from stackd.spec.placed import PathProblems
+from stackd.spec.path_problems import PathProblems
 
 
 def check_dependencies(document: StackDocument, problems: PathProblems) -> None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from stackd.spec.deploy import mode_of, settings_of
 from stackd.spec.document import Located, PortDocument, ServiceDocument
-from stackd.spec.placed import PathProblems
+from stackd.spec.path_problems import PathProblems
 from stackd.spec.stack import EVERY_IPV4, EndpointMode, PublishMode, ServiceMode, UpdateConfig, UpdateOrder
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from stackd.spec.deploy import JOB_MODES, mode_of
 from stackd.spec.document import Located, ServiceDocument
-from stackd.spec.placed import PathProblems
+from stackd.spec.path_problems import PathProblems
 from stackd.spec.stack import Route
 
 

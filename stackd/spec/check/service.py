@@ -12,7 +12,7 @@ from stackd.spec.constraints import Attribute
 from stackd.spec.deploy import GLOBAL_MODES, JOB_MODES, limits_of, mode_of, reservations_of, settings_of
 from stackd.spec.document import BuildDocument, HealthcheckDocument, Located, PlacementDocument, ServiceDocument
 from stackd.spec.nodes import shortened
-from stackd.spec.placed import PathProblems
+from stackd.spec.path_problems import PathProblems
 from stackd.spec.stack import SECRETS_FOLDER, ServiceMode, UpdateOrder
 
 

@@ -14,7 +14,7 @@ from stackd.spec.check.template import check_template
 from stackd.spec.check.volumes import check_volumes
 from stackd.spec.document import FileObjectDocument, PoolDocument, StackDocument, VolumeDocument
 from stackd.spec.names import Named, name_of, scoped
-from stackd.spec.placed import PathProblems
+from stackd.spec.path_problems import PathProblems
 
 
 def check(document: StackDocument, stack: str, problems: PathProblems) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.base.errors import StackdError
 from stackd.spec import templating
-from stackd.spec.placed import PathProblems
+from stackd.spec.path_problems import PathProblems
 
 
 def check_template(text: str, path: str, problems: PathProblems, *, files: bool = False) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.spec.deploy import mode_of, settings_of
 from stackd.spec.document import ServiceDocument, StackDocument
 from stackd.spec.mounts import is_node_local
-from stackd.spec.placed import PathProblems
+from stackd.spec.path_problems import PathProblems
 from stackd.spec.stack import MountType, ServiceMode, UpdateOrder
 
 

@@ -9,13 +9,13 @@ from stackd.spec.contents import Contents
 from stackd.spec.docker.body import Body, labels, omit_empty
 from stackd.spec.docker.service import ServiceBodies
 from stackd.spec.document import FileObjectDocument, NetworkDocument, StackDocument
+from stackd.spec.load_context import LoadContext
 from stackd.spec.names import name_of
-from stackd.spec.placed import PathProblems
+from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
-from stackd.spec.resolve.links import DEFAULT_NETWORK, networks_of
+from stackd.spec.resolve.references import DEFAULT_NETWORK, networks_of
 from stackd.spec.resolve.stack import stack_name
-from stackd.spec.sourcemap import SourceMap
-from stackd.spec.surroundings import LoadContext
+from stackd.spec.source_map import SourceMap
 
 
 def docker_bodies(

@@ -5,8 +5,8 @@ from __future__ import annotations
 from stackd.spec.docker.body import Body, labels, omit_empty
 from stackd.spec.document import Located, MountDocument, StackDocument
 from stackd.spec.names import name_of
-from stackd.spec.placed import PathProblems
-from stackd.spec.resolve.links import ReferenceResolver
+from stackd.spec.path_problems import PathProblems
+from stackd.spec.resolve.references import ReferenceResolver
 from stackd.spec.stack import MountType
 
 

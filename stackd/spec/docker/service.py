@@ -20,12 +20,12 @@ from stackd.spec.document import (
     StackDocument,
     UpdateDocument,
 )
+from stackd.spec.load_context import LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of, scoped
-from stackd.spec.placed import PathProblems
+from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.container import effective_capabilities, environment_of, hosts_of
-from stackd.spec.resolve.links import ReferenceResolver, networks_of
+from stackd.spec.resolve.references import ReferenceResolver, networks_of
 from stackd.spec.stack import ServiceMode
-from stackd.spec.surroundings import LoadContext
 
 
 class ServiceBodies:

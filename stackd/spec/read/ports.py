@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from stackd.spec import ports as short_ports
+from stackd.spec import ports
 from stackd.spec.document import Located, PortDocument
 from stackd.spec.nodes import shortened
 from stackd.spec.read import keys
@@ -30,7 +30,7 @@ def _short_port(value: Value) -> tuple[PortDocument, ...]:
     if text is None:
         value.expected("a port, such as 8080:80")
         return ()
-    return value.checked(short_ports.ports, text, ())
+    return value.checked(ports.ports, text, ())
 
 
 def _long_port(value: Value) -> PortDocument:
@@ -41,8 +41,8 @@ def _long_port(value: Value) -> PortDocument:
         mode=fields.read("mode", lambda field: field.choice(PublishMode), ""),
         target=fields.read("target", lambda field: _one_port(field, 1), 0),
         published=fields.read("published", lambda field: _one_port(field, 0), 0),
-        protocol=fields.read("protocol", lambda field: field.choice(short_ports.PROTOCOLS), ""),
-        host_ip=fields.read("host_ip", lambda field: field.parsed(short_ports.host_address, ""), ""),
+        protocol=fields.read("protocol", lambda field: field.choice(ports.PROTOCOLS), ""),
+        host_ip=fields.read("host_ip", lambda field: field.parsed(ports.host_address, ""), ""),
     )
 
 
@@ -53,4 +53,4 @@ def _one_port(value: Value, minimum: int) -> int:
         hint = 'use the short syntax for ranges: "8080-8090:80-90"'
         value.error("spec.type", f"{value.path} must be a single port, not the range {shortened(text)}", hint)
         return minimum
-    return value.integer(minimum, short_ports.LARGEST_PORT)
+    return value.integer(minimum, ports.LARGEST_PORT)

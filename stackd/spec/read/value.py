@@ -361,9 +361,9 @@ class Value:
 
 def _line_number_hint(value: Value) -> str | None:
     """Return a hint if the key starts with a pasted line number."""
-    from stackd.spec import pasted  # imported lazily: only needed for errors
+    from stackd.spec import paste_artifacts  # imported lazily: only needed for errors
 
-    is_numbered = value.key is not None and pasted.has_line_number(value.key.written, value.key.line)
+    is_numbered = value.key is not None and paste_artifacts.has_line_number(value.key.written, value.key.line)
     return "copy the text without line numbers" if is_numbered else None
 
 

@@ -21,12 +21,13 @@ from stackd.spec.contents import Contents
 from stackd.spec.deploy import enum_or_default, limits_of, placement_of, reservations_of, restart_of, settings_of
 from stackd.spec.digest import blob_digest
 from stackd.spec.document import FileObjectDocument, NetworkDocument, PortDocument, ServiceDocument, StackDocument
+from stackd.spec.load_context import LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of
-from stackd.spec.placed import PathProblems
+from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
 from stackd.spec.resolve.container import container_of, log_driver_of
-from stackd.spec.resolve.links import DEFAULT_NETWORK, ReferenceResolver
-from stackd.spec.sourcemap import SourceMap
+from stackd.spec.resolve.references import DEFAULT_NETWORK, ReferenceResolver
+from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import (
     DEFAULT_DRAIN_TIME,
     ConfigSpec,
@@ -41,7 +42,6 @@ from stackd.spec.stack import (
     StackSpec,
     TaskSpec,
 )
-from stackd.spec.surroundings import LoadContext
 
 _GENERIC_NAMES = frozenset({"stack", "compose", "docker-compose"})
 """Generic file names. A stack with such a file name is named after its directory instead."""

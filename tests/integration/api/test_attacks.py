@@ -15,8 +15,7 @@ from stackd.api.agent.messages import Goodbye, Hello
 from stackd.api.cluster import BecomeManagerRequest, JoinTokenRequest, RenewRequest, UpdateNodeRequest
 from stackd.api.rpc import codec
 from stackd.api.rpc.method import Caller, Empty
-from stackd.api.transport import join_protocol as join
-from stackd.api.transport import mtls as secure
+from stackd.api.transport import join_protocol, mtls
 from stackd.api.transport.agent_stream import open_session
 from stackd.api.transport.join_protocol import JoinRequest
 from stackd.api.transport.mtls import TlsMaterial, secure_channel
@@ -76,7 +75,7 @@ def test_manager_rejects_missing_foreign_or_expired_client_certificates(kind: st
         roots = manager.host.manager.issuer.roots
         if kind == "none":
             credentials = grpc.ssl_channel_credentials(roots)
-            options = (("grpc.ssl_target_name_override", secure.MANAGER_NAME),)
+            options = (("grpc.ssl_target_name_override", mtls.MANAGER_NAME),)
             async with grpc.aio.secure_channel(manager.address, credentials, options=options) as channel:
                 assert await outcome(channel, METHOD["Info"], Empty()) == "UNAVAILABLE"
             assert "certificate" in await manager.raft_refusal(None, "m2")
@@ -179,7 +178,7 @@ async def try_join(manager: Attacked, secret: str) -> str:
     token = manager.host.manager.issuer.token(Role.WORKER)
     request = JoinRequest(secret=secret, request=NodeKey.create().request(), hostname="new")
     try:
-        await join.join(f"127.0.0.1:{manager.join_port}", token, request)
+        await join_protocol.join(f"127.0.0.1:{manager.join_port}", token, request)
     except StackdError as error:
         return error.code
     return ""
@@ -231,7 +230,7 @@ async def send_until_closed(port: int, data: bytes, *, tls: bool = False) -> Non
     ids=["HTTP", "HTTP/2 without TLS", "a handshake that is none", "a megabyte"],
 )
 def test_all_manager_ports_close_connections_that_send_garbage(garbage: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(join, "SERVE_SECONDS", 1.0)
+    monkeypatch.setattr(join_protocol, "SERVE_SECONDS", 1.0)
 
     async def scenario(manager: Attacked) -> None:
         await asyncio.gather(
@@ -305,7 +304,7 @@ def test_hundreds_of_idle_connections_do_not_block_clients_or_use_much_memory() 
         assert await manager.raft_refusal(manager.material(second), second.node_id) == ""
         await manager.unharmed()
         assert resident_bytes() - before < 100 << 20
-        assert manager.honest.longest_wait_seconds < secure.HANDSHAKE_SECONDS, "it has waited for somebody's handshake"
+        assert manager.honest.longest_wait_seconds < mtls.HANDSHAKE_SECONDS, "it has waited for somebody's handshake"
         for writer in (writer for writers in held for writer in writers):
             writer.transport.abort()
 
@@ -313,13 +312,13 @@ def test_hundreds_of_idle_connections_do_not_block_clients_or_use_much_memory() 
 
 
 def test_all_manager_ports_close_idle_connections_after_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(join, "SERVE_SECONDS", 1.0)
+    monkeypatch.setattr(join_protocol, "SERVE_SECONDS", 1.0)
 
     async def scenario(manager: Attacked) -> None:
         ports = (manager.port, manager.join_port, manager.raft.port)
         began = asyncio.get_running_loop().time()
         await asyncio.gather(*(send_until_closed(port, b"") for port in ports))
-        most = max(secure.HANDSHAKE_SECONDS, transport.DEFAULT_TRANSPORT_LIMITS.handshake_seconds)
+        most = max(mtls.HANDSHAKE_SECONDS, transport.DEFAULT_TRANSPORT_LIMITS.handshake_seconds)
         assert asyncio.get_running_loop().time() - began < most + 10
 
     attack(scenario)

@@ -10,7 +10,7 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.gitops.credentials import Credentials
-from stackd.gitops.source_git import GitLocation, GitSource
+from stackd.gitops.git_source import GitLocation, GitSource
 from tests.support.builders.sources import Repository, a_stack_file
 from tests.support.hosts.node import free_port
 from tests.support.pki.certificates import Authority

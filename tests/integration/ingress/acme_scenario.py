@@ -25,7 +25,7 @@ from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import Input, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.values import Acme
-from stackd.ingress import dns_check as zone
+from stackd.ingress import dns_check
 from stackd.ingress.acme import new_key
 from stackd.ingress.reconciler import IngressReconciler
 from stackd.manager.ingress.acme_orders import AcmeOrders
@@ -122,7 +122,7 @@ class AcmeScenario:
 
 
 def in_dns(name: str, text: str) -> bool | None:
-    return zone.has_txt_record(name, text, [AUTHORITY])
+    return dns_check.has_txt_record(name, text, [AUTHORITY])
 
 
 def main(folder: str) -> None:

@@ -23,7 +23,7 @@ from stackd.base.time import Instant
 from stackd.ingress.desired_state import HostCertificate, IngressRoute, NodeIngress, RouteBackend
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
 from stackd.ingress.reconciler import IngressReconciler
-from stackd.security import names
+from stackd.security import internal_ca
 from tests.support.fakes.ingress_namespace import FakeIngressHost
 
 PORTS = (8080, 8443)
@@ -139,8 +139,8 @@ def main(folder: str) -> None:
         proxy.submit(NodeIngress(ports=PORTS, complete=complete, sites=sites, chains=chains))
         proxy.barrier().result(20)
 
-    root, key = names.new_root("c", Instant(time.time_ns()))
-    chain = HostCertificate(host="rpc.test", pem=b"".join(names.issue(root, key, "rpc.test", Instant(time.time_ns()))))
+    root, key = internal_ca.new_root("c", Instant(time.time_ns()))
+    chain = HostCertificate(host="rpc.test", pem=b"".join(internal_ca.issue(root, key, "rpc.test", Instant(time.time_ns()))))
     rpc = site("rpc.test", GRPC, http2=True, secure=True)
     sites = (site("a.test", "127.0.1.1"), site("a.test", "127.0.1.2", path="/api"), site("*.w.test", "127.0.1.3"))
     proxy, runtime, results = IngressReconciler(FakeIngressHost(Path(folder))), HaproxyRuntime(Path(folder)), {}

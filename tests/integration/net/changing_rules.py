@@ -19,9 +19,9 @@ from collections.abc import Callable, Iterator
 from ipaddress import IPv4Network
 
 from stackd.net.kernel.nftables import Nft, RulesetWatcher, open_nft
-from stackd.net.overlay import load_balancer as balance
+from stackd.net.overlay import load_balancer
 from stackd.net.overlay.load_balancer_netlink import encode_backend_update
-from stackd.net.ports import rules as ports
+from stackd.net.ports import rules
 from stackd.net.routing_mesh import rules as mesh
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort
 
@@ -47,21 +47,21 @@ Change = Callable[[tuple[str, ...], tuple[str, ...]], object]
 @contextlib.contextmanager
 def published_port(nft: Nft) -> Iterator[tuple[str, Change]]:
     def change(_before: tuple[str, ...], after: tuple[str, ...]) -> None:
-        nft.run(ports.render_port("bridge0", ports.HostPort("udp", PORT), [ports.PortTarget(address, 80) for address in after]))
+        nft.run(rules.render_port("bridge0", rules.HostPort("udp", PORT), [rules.PortTarget(address, 80) for address in after]))
 
-    nft.run(ports.render_table("bridge0", IPv4Network("10.8.0.0/24")))
+    nft.run(rules.render_table("bridge0", IPv4Network("10.8.0.0/24")))
     change((), TWO)
     yield HERE, change
-    nft.run(ports.drop_table("bridge0"))
+    nft.run(rules.drop_table("bridge0"))
 
 
 @contextlib.contextmanager
 def virtual_address(nft: Nft) -> Iterator[tuple[str, Change]]:
     watcher = RulesetWatcher()
-    nft.run(balance.render_table({VIRTUAL: TWO}, "eth0"))
+    nft.run(load_balancer.render_table({VIRTUAL: TWO}, "eth0"))
     yield VIRTUAL, lambda before, after: watcher.load(encode_backend_update({VIRTUAL: before}, {VIRTUAL: after}))
     watcher.close()
-    nft.run(f"delete table {balance.TABLE}")
+    nft.run(f"delete table {load_balancer.TABLE}")
 
 
 @contextlib.contextmanager

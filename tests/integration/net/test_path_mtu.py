@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from stackd.net.overlay.path_mtu import _EchoProbe, _wait_for_replies, probe_path_mtus
-from tests.support.hosts import overlay_host as wired_host
+from tests.support.hosts import overlay_host
 from tests.support.hosts.namespaces import Network, network_of_hosts
 
 pytestmark = pytest.mark.needs("root", "net")
@@ -61,7 +61,7 @@ def test_overlay_mtu_adapts_to_a_smaller_path_mtu_and_to_later_changes(network: 
         host.run("ip", "link", "set", "eth0", "gso_max_segs", "1")  # disable segmentation offload, as on a physical link
     try:
         host_processes = [
-            run(*host.enter, sys.executable, wired_host.__file__, str(tmp_path / host.namespace), str(host.number + 1))
+            run(*host.enter, sys.executable, overlay_host.__file__, str(tmp_path / host.namespace), str(host.number + 1))
             for host in network.hosts
         ]
         inside = [("nsenter", "--net", "--target", read_line(process).split()[0]) for process in host_processes]

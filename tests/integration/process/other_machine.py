@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from stackd.net.ports import backend as publishing
+from stackd.net.ports import backend
 from stackd.spec.stack import Port
 from tests.support.hosts.process_host import ProcessHarness, a_task, drive
 
@@ -98,6 +98,6 @@ def check_outbound(state_dir: Path, inside: tuple[str, ...]) -> None:
 if __name__ == "__main__":
     way, directory, *bare = sys.argv[1:]
     if bare:
-        publishing.open_nft = lambda: None
+        backend.open_nft = lambda: None
     with other_machine() as inside:
         (check_inbound if way == "in" else check_outbound)(Path(directory), inside)

@@ -16,7 +16,7 @@ import pytest
 from stackd.agent.executor.base import TaskContext
 from stackd.base.errors import TaskFault
 from stackd.net.bridge.host_network import BridgeNetwork
-from stackd.net.ports import backend as publishing
+from stackd.net.ports import backend
 from stackd.spec.stack import Port, PublishMode
 from tests.support.hosts.node import free_port
 from tests.support.hosts.process_host import (
@@ -36,7 +36,7 @@ pytestmark = pytest.mark.needs("root", "net")
 @pytest.fixture
 def relayed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulate a host without nftables, so that published ports use the userspace relay."""
-    monkeypatch.setattr(publishing, "open_nft", lambda: None)
+    monkeypatch.setattr(backend, "open_nft", lambda: None)
 
 
 @pytest.fixture(params=["rules", "relay"])
@@ -120,7 +120,7 @@ def test_relayed_port_survives_a_daemon_restart_even_if_nftables_becomes_availab
 
     async def script(bench: ProcessHarness) -> None:
         with monkeypatch.context() as bare:
-            bare.setattr(publishing, "open_nft", lambda: None)
+            bare.setattr(backend, "open_nft", lambda: None)
             await bench.executor.start()
             context = a_server(port)
             await bench.running(context)

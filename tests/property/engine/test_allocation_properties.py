@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import RemoveService, RemoveStack, ScaleService
-from stackd.engine.allocate.ipmath import AddressRange, UsedRanges, subnet_range
+from stackd.engine.allocate.ip_ranges import AddressRange, UsedRanges, subnet_range
 from stackd.engine.state.status import NetworkStatus
 from stackd.spec.stack import EndpointMode, NetworkAttachment, NetworkSpec, Pool, Port, ServiceMode, TaskSpec
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings

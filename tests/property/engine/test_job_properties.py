@@ -12,13 +12,13 @@ from hypothesis import strategies as st
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import SECOND, Instant
-from stackd.engine.slots.runs import JobRuns, runs_of
+from stackd.engine.slots.job_runs import JobRuns, runs_of
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.model import Service, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Store, Transaction
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ContainerSpec, RestartCondition, RestartPolicy, ServiceMode, ServiceSettings, TaskSpec
 

@@ -10,7 +10,7 @@ from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.engine.state.model import Task
 from stackd.engine.state.store import Store, Transaction
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.digest import spec_digest
 from tests.support.builders.engine import START, a_spec

@@ -13,7 +13,7 @@ from stackd.api.agent.messages import Assignment, Assignments
 from stackd.base.ids import BlobDigest, NetworkId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.model import Network
-from stackd.engine.state.taskstate import DESIRED, TaskState
+from stackd.engine.state.task_state import DESIRED, TaskState
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, TaskSpec
 from tests.support.builders.manager import (

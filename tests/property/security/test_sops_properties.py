@@ -14,7 +14,7 @@ from stackd.security.sops.file import EncryptedFile, encrypt
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
 from stackd.spec.problems import Problems
-from stackd.spec.yamltext import yaml_text
+from stackd.spec.yaml_writer import yaml_text
 
 ME = age.new_identity()
 RECIPIENTS = [age.recipient_of(ME)]

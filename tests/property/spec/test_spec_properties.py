@@ -12,10 +12,10 @@ from stackd.spec.digest import spec_digest
 from stackd.spec.document import StackDocument
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_document, load_stack, parse
+from stackd.spec.load_context import LoadContext
 from stackd.spec.problems import Problems
 from stackd.spec.render import render
-from stackd.spec.surroundings import LoadContext
-from stackd.spec.yamltext import yaml_text
+from stackd.spec.yaml_writer import yaml_text
 from tests.support.builders.spec import (
     ENVIRONMENT,
     EVERY_KEY,

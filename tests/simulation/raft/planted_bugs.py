@@ -11,12 +11,12 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 
-from stackd.raft import changes, installation, storage
-from stackd.raft.changes import MembershipChanges
+from stackd.raft import membership_changes, snapshot_receiver, storage
 from stackd.raft.frame import FileRecord
 from stackd.raft.hardened import HardenedSyncObj, LibraryNodeId
 from stackd.raft.journal import Journal
-from stackd.raft.leaderterm import LeaderTerm
+from stackd.raft.leader_term import LeaderTerm
+from stackd.raft.membership_changes import MembershipChanges
 from stackd.raft.message import AnyMessage, AppendEntries, VoteRequest, decode_message, encode_message
 from stackd.raft.node import Node
 from stackd.raft.reads import ReadIndexQueue
@@ -152,7 +152,7 @@ def feature_level_rises_too_early(patch: pytest.MonkeyPatch) -> None:
 
 def feature_level_is_not_checked(patch: pytest.MonkeyPatch) -> None:
     """Inject a bug that lets a downgraded member process entries above its feature level."""
-    for module in (changes, installation, storage):
+    for module in (membership_changes, snapshot_receiver, storage):
         patch.setattr(module, "check_level", lambda membership, readable: None)
 
 

@@ -14,16 +14,16 @@ from collections import Counter
 
 import click
 
-from tests.simulation.raft import histories as raft_histories
+from tests.simulation.raft import histories
 
 REPORT_EVERY = 100
 
 
-def attempt(seed: int) -> raft_histories.Report | str:
+def attempt(seed: int) -> histories.Report | str:
     """Run one seed and return its report, or the failure message."""
     try:
-        return raft_histories.run(seed)
-    except raft_histories.HistoryFailed as failure:
+        return histories.run(seed)
+    except histories.HistoryFailed as failure:
         return str(failure)
 
 

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.simulation import cluster as simulated
-from stackd.simulation import history
+from stackd.simulation import cluster, history
 from stackd.simulation.loop import run
 from tests.support.raft.node_ensemble import NodeEnsemble
 
@@ -26,7 +25,7 @@ def test_engine_simulation_converges_on_real_raft_nodes(
         ensembles.append(NodeEnsemble(*arguments))  # type: ignore[arg-type]
         return ensembles[-1]
 
-    monkeypatch.setattr(simulated, "Ensemble", make)
+    monkeypatch.setattr(cluster, "Ensemble", make)
     outcome = run(history.simulate(seed, changes=CHANGES, faults=FAULTS), grain=GRAIN_SECONDS)
     assert outcome.changes >= CHANGES
     assert outcome.faults >= FAULTS

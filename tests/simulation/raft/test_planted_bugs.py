@@ -6,8 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.simulation.raft import histories as raft_histories
-from tests.simulation.raft import planted_bugs
+from tests.simulation.raft import histories, planted_bugs
 
 SEEDS = 100
 """Maximum seeds per bug. Most bugs are found within five seeds; a stale read takes twenty or more."""
@@ -19,10 +18,10 @@ def test_raft_simulation_detects_each_injected_bug(
 ) -> None:
     caplog.set_level("CRITICAL")  # a buggy member logs many errors
     plant(monkeypatch)
-    with pytest.raises(raft_histories.HistoryFailed):
+    with pytest.raises(histories.HistoryFailed):
         run_all(planted_bugs.SHOWN_BY.get(plant, ""))
 
 
 def run_all(favourite: str) -> None:
     for seed in range(SEEDS):
-        raft_histories.run(seed, favourite)
+        histories.run(seed, favourite)

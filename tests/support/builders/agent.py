@@ -27,7 +27,7 @@ from stackd.base.errors import Unavailable
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, TaskId
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.simulation.executor import FakeExecutor
 from stackd.simulation.host import FakeHost
 from stackd.simulation.loop import VirtualClock

@@ -11,7 +11,7 @@ from stackd.base.errors import Problem, SpecErrors, StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, ReportTasks
 from stackd.engine.state.model import Source
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, SkippedCommit, SourceKind
 from stackd.gitops.runner import SourceRunner
 from stackd.gitops.settings import NO_SETTINGS
@@ -20,7 +20,7 @@ from stackd.manager.sources.deployer import SourceDeployer
 from stackd.simulation.loop import VirtualClock
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.load import LoadedStack
-from stackd.spec.sourcemap import SourceMap
+from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import ServiceSpec
 from tests.support.builders.live_manager import NODE, LiveManager
 

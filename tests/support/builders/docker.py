@@ -16,7 +16,7 @@ from stackd.api.agent.messages import Assignment
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ContainerSpec, TaskSpec
 
 IMAGE = "busybox:1"

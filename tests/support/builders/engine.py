@@ -30,12 +30,12 @@ from stackd.engine.admit.inputs import (
     Wake,
 )
 from stackd.engine.check import check_state, check_transition
-from stackd.engine.slots.explain import ServiceHealth, service_health
+from stackd.engine.slots.health import ServiceHealth, service_health
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, Row, Service, SpecRow, Task
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Store, Transaction
-from stackd.engine.state.taskstate import Step, TaskState, fault_state, next_step
+from stackd.engine.state.task_state import Step, TaskState, fault_state, next_step
 from stackd.engine.state.values import Availability, NodeCondition, NodeDescription, NodeState, Owner, Principal, PrincipalKind
 from stackd.engine.state.view import View
 from stackd.engine.step import Decision, step

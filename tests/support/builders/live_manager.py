@@ -22,11 +22,11 @@ from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import DeployRevision, Input, RegisterNode, Reply, ReportTasks
-from stackd.engine.slots.explain import ServiceHealth, service_health
+from stackd.engine.slots.health import ServiceHealth, service_health
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Changes, Store
-from stackd.engine.state.taskstate import Step, TaskState, next_step
+from stackd.engine.state.task_state import Step, TaskState, next_step
 from stackd.engine.state.values import NodeDescription, Owner, Principal, PrincipalKind
 from stackd.engine.state.view import View
 from stackd.manager.auth.authorization import Authorizer

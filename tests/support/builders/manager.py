@@ -12,7 +12,7 @@ from stackd.engine.admit.inputs import Applied, Input, RegisterNode, Reply, Repo
 from stackd.engine.state.model import Blob, Node, Row, Service, SpecRow, Task
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Store, Transaction
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.engine.state.view import TABLE_OF
 from stackd.manager.dispatcher.dispatcher import Dispatcher

@@ -6,7 +6,7 @@ from typing import Any
 
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Endpoint, NetworkStatus
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment
 from stackd.engine.state.view import View
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool, TaskSpec

@@ -12,7 +12,7 @@ from stackd.engine.schedule.placement import NodeInfo, Placements, ReusableResou
 from stackd.engine.schedule.spread import Candidate, candidate
 from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NodeStatus
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeDescription, NodeState, Role
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ContainerSpec, Placement, Port, Resources, ServiceSettings, TaskSpec

@@ -16,7 +16,7 @@ from stackd.gitops.runner import DeployResult
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_stack
-from stackd.spec.surroundings import LoadContext
+from stackd.spec.load_context import LoadContext
 
 
 def a_stack_file(image: str = "app:1", extra: str = "") -> str:

@@ -9,10 +9,10 @@ from textwrap import dedent
 from stackd.base.errors import Problem, SpecErrors
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_stack
+from stackd.spec.load_context import LoadContext
 from stackd.spec.nodes import Mapping as MappingNode
 from stackd.spec.nodes import Node, Scalar, Sequence
 from stackd.spec.stack import ServiceSpec
-from stackd.spec.surroundings import LoadContext
 
 FILE = "shop/stack.yaml"
 SIDE_FILES = {"site.conf": b"listen 80;\n", "password": b"hush", "app.env": b"COLOUR=blue\n# a comment\nHOME\nNOWHERE\n"}

@@ -20,7 +20,7 @@ from stackd.engine.admit.inputs import ScaleService
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import UserRole
 from stackd.http.server import serve_tcp
-from stackd.manager import views as present
+from stackd.manager import views
 from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.watermark import Watermark
@@ -74,8 +74,8 @@ class DashboardServer:
                 self._listener(changes)
         self.applied.advance(self.cluster.store.index)
 
-    def _status(self, troubles: present.Troubles | None = None) -> Any:
-        return present.status_view(self.view, leader="host1", version="1.0", looks={}, troubles=troubles)
+    def _status(self, troubles: views.Troubles | None = None) -> Any:
+        return views.status_view(self.view, leader="host1", version="1.0", looks={}, troubles=troubles)
 
     @handles(WHO)
     async def who(self, request: Empty, caller: Caller) -> CallerView:
@@ -95,7 +95,7 @@ class DashboardServer:
             raise StackdError("api.access.denied", "ann has the role viewer, and Scale needs deployer")
         self.cluster.submit(ScaleService(name=request.name, replicas=request.replicas, principal=TEST_USER, override=True))
         self._announce()
-        return present.service_view(self.view, self.cluster.service(request.name))
+        return views.service_view(self.view, self.cluster.service(request.name))
 
     # Test controls.
 

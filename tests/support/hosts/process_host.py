@@ -23,9 +23,9 @@ from stackd.api.agent.messages import Assignment
 from stackd.base.ids import BlobDigest, NetworkId, NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment
-from stackd.net.overlay import apply as kernel
+from stackd.net.overlay import apply
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Port, Resources, TaskSpec
 
 SECONDS = 30.0
@@ -191,7 +191,7 @@ def host_resources(state_dir: Path) -> dict[str, list[str]]:
     zygote = f"{state_dir}/tasks/---"  # the zygote runs for as long as the executor
     processes = [command for command in commands if str(state_dir) in command and zygote not in command]
     digest = hashlib.sha256(os.fsencode(state_dir.resolve())).hexdigest()[:12]
-    networks = [str(path) for path in kernel.NAMESPACES.glob(f"{digest}/*")]
+    networks = [str(path) for path in apply.NAMESPACES.glob(f"{digest}/*")]
     groups = [str(path) for form in ("", "*/") for path in Path("/sys/fs/cgroup").glob(f"{form}stackd-{digest}")]
     return {"links": ours, "rules": rules, "mounts": mounts, "processes": processes, "groups": groups, "networks": networks}
 

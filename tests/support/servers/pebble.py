@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.support.servers import dns_zone as zone_server
+from tests.support.servers import dns_zone
 
 
 class PebbleServer:
@@ -80,7 +80,7 @@ def pebble_server(folder: Path, address: str, default_address: str, enter: Seque
 @contextlib.contextmanager
 def name_server(address: str, zone: Path, enter: Sequence[str] = (), default_address: str = "192.0.2.1") -> Iterator[None]:
     """Run the test DNS server at `address` within the context."""
-    command = [*enter, sys.executable, zone_server.__file__, address, str(zone), default_address]
+    command = [*enter, sys.executable, dns_zone.__file__, address, str(zone), default_address]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as server:
         try:
             assert server.stdout is not None

@@ -12,7 +12,7 @@ from stackd.engine.check import check_transition
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Transaction
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import Dependency, ServiceMode
 from tests.support.builders.engine import BAD, ToyCluster, a_spec, settings
 

@@ -21,7 +21,7 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
 )
 from stackd.engine.state.model import Node
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, ManagerStatus, NodeState, Role, UserRole
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
 

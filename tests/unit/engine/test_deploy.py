@@ -21,11 +21,11 @@ from stackd.engine.admit.inputs import (
     StageContent,
 )
 from stackd.engine.admit.revisions import REVISIONS_KEPT
-from stackd.engine.slots import manifests
-from stackd.engine.slots.reap import DEFAULT_HISTORY
+from stackd.engine.slots import manifest_retention
+from stackd.engine.slots.reaper import DEFAULT_HISTORY
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Blob, Revision, SpecRow
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, RevisionState
 from stackd.manager.views import shown_stacks
 from stackd.spec.digest import blob_digest, spec_digest
@@ -465,7 +465,7 @@ def test_first_deploy_with_a_task_that_cannot_run_fails_the_revision() -> None:
 
 
 def test_unreferenced_specs_and_blobs_are_garbage_collected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(manifests, "REVISIONS_KEPT_WHOLE", 0)
+    monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 0)
     cluster = ToyCluster()
     ref = FileRef(source="conf", target="/conf", digest=blob_digest(b"hello"))
     container = ContainerSpec(image="v1", configs=(ref,))
@@ -486,7 +486,7 @@ def test_unreferenced_specs_and_blobs_are_garbage_collected(monkeypatch: pytest.
 
 
 def test_recently_staged_content_of_a_removed_stack_is_collected_after_its_ttl(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(manifests, "REVISIONS_KEPT_WHOLE", 0)
+    monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 0)
     cluster = ToyCluster()
     cluster.run()
     cluster.settle()
@@ -498,7 +498,7 @@ def test_recently_staged_content_of_a_removed_stack_is_collected_after_its_ttl(m
 
 
 def test_previous_spec_is_kept_for_rollback_regardless_of_age(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(manifests, "REVISIONS_KEPT_WHOLE", 0)
+    monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 0)
     cluster = ToyCluster()
     for image in ("v1", "v2", "v3"):
         cluster.run(a_spec(image))

@@ -12,7 +12,7 @@ from stackd.base.time import Instant
 from stackd.engine.state import draft as draft_module
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.model import Event, Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from tests.support.builders.engine import START, ToyCluster, settings
 
 

@@ -10,7 +10,7 @@ import pytest
 from stackd.base.time import HOUR, MINUTE, SECOND, Duration
 from stackd.engine.admit.inputs import Rejected, RemoveNode, RemoveService, ReportNode, ReportTasks, ScaleService, Wake
 from stackd.engine.state.model import Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Port, PublishMode, Resources, RestartPolicy, TaskSpec, UpdateConfig
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, on, once, settings

@@ -11,10 +11,10 @@ from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration
 from stackd.engine import forecast as module
 from stackd.engine.admit.inputs import Applied, DeployRevision, Input, RemoveService, ScaleService, StageContent
 from stackd.engine.forecast import RUNNING, Forecast, TaskTimings, forecast
-from stackd.engine.slots.explain import service_health
+from stackd.engine.slots.health import service_health
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import SpecRow
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Owner
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import (

@@ -16,7 +16,7 @@ from stackd.engine.admit.inputs import (
     StageContent,
 )
 from stackd.engine.state.model import SpecRow, Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState, RevisionState
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import RestartCondition, RestartPolicy, ServiceMode, ServiceSettings

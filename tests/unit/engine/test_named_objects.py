@@ -22,7 +22,7 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.spec.digest import blob_digest
 from stackd.spec.stack import ContainerSpec, External, ExternalKind, FileRef, TaskSpec
 from tests.support.builders.engine import BAD, NO_WAIT, TEST_USER, ToyCluster, a_spec, settings

@@ -11,7 +11,7 @@ from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import Wake
 from stackd.engine.schedule.spread import FAILURE_THRESHOLD
 from stackd.engine.state.model import Task
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.step import step
 from stackd.spec.stack import (
     GenericResource,

@@ -27,7 +27,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import Source
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Store, Transaction
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState, SourceKind
 from stackd.engine.step import step
 from stackd.spec.stack import ServiceMode

@@ -11,7 +11,7 @@ from stackd.base.time import MILLISECOND, SECOND, Duration
 from stackd.engine.admit.inputs import ForceUpdate, ReportTasks, RollbackService, ScaleService
 from stackd.engine.state.status import NodeStatus, Rollout
 from stackd.engine.state.store import Transaction
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import (
     EVERY_IPV4,

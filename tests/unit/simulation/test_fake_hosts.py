@@ -11,7 +11,7 @@ import pytest
 from stackd.agent.executor.base import TaskContext, TaskExitedError
 from stackd.base.ids import ServiceId, TaskId
 from stackd.simulation.executor import FakeController, FakeExecutor
-from stackd.simulation.fences import STOP_GRACE_SECONDS, FencingChecker
+from stackd.simulation.fencing import STOP_GRACE_SECONDS, FencingChecker
 from stackd.simulation.host import FakeHost, FencedSlot, ImageBehaviour
 from stackd.simulation.loop import VirtualClock, run
 from tests.support.builders.agent import a_host, a_spec, an_assignment

@@ -7,7 +7,7 @@ import pytest
 from stackd.base.errors import SpecErrors
 from stackd.spec.files import MAX_FILE_BYTES, MAX_SECRET_BYTES, DictFiles
 from stackd.spec.load import LoadedStack, load_stack
-from stackd.spec.surroundings import LoadContext
+from stackd.spec.load_context import LoadContext
 
 SEALED = b"password: ENC[AES256_GCM,data:eA==,iv:eA==,tag:eA==,type:str]\nsops:\n    mac: x\n"
 

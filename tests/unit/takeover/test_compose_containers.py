@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from stackd.takeover.answers import decode_response
 from stackd.takeover.compose import import_project
-from stackd.takeover.containers import Engine
-from stackd.takeover.found import ImportedStack
+from stackd.takeover.container_types import Engine
+from stackd.takeover.result import ImportedStack
+from stackd.takeover.swarm_types import decode_response
 
 IMAGE = {"Id": "sha256:1", "Config": {"Env": ["PATH=/bin"], "Cmd": ["serve"], "Entrypoint": None, "WorkingDir": "/app"}}
 

@@ -6,9 +6,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from stackd.takeover.answers import Swarm, decode_response
-from stackd.takeover.found import ImportedStack
+from stackd.takeover.result import ImportedStack
 from stackd.takeover.swarm import import_stacks
+from stackd.takeover.swarm_types import Swarm, decode_response
 
 DIGEST = "sha256:" + "ab" * 32
 

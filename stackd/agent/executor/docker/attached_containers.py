@@ -22,7 +22,7 @@ from stackd.base.ids import NetworkId, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.model import AttachedContainer
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.net.desired_state import NodeNetworks
 
 log = logging.getLogger(__name__)

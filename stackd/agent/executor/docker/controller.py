@@ -42,9 +42,9 @@ from stackd.agent.executor.templates import expand_templates
 from stackd.api.agent.messages import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
-from stackd.base.texts import truncate_middle
 from stackd.base.time import SECOND, Instant
-from stackd.engine.state.taskstate import TaskState
+from stackd.base.truncation import truncate_middle
+from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ContainerSpec
 
 T = TypeVar("T")

@@ -27,7 +27,7 @@ import tarfile
 
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.rootfs import users
-from stackd.content.copies import InvalidArchive, archive_base_name, pack, unpack
+from stackd.content.tar_copy import InvalidArchive, archive_base_name, pack, unpack
 from stackd.images import userns
 
 STAT = "X-Docker-Container-Path-Stat"

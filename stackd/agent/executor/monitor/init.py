@@ -20,8 +20,7 @@ import time
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
-from stackd.agent.executor.monitor.rootfs import build as rootfs
-from stackd.agent.executor.monitor.rootfs import users
+from stackd.agent.executor.monitor.rootfs import build, users
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -125,12 +124,12 @@ class TaskInit:
 
     def _build_root(self) -> tuple[int, int, list[int], str]:
         plan = self._plan
-        rootfs.build(plan)
+        build.build(plan)
         user = users.resolve(plan.user)
         groups = [users.group_id(name) for name in plan.rights.groups]
         os.makedirs(plan.working_dir, exist_ok=True)
         if plan.read_only:
-            rootfs.make_read_only(plan)
+            build.make_read_only(plan)
         return user.uid, user.gid, [*user.groups, *groups], user.home
 
     def _handle_commands(self) -> None:

@@ -29,7 +29,7 @@ from stackd.cli.core.options import DEFAULT_WAIT, DURATION, example, host_option
 from stackd.cli.render.cluster import format_host_access_notice, format_join_instructions
 from stackd.cli.render.formats import document
 from stackd.cli.wait.poll import PollResult, wait_with_progress
-from stackd.engine.state.policy import HOST
+from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.values import Availability, Role
 from stackd.util.threads import run_detached
 

@@ -25,7 +25,7 @@ from stackd.cli.render.lists import print_list, print_tasks, services_of
 from stackd.cli.render.nodes import format_node, node_table
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.model import ENTRY_LABEL
-from stackd.engine.state.taskstate import TaskState, is_terminal
+from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import Availability, Role
 
 SELF = "self"

@@ -13,7 +13,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.transport.paths import default_data_dir
 from stackd.api.views import rfc3339
 from stackd.base.errors import Refused, StackdError
-from stackd.base.sizes import format_binary_size
+from stackd.base.formatting import format_binary_size
 from stackd.cli.commands.cluster.unlock import read_unlock_key
 from stackd.cli.commands.host.daemon import DATA_DIR, DOCKER_HOST, EXECUTOR
 from stackd.cli.core.invocation import Invocation, pass_invocation

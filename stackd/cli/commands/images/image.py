@@ -33,7 +33,7 @@ from stackd.api.local_images import (
     RemoveImageRequest,
 )
 from stackd.api.rpc.method import Empty
-from stackd.base.sizes import format_binary_size
+from stackd.base.formatting import format_binary_size
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, local_host_option, output_option

@@ -15,7 +15,7 @@ import click
 from stackd.api.content import PIECE_BYTES, SEND_CONTENT, SendContentRequest
 from stackd.api.local_images import SAVE_IMAGE, SaveImageRequest
 from stackd.base.errors import NotFound, StackdError
-from stackd.base.sizes import format_binary_size
+from stackd.base.formatting import format_binary_size
 from stackd.cli.core.invocation import Daemon, Invocation
 
 _PROGRESS_STEPS = 10

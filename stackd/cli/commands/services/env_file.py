@@ -9,9 +9,9 @@ import click
 
 from stackd.base.errors import StackdError
 from stackd.spec.environment import parse
+from stackd.spec.load_context import FileText
 from stackd.spec.problems import Problems
 from stackd.spec.report import format_problems
-from stackd.spec.surroundings import FileText
 
 
 def read_env_file(path: Path) -> dict[str, str]:

@@ -8,13 +8,13 @@ from typing import Any
 from stackd.gitops.directory import DirectoryFiles
 from stackd.spec.docker.body import NAMESPACE_LABEL
 from stackd.spec.load import load_stack
+from stackd.spec.load_context import LoadContext
 from stackd.spec.render import as_stack_file
 from stackd.spec.shorthand import image_with_tag, stack_name
 from stackd.spec.stack import CONTAINER, StackSpec
-from stackd.spec.surroundings import LoadContext
-from stackd.spec.yamltext import yaml_text
-from stackd.takeover.answers import Network, Service, Swarm, decode_response
+from stackd.spec.yaml_writer import yaml_text
 from stackd.takeover.swarm import import_stacks
+from stackd.takeover.swarm_types import Network, Service, Swarm, decode_response
 
 Body = dict[str, Any]
 

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import click
 
 from stackd.base.errors import StackdError
-from stackd.cli.commands.services import option_parsers as parsers
+from stackd.cli.commands.services import option_parsers
 from stackd.spec import shorthand
 
 Body = dict[str, Any]
@@ -67,14 +67,14 @@ def _rollout_options(name: str, path: str, what: str) -> tuple[ServiceOption, ..
         ServiceOption(
             f"{name}-parallelism",
             f"{path}.Parallelism",
-            parsers.parse_count,
+            option_parsers.parse_count,
             f"Maximum number of tasks to replace at once during {what}; 0 for all.",
             "N",
         ),
         ServiceOption(
             f"{name}-failure-action",
             f"{path}.FailureAction",
-            parsers.choice_parser(*actions),
+            option_parsers.choice_parser(*actions),
             f"Action to take if tasks fail during {what}.",
             "|".join(actions),
         ),
@@ -84,14 +84,14 @@ def _rollout_options(name: str, path: str, what: str) -> tuple[ServiceOption, ..
         ServiceOption(
             f"{name}-max-failure-ratio",
             f"{path}.MaxFailureRatio",
-            parsers.parse_ratio,
+            option_parsers.parse_ratio,
             "Fraction of tasks that may fail.",
             "RATIO",
         ),
         ServiceOption(
             f"{name}-order",
             f"{path}.Order",
-            parsers.choice_parser("stop-first", "start-first"),
+            option_parsers.choice_parser("stop-first", "start-first"),
             "Stop the old task first, or start the new task first.",
             "stop-first|start-first",
         ),
@@ -109,15 +109,20 @@ SETTINGS: tuple[ServiceOption, ...] = (
         lambda e: e.partition("=")[0],
     ),
     ListOption(
-        "publish", "EndpointSpec.Ports", parsers.parse_publish, "Publish a port.", "PORT", "-p", _port_key, unique=False
+        "publish", "EndpointSpec.Ports", option_parsers.parse_publish, "Publish a port.", "PORT", "-p", _port_key, unique=False
     ),
     ListOption(
-        "network", f"{_TASK}.Networks", parsers.parse_network, "Network attachment.", "NETWORK", key=lambda one: one["Target"]
+        "network",
+        f"{_TASK}.Networks",
+        option_parsers.parse_network,
+        "Network attachment.",
+        "NETWORK",
+        key=lambda one: one["Target"],
     ),
     ListOption(
         "mount",
         f"{_CONTAINER}.Mounts",
-        parsers.parse_mount,
+        option_parsers.parse_mount,
         "Volume, bind or tmpfs mount.",
         "MOUNT",
         key=lambda one: one["Target"],
@@ -125,7 +130,7 @@ SETTINGS: tuple[ServiceOption, ...] = (
     ListOption(
         "config",
         f"{_CONTAINER}.Configs",
-        parsers.file_reference_parser("Config"),
+        option_parsers.file_reference_parser("Config"),
         "Config to expose to the service.",
         "CONFIG",
         key=lambda one: one["ConfigName"],
@@ -133,20 +138,20 @@ SETTINGS: tuple[ServiceOption, ...] = (
     ListOption(
         "secret",
         f"{_CONTAINER}.Secrets",
-        parsers.file_reference_parser("Secret"),
+        option_parsers.file_reference_parser("Secret"),
         "Secret to expose to the service.",
         "SECRET",
         key=lambda one: one["SecretName"],
     ),
-    MappingOption("label", "Labels", parsers.parse_assignment, "Service label.", "KEY=VALUE", "-l"),
-    MappingOption("container-label", f"{_CONTAINER}.Labels", parsers.parse_assignment, "Container label.", "KEY=VALUE"),
+    MappingOption("label", "Labels", option_parsers.parse_assignment, "Service label.", "KEY=VALUE", "-l"),
+    MappingOption("container-label", f"{_CONTAINER}.Labels", option_parsers.parse_assignment, "Container label.", "KEY=VALUE"),
     ListOption(
         "constraint", f"{_TASK}.Placement.Constraints", lambda text: [text], "Placement constraint.", "node.labels.disk==ssd"
     ),
     ListOption(
         "placement-pref",
         f"{_TASK}.Placement.Preferences",
-        parsers.parse_placement_preference,
+        option_parsers.parse_placement_preference,
         "Placement preference.",
         "spread=LABEL",
         key=lambda one: f"spread={one['Spread']['SpreadDescriptor']}",
@@ -154,7 +159,7 @@ SETTINGS: tuple[ServiceOption, ...] = (
     ServiceOption(
         "replicas-max-per-node",
         f"{_TASK}.Placement.MaxReplicas",
-        parsers.parse_count,
+        option_parsers.parse_count,
         "Maximum number of tasks per node (0 for no limit).",
         "N",
     ),
@@ -163,7 +168,11 @@ SETTINGS: tuple[ServiceOption, ...] = (
         "limit-memory", f"{_TASK}.Resources.Limits.MemoryBytes", shorthand.byte_size, "Memory limit per task.", "BYTES"
     ),
     ServiceOption(
-        "limit-pids", f"{_TASK}.Resources.Limits.Pids", parsers.parse_count, "Process limit per task (0 for no limit).", "N"
+        "limit-pids",
+        f"{_TASK}.Resources.Limits.Pids",
+        option_parsers.parse_count,
+        "Process limit per task (0 for no limit).",
+        "N",
     ),
     ServiceOption(
         "reserve-cpu", f"{_TASK}.Resources.Reservations.NanoCPUs", shorthand.nano_cpus, "CPUs to reserve per task.", "CPUS"
@@ -178,7 +187,7 @@ SETTINGS: tuple[ServiceOption, ...] = (
     ListOption(
         "generic-resource",
         f"{_TASK}.Resources.Reservations.GenericResources",
-        parsers.parse_generic_resource,
+        option_parsers.parse_generic_resource,
         "User-defined resource to reserve per task.",
         "gpu=2",
         key=lambda one: one["DiscreteResourceSpec"]["Kind"],
@@ -197,7 +206,7 @@ SETTINGS: tuple[ServiceOption, ...] = (
     ListOption(
         "host",
         f"{_CONTAINER}.Hosts",
-        parsers.parse_host_entry,
+        option_parsers.parse_host_entry,
         "Custom host-to-IP mapping.",
         "NAME:ADDRESS",
         key=lambda e: ":".join(e.split()[::-1]),
@@ -205,21 +214,25 @@ SETTINGS: tuple[ServiceOption, ...] = (
     ListOption("dns", f"{_CONTAINER}.DNSConfig.Nameservers", lambda text: [text], "DNS server.", "ADDRESS"),
     ListOption("dns-option", f"{_CONTAINER}.DNSConfig.Options", lambda text: [text], "DNS resolver option."),
     ListOption("dns-search", f"{_CONTAINER}.DNSConfig.Search", lambda text: [text], "DNS search domain.", "DOMAIN"),
-    ListOption("cap-add", f"{_CONTAINER}.CapabilityAdd", parsers.parse_capability, "Linux capability to add.", "NAME"),
-    ListOption("cap-drop", f"{_CONTAINER}.CapabilityDrop", parsers.parse_capability, "Linux capability to drop.", "NAME"),
+    ListOption("cap-add", f"{_CONTAINER}.CapabilityAdd", option_parsers.parse_capability, "Linux capability to add.", "NAME"),
+    ListOption(
+        "cap-drop", f"{_CONTAINER}.CapabilityDrop", option_parsers.parse_capability, "Linux capability to drop.", "NAME"
+    ),
     ListOption(
         "ulimit",
         f"{_CONTAINER}.Ulimits",
-        parsers.parse_ulimit,
+        option_parsers.parse_ulimit,
         "Process resource limit.",
         "nofile=SOFT:HARD",
         key=lambda e: e["Name"],
     ),
-    MappingOption("sysctl", f"{_CONTAINER}.Sysctls", parsers.parse_assignment, "Namespaced kernel parameter.", "KEY=VALUE"),
+    MappingOption(
+        "sysctl", f"{_CONTAINER}.Sysctls", option_parsers.parse_assignment, "Namespaced kernel parameter.", "KEY=VALUE"
+    ),
     ServiceOption(
         "oom-score-adj",
         f"{_CONTAINER}.OomScoreAdj",
-        parsers.parse_oom_score,
+        option_parsers.parse_oom_score,
         "OOM killer score adjustment (-1000 to 1000).",
         "SCORE",
     ),
@@ -238,7 +251,7 @@ SETTINGS: tuple[ServiceOption, ...] = (
     ServiceOption(
         "credential-spec",
         f"{_CONTAINER}.Privileges.CredentialSpec",
-        parsers.parse_credential_spec,
+        option_parsers.parse_credential_spec,
         "Credential spec for a service account (Windows only).",
         "file://PATH",
     ),
@@ -246,7 +259,11 @@ SETTINGS: tuple[ServiceOption, ...] = (
     ServiceOption("health-interval", f"{_HEALTH}.Interval", shorthand.duration, "Time between health checks.", "DURATION"),
     ServiceOption("health-timeout", f"{_HEALTH}.Timeout", shorthand.duration, "Timeout of a health check.", "DURATION"),
     ServiceOption(
-        "health-retries", f"{_HEALTH}.Retries", parsers.parse_count, "Consecutive failures before a task is unhealthy.", "N"
+        "health-retries",
+        f"{_HEALTH}.Retries",
+        option_parsers.parse_count,
+        "Consecutive failures before a task is unhealthy.",
+        "N",
     ),
     ServiceOption(
         "health-start-period",
@@ -266,7 +283,7 @@ SETTINGS: tuple[ServiceOption, ...] = (
     ServiceOption(
         "restart-condition",
         f"{_TASK}.RestartPolicy.Condition",
-        parsers.choice_parser("none", "on-failure", "any"),
+        option_parsers.choice_parser("none", "on-failure", "any"),
         "Condition for restarting a task.",
         "none|on-failure|any",
     ),
@@ -274,7 +291,7 @@ SETTINGS: tuple[ServiceOption, ...] = (
     ServiceOption(
         "restart-max-attempts",
         f"{_TASK}.RestartPolicy.MaxAttempts",
-        parsers.parse_count,
+        option_parsers.parse_count,
         "Maximum number of restarts (0 for no limit).",
         "N",
     ),
@@ -290,12 +307,14 @@ SETTINGS: tuple[ServiceOption, ...] = (
     ServiceOption(
         "endpoint-mode",
         "EndpointSpec.Mode",
-        parsers.choice_parser("vip", "dnsrr"),
+        option_parsers.choice_parser("vip", "dnsrr"),
         "Service discovery mode: one virtual IP, or DNS round robin.",
         "vip|dnsrr",
     ),
     ServiceOption("log-driver", f"{_TASK}.LogDriver.Name", str, "Docker logging driver.", "NAME"),
-    MappingOption("log-opt", f"{_TASK}.LogDriver.Options", parsers.parse_assignment, "Logging driver option.", "KEY=VALUE"),
+    MappingOption(
+        "log-opt", f"{_TASK}.LogDriver.Options", option_parsers.parse_assignment, "Logging driver option.", "KEY=VALUE"
+    ),
 )
 
 _ADD_ONLY = ("cap-add", "cap-drop", "log-opt")

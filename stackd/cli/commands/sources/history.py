@@ -10,7 +10,7 @@ import click
 from stackd.api.control.revisions import EvidenceView, RevisionChangeView, RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.base.errors import NotFound
-from stackd.base.sizes import format_short_duration
+from stackd.base.formatting import format_short_duration
 from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option

@@ -8,7 +8,7 @@ import click
 
 from stackd.api.control.revisions import DIFF, ROLLBACK_REVISION, DiffRequest, RollbackRevisionRequest, RollbackRevisionResponse
 from stackd.api.control.service import SERVICES, ListRequest
-from stackd.base.sizes import format_short_duration
+from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.history import change_line
 from stackd.cli.core.invocation import Invocation, pass_invocation

@@ -23,7 +23,7 @@ from stackd.api.control.service import (
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView
 from stackd.base.errors import Refused, StackdError
-from stackd.base.sizes import format_short_duration
+from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.commands.takeover.from_compose import containers_in_place, in_place_lines, offer_containers, replaced_names
 from stackd.cli.commands.takeover.from_swarm import SwarmMigration
@@ -46,7 +46,7 @@ from stackd.cli.stack_files import StackFile, read_stacks
 from stackd.cli.wait.progress import create_display, wait_for
 from stackd.cli.wait.revert import raise_if_reverted
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
-from stackd.spec.places import key_positions
+from stackd.spec.key_positions import key_positions
 
 
 @click.command(epilog=example("stackd apply -f stacks/shop/stack.yaml", "stackd apply -f stacks/ --timeout 5m --yes"))

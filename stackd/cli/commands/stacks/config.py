@@ -17,7 +17,7 @@ from stackd.spec.interpolate import is_text
 from stackd.spec.load import LoadedDocument
 from stackd.spec.problems import Problems
 from stackd.spec.render import as_stack_file, render
-from stackd.spec.yamltext import yaml_text
+from stackd.spec.yaml_writer import yaml_text
 
 
 @click.group(

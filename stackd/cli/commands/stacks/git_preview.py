@@ -18,7 +18,7 @@ from stackd.api.rpc.method import Empty
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.stack_files import StackFile
 from stackd.spec.files import Packed, PackedFile
-from stackd.spec.resolve.links import with_packed_content
+from stackd.spec.resolve.references import with_packed_content
 from stackd.spec.stack import Mount, MountType, ServiceSpec, StackSpec
 
 

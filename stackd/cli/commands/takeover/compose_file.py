@@ -11,10 +11,10 @@ from stackd.base.errors import SpecErrors, StackdError
 from stackd.gitops.directory import DirectoryFiles
 from stackd.spec.decoding import decoded
 from stackd.spec.load import load_document, load_stack
-from stackd.spec.surroundings import LoadContext
-from stackd.takeover.containers import FILES, FOLDER, Engine
-from stackd.takeover.found import ImportedStack, Note
-from stackd.takeover.ownfile import RelocationError, relocate_compose_file
+from stackd.spec.load_context import LoadContext
+from stackd.takeover.compose_file import RelocationError, relocate_compose_file
+from stackd.takeover.container_types import FILES, FOLDER, Engine
+from stackd.takeover.result import ImportedStack, Note
 
 _ENV_FILE_LABEL = "com.docker.compose.project.environment_file"
 """Container label in which Compose records the files given with --env-file."""

@@ -17,7 +17,7 @@ from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, output_option
 from stackd.spec.docker.body import NAMESPACE_LABEL
-from stackd.takeover import answers, containers
+from stackd.takeover import container_types, swarm_types
 from stackd.takeover.compose import import_project
 from stackd.takeover.swarm import import_stacks
 
@@ -104,7 +104,7 @@ def compose(invocation: Invocation, project: str | None, folder: Path, from_cont
     write_stacks(invocation, tuple(kept), folder)
 
 
-def _read_swarm(docker: DockerCli) -> answers.Swarm:
+def _read_swarm(docker: DockerCli) -> swarm_types.Swarm:
     """Read the swarm's services, configs, networks and task placement through the `docker` CLI."""
     names = {kind: docker.lines(kind, "ls", "--quiet") for kind in ("service", "config", "secret")}
     networks = docker.lines("network", "ls", "--quiet", "--no-trunc")
@@ -115,10 +115,10 @@ def _read_swarm(docker: DockerCli) -> answers.Swarm:
         "cluster": docker.record("info", "--format", "{{json .Swarm.Cluster}}"),
         "places": _read_placement(docker, names["service"]),
     }
-    return answers.decode_response(data, answers.Swarm)
+    return swarm_types.decode_response(data, swarm_types.Swarm)
 
 
-def _read_secret_values(docker: DockerCli, swarm: answers.Swarm, stacks: Collection[str]) -> Iterator[tuple[str, bytes]]:
+def _read_secret_values(docker: DockerCli, swarm: swarm_types.Swarm, stacks: Collection[str]) -> Iterator[tuple[str, bytes]]:
     """Yield the name and value of each secret that can be read from a task running on this host."""
     for service in swarm.services:
         container = service.spec.task_template.container_spec
@@ -144,10 +144,10 @@ def _read_placement(docker: DockerCli, services: Sequence[str]) -> dict[str, lis
     return hosts
 
 
-def _read_compose_containers(docker: DockerCli, project: str | None) -> containers.Engine:
+def _read_compose_containers(docker: DockerCli, project: str | None) -> container_types.Engine:
     """Read the containers, images and networks of one Compose project, or of all projects if `project` is None."""
-    wanted = containers.PROJECT if project is None else f"{containers.PROJECT}={project}"
-    filters = ("--filter", f"label={wanted}", "--filter", f"label={containers.ONE_OFF}=False")
+    wanted = container_types.PROJECT if project is None else f"{container_types.PROJECT}={project}"
+    filters = ("--filter", f"label={wanted}", "--filter", f"label={container_types.ONE_OFF}=False")
     found = docker.inspect("container", docker.lines("ps", "--all", "--quiet", "--no-trunc", *filters))
     images = sorted({container["Image"] for container in found})
     networks = docker.inspect("network", docker.lines("network", "ls", "--quiet", "--no-trunc"))
@@ -156,4 +156,4 @@ def _read_compose_containers(docker: DockerCli, project: str | None) -> containe
         "images": docker.inspect("image", images),
         "networks": {network["Name"]: network["Labels"] for network in networks},
     }
-    return answers.decode_response(data, containers.Engine)
+    return swarm_types.decode_response(data, container_types.Engine)

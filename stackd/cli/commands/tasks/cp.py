@@ -19,7 +19,7 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.cli.commands.tasks.requests import TaskResponse, request_task
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option
-from stackd.content.copies import InvalidArchive, archive_base_name, pack, unpack
+from stackd.content.tar_copy import InvalidArchive, archive_base_name, pack, unpack
 
 _STAT = "X-Docker-Container-Path-Stat"
 _MODE_DIR = 1 << 31

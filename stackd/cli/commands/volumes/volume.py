@@ -28,7 +28,7 @@ from stackd.api.control.service import (
 from stackd.api.rpc.method import Empty
 from stackd.api.views import BackupView
 from stackd.base.errors import NotFound
-from stackd.base.sizes import format_binary_size, format_short_duration
+from stackd.base.formatting import format_binary_size, format_short_duration
 from stackd.base.time import Duration
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation

@@ -13,7 +13,7 @@ import pytest
 from stackd.agent.executor.docker import DockerExecutor
 from stackd.base.errors import TaskFault, Unavailable
 from stackd.base.time import Instant
-from stackd.content.carrier import ContentChunk, ContentFetcher
+from stackd.content.fetcher import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
 from stackd.engine.state.values import PushedImage
 from tests.support.builders.docker import a_context

@@ -7,10 +7,9 @@ from pathlib import Path
 import pytest
 from grpc._cython import cygrpc
 
-from stackd.api.transport import client, server
-from stackd.api.transport import mtls as secure
+from stackd.api.transport import client, mtls, server
 
-OPTIONS = {name for name, _ in (*secure.SERVER_OPTIONS, *secure.CLIENT_OPTIONS, *server.OPTIONS, *client.OPTIONS)}
+OPTIONS = {name for name, _ in (*mtls.SERVER_OPTIONS, *mtls.CLIENT_OPTIONS, *server.OPTIONS, *client.OPTIONS)}
 
 
 @pytest.fixture(scope="module")
@@ -24,5 +23,5 @@ def test_every_grpc_option_is_known_to_the_library(option: str, library: bytes) 
 
 
 def test_server_permits_the_clients_keepalive_ping_rate() -> None:
-    allowed = dict(secure.SERVER_OPTIONS)["grpc.http2.min_ping_interval_without_data_ms"]
-    assert allowed < dict(secure.CLIENT_OPTIONS)["grpc.keepalive_time_ms"]
+    allowed = dict(mtls.SERVER_OPTIONS)["grpc.http2.min_ping_interval_without_data_ms"]
+    assert allowed < dict(mtls.CLIENT_OPTIONS)["grpc.keepalive_time_ms"]

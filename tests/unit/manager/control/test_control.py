@@ -43,7 +43,7 @@ from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.engine.admit.inputs import PutSource, RemoveNode
 from stackd.engine.state.model import Source
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Mount, MountType, StackSpec, UpdateOrder

@@ -15,7 +15,7 @@ from stackd.base.records import encode
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.values import SYSTEM, NodeDescription, NodeState
-from stackd.manager.control import networks as network_handlers
+from stackd.manager.control import networks
 from stackd.manager.control.networks import NetworkHandlers
 from stackd.manager.dispatcher.session import AgentSession
 from stackd.net.desired_state import DesiredNetwork, DesiredNetworks, NetworkObservation
@@ -45,7 +45,7 @@ class FakeSession:
 def test_missing_network_is_a_fault_unless_docker_engine_manages_it(
     executor: str, words: tuple[str, ...], faults: list[tuple[str, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(network_handlers, "RECHECK_SECONDS", 0)
+    monkeypatch.setattr(networks, "RECHECK_SECONDS", 0)
     store = Store()
     description = NodeDescription(hostname="node1", executors=(executor,), features=words)
     node = NodeStatus(id=NodeId("n1"), state=NodeState.READY, at=NOW, address="192.0.2.1", description=description)

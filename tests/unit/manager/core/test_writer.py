@@ -25,7 +25,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import Blob, Service
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Changes, View
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.step import Decision
 from stackd.manager.core.inbox import BATCH_BYTES, BATCH_LIMIT, INBOX_LIMIT, Inbox, Submission

@@ -23,9 +23,9 @@ from stackd.simulation.cluster import SimulatedCluster
 from stackd.simulation.loop import run
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import Placement, Resources, ServiceMode, ServiceSpec, StackSpec, UpdateOrder
+from tests.support.builders.dependencies import a_job_spec, after, deploy_with_migration
 from tests.support.builders.engine import ENDING, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, play
-from tests.support.builders.releases import a_job_spec, after, deploy_with_migration
 
 KEY = RootKey(bytes(KEY_BYTES))
 

@@ -12,7 +12,7 @@ from stackd.api.rpc.stream import memory_pair
 from stackd.base.ids import NetworkId
 from stackd.engine.state.model import Network
 from stackd.engine.state.status import Endpoint, NetworkStatus
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment, NodeDescription
 from stackd.net.desired_state import NodeNetworks, merge_update
 from stackd.simulation.loop import run

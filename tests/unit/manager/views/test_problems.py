@@ -8,9 +8,9 @@ from stackd.api.control.service import STATUS, Empty
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PauseService, PutSource, ReportSource, ScaleService
-from stackd.engine.slots.explain import service_condition
+from stackd.engine.slots.health import service_condition
 from stackd.engine.state.model import Source
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, SourceKind
 from stackd.engine.state.view import View
 from stackd.manager import views
@@ -18,9 +18,9 @@ from stackd.manager.views.problems import by_urgency, service_problem
 from stackd.manager.views.stacks import stack_view
 from stackd.simulation.stacks import a_service, a_stack
 from stackd.spec.stack import FailureAction, Placement, RestartCondition, RestartPolicy, UpdateConfig
+from tests.support.builders.dependencies import deploy_with_migration
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, play
-from tests.support.builders.releases import deploy_with_migration
 
 ONCE = RestartPolicy(condition=RestartCondition.NONE)
 

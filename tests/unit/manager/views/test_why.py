@@ -11,7 +11,7 @@ from stackd.base.errors import NotFound
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.schedule.filters import FILTERS
-from stackd.engine.state.taskstate import TaskState
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.views.placement import _REASONS
 from stackd.manager.views.why import why_view

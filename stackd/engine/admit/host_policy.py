@@ -1,0 +1,167 @@
+"""Admission check of the host access that a task spec requests.
+
+Deployers and git sources are restricted by an allowlist. Admins, users of a manager's local socket and directory sources are
+not, because they already control the hosts. A service keeps the permissions that it was submitted with, so scaling and rolling
+back need none, and a changed allowlist applies only to later submissions.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+
+import msgspec
+
+from stackd.engine.admit.inputs import Violation
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.host_policy import (
+    EVERYTHING,
+    HOST,
+    HostAccess,
+    denied_access,
+    host_access_of,
+    is_within,
+    normalize_entry,
+)
+from stackd.engine.state.model import Service
+from stackd.engine.state.values import Principal, PrincipalKind, SourceKind, UserRole
+from stackd.engine.state.view import View
+from stackd.spec.stack import TaskSpec
+
+ENTRIES_MAX = 100
+"""Maximum number of allowlist entries: more than can be reviewed, yet small enough to send with every task."""
+
+
+class HostAccessChecker:
+    """Checks the host access requested by `principal`, whose certificate has the given `role`.
+
+    Violations are collected, and `check` reports them all at once.
+    """
+
+    def __init__(self, view: View, principal: Principal, role: UserRole = UserRole.ADMIN) -> None:
+        self._view = view
+        self._principal = principal
+        user = view.users.get(principal.name)
+        self._role = user.role.within(role) if user is not None else UserRole.VIEWER
+        """Effective role of the caller, used only if the principal is a user."""
+        self._violations: list[Violation] = []
+
+    def grant(self, stack: str, name: str, spec: TaskSpec, present: Service | None, *, source: str = "") -> tuple[str, ...]:
+        """Return the host access allowlist for the service `name` with the given spec, and collect any violations.
+
+        A stack owned by a `source` gets that source's permissions, regardless of who plans it. The spec of the existing service
+        (`present`) was already granted, possibly by an admin.
+        """
+        principal = Principal(kind=PrincipalKind.SOURCE, name=source) if source else self._principal
+        allowed = self._allowed(principal)
+        if HOST in allowed:
+            return EVERYTHING
+        denied = [*denied_access(host_access_of(spec), allowed), *foreign_secrets(self._view, stack, spec, source)]
+        if present is not None and self._has_same_spec(present, spec):
+            granted_by_admin = HOST in present.allowed and not source
+            return present.allowed if denied or granted_by_admin else allowed
+        self._violations += [self._violation(principal, stack, name, access) for access in denied]
+        return allowed
+
+    def check(self) -> None:
+        """Raise Refusal if any of the requested host access is not allowed."""
+        if self._violations:
+            first, more = self._violations[0], len(self._violations) - 1
+            message = f"{first.message} (and {more} more)" if more else first.message
+            raise Refusal(first.code, message, first.hint, tuple(self._violations))
+
+    def _allowed(self, principal: Principal) -> tuple[str, ...]:
+        """Return the host access allowlist that applies to the principal."""
+        match principal.kind:
+            case PrincipalKind.CERTIFICATE:
+                is_unrestricted = self._role is UserRole.ADMIN
+            case PrincipalKind.SOURCE:
+                source = self._view.sources.get(principal.name)
+                if source is not None and source.allowed is not None:
+                    return source.allowed
+                is_unrestricted = source is not None and source.kind is SourceKind.DIRECTORY
+            case _:
+                is_unrestricted = True
+        cluster = self._view.cluster
+        return EVERYTHING if is_unrestricted or cluster is None else cluster.allowed
+
+    def _has_same_spec(self, present: Service, spec: TaskSpec) -> bool:
+        """Return True if the service already has this spec, ignoring the force-update counter."""
+        row = self._view.specs.get(present.spec)
+        return row is not None and msgspec.structs.replace(spec, force=row.spec.force) == row.spec
+
+    def _violation(self, principal: Principal, stack: str, name: str, access: HostAccess) -> Violation:
+        return Violation(
+            code="policy.secret" if access.secret else "policy.path" if access.path else "policy.host",
+            message=f"{name} {access.what}, which is not allowed for {self._describe_principal(principal)}",
+            hint=self._hint(principal, access),
+            stack=stack,
+            key=f"services.{name.removeprefix(f'{stack}_')}.{access.key}",
+        )
+
+    def _describe_principal(self, principal: Principal) -> str:
+        if principal.kind is PrincipalKind.SOURCE:
+            return f'source "{principal.name}"'
+        return f"{principal.name} ({self._role})"
+
+    def _hint(self, principal: Principal, access: HostAccess) -> str:
+        if access.secret:
+            return (
+                "create a shared secret with `stackd secret create` and use it with `external: true`, or ask an admin to "
+                "deploy the stack"
+            )
+        source = self._view.sources.get(principal.name) if principal.kind is PrincipalKind.SOURCE else None
+        entry = shlex.quote(access.path or HOST)
+        if source is not None and source.allowed is not None:
+            return f"the source has its own allowlist; configure the source again on a manager and add `--allow {entry}`"
+        what, or_else = "it" if access.path else "everything", "" if source else ", or to make this change"
+        return f"ask an admin to allow {what} with `stackd cluster update --allow-add {entry}`{or_else}"
+
+
+def foreign_secrets(view: View, stack: str, spec: TaskSpec, source: str = "") -> list[HostAccess]:
+    """Return the secrets that a service of `stack` uses but that belong to a stack of another source.
+
+    `source` is the stack's current or future owner. All manually deployed stacks count as one source, because any deployer may
+    change all of them. Manually created secrets are shared by all stacks.
+    """
+    found, own = [], source or _source_of(view, stack) or ""
+    for ref in spec.container.secrets:
+        secret = view.secrets.get(ref.source)
+        if secret is None or secret.stack in ("", stack):
+            continue
+        if _source_of(view, secret.stack) not in (own, None):  # None: the secret's stack is created by the same revision
+            what = f'uses the secret "{secret.name}" of the stack "{secret.stack}"'
+            found.append(HostAccess(what, "secrets", secret=secret.name))
+    return found
+
+
+def _source_of(view: View, stack: str) -> str | None:
+    row = view.stacks.get(stack)
+    return row.owner.source if row is not None else None
+
+
+def update_allowlist(present: tuple[str, ...], allow: Iterable[str], disallow: Iterable[str]) -> tuple[str, ...]:
+    """Return the allowlist with `disallow` removed and `allow` added.
+
+    Raises Refusal if a removed entry is still covered by a broader one.
+    """
+    gone = validate_allowlist(disallow)
+    kept = [entry for entry in present if entry not in gone]
+    for entry in gone:
+        if (wider := next((one for one in kept if one == HOST or is_within(entry, one)), None)) is not None:
+            raise Refusal("cluster.allowed", f"cannot disallow {entry}: it is covered by {wider}", f"remove {wider} as well")
+    return validate_allowlist((*kept, *allow))
+
+
+def validate_allowlist(entries: Iterable[str]) -> tuple[str, ...]:
+    """Return the allowlist entries normalized, deduplicated and sorted. Raises Refusal if any is invalid or there are too
+    many.
+    """
+    try:
+        found = tuple(sorted({normalize_entry(entry) for entry in entries}))
+    except ValueError as error:
+        hint = f'use an absolute path on the nodes, env:NAME for a variable, or "{HOST}" for everything'
+        raise Refusal("cluster.allowed", str(error), hint) from error
+    if len(found) > ENTRIES_MAX:
+        raise Refusal("cluster.allowed", f"the allowlist has {len(found)} entries, but the limit is {ENTRIES_MAX}")
+    return found

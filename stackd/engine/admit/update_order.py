@@ -1,0 +1,58 @@
+"""Pending service versions: stored beside the current version until their dependencies are ready (`slots.update_order`)."""
+
+from __future__ import annotations
+
+import msgspec
+
+from stackd.engine.admit.services import change_service
+from stackd.engine.slots.dependencies import has_started
+from stackd.engine.slots.update_order import has_ordered_updates, is_update_blocked, update_blockers
+from stackd.engine.state.dirty import JOB_MODES, Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service
+from stackd.engine.state.values import SYSTEM, NextVersion
+
+
+def may_wait(draft: Draft, service: Service, version: NextVersion) -> bool:
+    """Return True if a new version of a service may have to wait for its dependencies.
+
+    A change that replaces no tasks never waits. Jobs and services without tasks take the new version at once, because they wait
+    before starting tasks anyway (`slots.dependencies`).
+    """
+    if version.spec == service.spec or service.frozen or service.settings.mode in JOB_MODES or draft.level < UPDATE_ORDER_LEVEL:
+        return False
+    return has_ordered_updates(version.settings) and has_started(draft, service)
+
+
+def apply_pending_version(draft: Draft, dirty: Dirty, service: Service) -> Service:
+    """Apply a service's pending version if no dependency blocks it. Otherwise schedule a wake-up if a deadline could unblock
+    it.
+    """
+    version = service.next
+    if version is None or service.removing:
+        return service
+    if not is_update_blocked(draft, service):
+        return _submit(draft, dirty, service, version)
+    before = draft.former(Service, service.id)
+    if before is None or before.next != version:
+        why = update_blockers(draft, service)[0].why
+        draft.event("service.waits", service.name, why, stack=service.stack, revision=service.revision)
+    return service
+
+
+def _submit(draft: Draft, dirty: Dirty, service: Service, version: NextVersion) -> Service:
+    """Apply a pending version with the spec version and principal of its original deployment."""
+    revision = draft.revisions.get(service.revision)
+    changed = change_service(
+        draft,
+        dirty,
+        msgspec.structs.replace(service, next=None),
+        version.spec,
+        version.settings,
+        principal=revision.principal if revision is not None else SYSTEM,
+        revision=service.revision,
+        allowed=version.allowed,
+    )
+    changed = msgspec.structs.replace(changed, spec_version=version.spec_version)
+    draft.put(changed)
+    return changed

@@ -1,0 +1,175 @@
+"""The allocation stage: subnets for new networks, endpoints for services, and IP addresses for new tasks.
+
+A task gets either all its addresses or none, in the decision that creates it and before it is scheduled. Without addresses it
+stays NEW, its status gives the reason, and it is retried when an address is freed. A task's addresses never change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+import msgspec
+
+from stackd.base.ids import ServiceId
+from stackd.engine.allocate.endpoints import drop_endpoint, reconcile_endpoint
+from stackd.engine.allocate.ipam import AddressAllocator, AllocationError
+from stackd.engine.allocate.networks import PREDEFINED, allocate_subnets, has_managed_addresses, release_subnets
+from stackd.engine.slots.slot_set import task_name
+from stackd.engine.slots.slots import is_live, spec_of
+from stackd.engine.state.addresses import attachments_held
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import AttachedContainer, Service, Task
+from stackd.engine.state.status import Endpoint, NetworkStatus, TaskStatus
+from stackd.engine.state.view import View
+from stackd.spec.stack import TaskSpec
+
+ATTACHMENT_BYTES = 60
+"""Estimated size that one network attachment adds to a task in the log entry, in bytes."""
+
+MISSING = "allocate.network.missing"
+
+Guard = Callable[[ServiceId, Callable[[], None]], None]
+
+
+def allocate(draft: Draft, dirty: Dirty, guard: Guard) -> None:
+    """Allocate endpoints for the dirty services and addresses for their new tasks. Failed tasks go to `dirty.unaddressed`."""
+    if dirty.subnets:
+        allocate_subnets(draft)
+        _retry_missing_networks(draft)
+    waiting: dict[ServiceId, list[Task]] = {key: [] for key in dirty.services if _needs_endpoint(draft, key)}
+    for task in draft.waiting_tasks():
+        if task.service_id in dirty.services and is_live(task) and not task.attachments and _needs_allocation(draft, task):
+            waiting.setdefault(task.service_id, []).append(task)
+    if not waiting:
+        return
+    allocator = AddressAllocator(draft)
+    for service_id in sorted(waiting, key=lambda key: _age(draft, waiting[key], key)):
+        guard(service_id, partial(_allocate_service, draft, dirty, service_id, waiting[service_id], allocator))
+    allocator.finish()
+
+
+def _retry_missing_networks(draft: Draft) -> None:
+    """Retry the tasks that wait for a missing network, because networks were created or removed."""
+    waiting = (task for task in draft.addressless_tasks() if draft.status_of(task.id).reason == MISSING)
+    draft.more.update((task.service_id, None) for task in waiting)
+
+
+def _needs_endpoint(view: View, service_id: ServiceId) -> bool:
+    """Return True if the service has an endpoint, or has networks or ports that need one."""
+    service = view.services.get(service_id)
+    row = view.specs.get(service.spec) if service is not None else None
+    if row is None:
+        return False
+    return bool(row.spec.networks or row.spec.ports) or service_id in view.endpoints
+
+
+def _needs_allocation(view: View, task: Task) -> bool:
+    row = view.specs.get(task.spec)
+    return row is not None and bool(row.spec.networks or row.spec.ports)
+
+
+def _age(view: View, tasks: Sequence[Task], service_id: ServiceId) -> tuple[int, str]:
+    """Return a sort key that puts the service with the longest-waiting task first."""
+    return min((task.created_at for task in tasks), default=view.now), service_id
+
+
+def _allocate_service(
+    draft: Draft, dirty: Dirty, service_id: ServiceId, tasks: list[Task], allocator: AddressAllocator
+) -> None:
+    service = draft.services.get(service_id)
+    if service is None:
+        return
+    if service.removing:
+        drop_endpoint(draft, service)
+        return
+    try:
+        spec = spec_of(draft, service.spec)
+        endpoint = reconcile_endpoint(draft, service, spec, networks_of(draft, spec), allocator)
+    except AllocationError as error:
+        endpoint = Endpoint(service_id=service_id, reason=error.code, error=error.message)
+    failed: list[tuple[Task, AllocationError]] = []
+    for task in sorted(tasks, key=lambda task: (task.created_at, task.slot, task.id)):
+        try:
+            if endpoint.reason:
+                raise AllocationError(endpoint.reason, endpoint.error)
+            if not _allocate_task(draft, task, allocator):
+                draft.more[service_id] = None
+                dirty.unaddressed.add(task.id)
+        except AllocationError as error:
+            dirty.unaddressed.add(task.id)
+            failed.append((task, error))
+    _record_failures(draft, service, failed)
+
+
+def networks_of(view: View, spec: TaskSpec) -> list[NetworkStatus]:
+    """Return the spec's networks whose addresses stackd manages, in the spec's order.
+
+    Raises AllocationError if a network is missing or has no subnet yet.
+    """
+    found: list[NetworkStatus] = []
+    for wanted in spec.networks:
+        network = view.networks.get(wanted.network)
+        status = view.network_statuses.get(network.id) if network is not None else None
+        if network is None or status is None:
+            if wanted.network in PREDEFINED:
+                continue
+            raise AllocationError(MISSING, f'network "{wanted.network}" does not exist')
+        if not has_managed_addresses(network.spec):
+            continue
+        if status.reason:
+            raise AllocationError(status.reason, f'network "{network.name}": {status.error or "it has no subnet yet"}')
+        found.append(status)
+    return found
+
+
+def _allocate_task(draft: Draft, task: Task, allocator: AddressAllocator) -> bool:
+    """Allocate an address on each of the task's networks, all or none. Return False if the log entry is full."""
+    spec = spec_of(draft, task.spec)
+    networks = networks_of(draft, spec)
+    if not networks:
+        return True
+    if task.id not in draft.changed(Task) and draft.full:
+        return False
+    if not draft.grow(ATTACHMENT_BYTES * len(networks)):
+        return False
+    requested = {one.network: one.addresses for one in spec.networks if one.addresses}
+    draft.put(msgspec.structs.replace(task, attachments=allocator.attach(networks, requested)))
+    return True
+
+
+def _record_failures(draft: Draft, service: Service, failed: list[tuple[Task, AllocationError]]) -> None:
+    """Store the allocation error in each task's status, and emit one event for the service."""
+    is_new_failure = False
+    for task, error in failed:
+        status = draft.status_of(task.id)
+        is_new_failure = is_new_failure or not status.reason
+        draft.put(
+            msgspec.structs.replace(status, message="waiting for an IP address", error=error.message, reason=error.code),
+        )
+    if is_new_failure:
+        task, error = failed[0]
+        others = f" (and {len(failed) - 1} more)" if len(failed) > 1 else ""
+        draft.event("task.unaddressable", task_name(service, task) + others, error.message, stack=service.stack)
+
+
+def release_unused(draft: Draft) -> None:
+    """Release the subnets of unused removed networks, and retry tasks that wait for an address if this decision freed one."""
+    leaving, waiting = draft.removed_networks(), draft.addressless_tasks()
+    if not leaving and not waiting:
+        return
+    provided = bool(leaving) and release_subnets(draft) and allocate_subnets(draft)
+    if waiting and (provided or _has_freed(draft)):
+        draft.unfilled.update((task.service_id, None) for task in waiting if is_live(task))
+
+
+def _has_freed(draft: Draft) -> bool:
+    """Return True if this decision may have freed an address or port of a task, an attached container or a service endpoint."""
+    if draft.changed(Endpoint) or draft.changed(AttachedContainer):
+        return True
+    return any(
+        before != attachments_held(draft.tasks.get(key), draft.statuses.get(key))
+        for key in draft.changed_tasks()
+        if (before := attachments_held(draft.former(Task, key), draft.former(TaskStatus, key)))
+    )

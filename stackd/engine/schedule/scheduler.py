@@ -1,0 +1,176 @@
+"""The scheduling stage: groups the pending tasks, places each group on nodes, and writes the assignments.
+
+A task that cannot be placed stays PENDING with a reason code and a message. It is retried when a node changes or capacity is
+freed, never on a timer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+
+import msgspec
+
+from stackd.base.ids import NodeId, ServiceId, SpecDigest
+from stackd.engine.schedule.node_set import NodeSet, reusable_resources
+from stackd.engine.schedule.placement import PlacementFailure, TaskGroup, place
+from stackd.engine.schedule.stop_first_fallback import fall_back_to_stop_first
+from stackd.engine.schedule.volume_affinity import (
+    blocked_by_volumes,
+    explain_affinity,
+    pinned_to_volume_node,
+    release_lost_volumes,
+    volume_affinities,
+)
+from stackd.engine.slots.fill import UNPLACED_MAX
+from stackd.engine.slots.slot_set import task_name
+from stackd.engine.slots.slots import is_live, spec_of
+from stackd.engine.slots.volumes import hold_volumes, nodes_with_stale_copies, persistent_volumes
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Service, Task
+from stackd.engine.state.resources import Generic
+from stackd.engine.state.status import Volume
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.view import View
+from stackd.spec.stack import TaskSpec
+
+BATCH_SIZE = 200
+"""Number of tasks that are placed between checks of the log entry's size."""
+
+Guard = Callable[[ServiceId, Callable[[], None]], None]
+"""Type of a function that runs work for one service and isolates its failure from the other services."""
+
+
+def assign(draft: Draft, dirty: Dirty, guard: Guard) -> None:
+    """Assign the pending tasks of the dirty services to nodes."""
+    groups = _groups(draft, dirty)
+    if not groups:
+        return
+    changed = len(draft.changed(Volume))
+    for (service_id, digest), tasks in groups.items():
+        guard(service_id, partial(release_lost_volumes, draft, service_id, digest, tasks))
+    if len(draft.changed(Volume)) > changed:
+        dirty.mark_waiting(task.service_id for task in draft.waiting_tasks())
+        groups = _groups(draft, dirty)
+    nodes = NodeSet(draft)
+    unplaced = {service_id: draft.number_unplaced(service_id) for service_id, _ in groups}
+    for (service_id, digest), tasks in groups.items():
+        guard(service_id, partial(_assign_group, draft, service_id, digest, tasks, nodes))
+    for service_id, number in unplaced.items():
+        if number >= UNPLACED_MAX > draft.number_unplaced(service_id):
+            draft.unfilled[service_id] = None  # task creation was paused while this many tasks were pending
+
+
+def _groups(draft: Draft, dirty: Dirty) -> dict[tuple[ServiceId, SpecDigest], list[Task]]:
+    """Group the pending tasks by service and spec, starting with the service that has the oldest task."""
+    waiting = [
+        task
+        for task in draft.waiting_tasks()
+        if is_live(task) and task.service_id in dirty.services and task.id not in dirty.unaddressed
+    ]
+    waiting.sort(key=lambda task: (task.created_at, task.service_id, task.slot, task.id))
+    groups: dict[tuple[ServiceId, SpecDigest], list[Task]] = {}
+    for task in waiting:
+        groups.setdefault((task.service_id, task.spec), []).append(task)
+    return groups
+
+
+def _assign_group(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks: list[Task], nodes: NodeSet) -> None:
+    service = draft.services.get(service_id)
+    if service is None or service.frozen:
+        return
+    nodes.start_group(service, digest)
+    spec = spec_of(draft, digest)
+    volumes = persistent_volumes(spec)
+    for batch in _batches(draft, service_id, tasks):
+        discounts = {task.id: found for task in batch if (found := reusable_resources(draft, service, task)) is not None}
+        affinities = volume_affinities(draft, service, batch, volumes)
+        blocked = blocked_by_volumes(draft, batch, affinities)
+        group = TaskGroup(
+            service=service,
+            spec=spec,
+            tasks=[pinned_to_volume_node(task, affinities.get(task.id)) for task in batch if task.id not in blocked],
+            network_drivers=network_drivers(draft, spec),
+            avoids=nodes_with_stale_copies(draft, volumes),
+        )
+        placements = place(group, nodes, discounts)
+        placements.unplaced |= blocked
+        if placements.unplaced:
+            fall_back_to_stop_first(draft, group, nodes, placements)
+        for task in batch:
+            if task.id in placements.assigned:
+                assigned = _assign_task(draft, task, placements.assigned[task.id], placements.given.get(task.id, ()))
+                hold_volumes(draft, service, assigned, volumes)
+        _mark_pending(
+            draft,
+            service,
+            [
+                (task, explain_affinity(draft, affinities.get(task.id), placements.unplaced[task.id]))
+                for task in batch
+                if task.id in placements.unplaced
+            ],
+        )
+
+
+def _batches(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator[list[Task]]:
+    """Yield batches of tasks to place: first those already in this log entry, then as many others as fit into it."""
+    fresh = [task for task in tasks if task.id in draft.changed(Task)]
+    if fresh:
+        yield fresh
+    rest = [task for task in tasks if task.id not in draft.changed(Task)]
+    yield from draft.budgeted(service_id, [rest[at : at + BATCH_SIZE] for at in range(0, len(rest), BATCH_SIZE)])
+
+
+ENCRYPTED = "encrypted"
+"""Pseudo network driver that a node advertises if it supports encrypted networks."""
+
+
+def network_drivers(view: View, spec: TaskSpec) -> list[str]:
+    """Return the network drivers that a node needs for a spec, excluding those built into stackd or present on every node."""
+    specs = [row.spec for one in spec.networks if (row := view.networks.get(one.network)) is not None]
+    drivers = {one.driver for one in specs} - {OVERLAY, *NODE_LOCAL}
+    return sorted(drivers | ({ENCRYPTED} if any(one.is_encrypted for one in specs) and any_node_encrypts(view) else set()))
+
+
+def any_node_encrypts(view: View) -> bool:
+    """Return True if any node supports encrypted networks.
+
+    If so, tasks on such networks are scheduled only on those nodes. Otherwise encrypted networks are local to each node.
+    """
+    return any(f"network:{ENCRYPTED}" in status.description.features for status in view.node_statuses.values())
+
+
+def _assign_task(draft: Draft, task: Task, node_id: NodeId, given: Generic) -> Task:
+    task = draft.tasks.get(task.id) or task  # the allocator may have added addresses since the task was created
+    task = msgspec.structs.replace(task, node_id=node_id, generic=given)
+    draft.put(task)
+    status = draft.status_of(task.id)
+    draft.put(
+        msgspec.structs.replace(
+            status, state=TaskState.ASSIGNED, at=draft.now, message="assigned to a node", error="", reason=""
+        )
+    )
+    return task
+
+
+def _mark_pending(draft: Draft, service: Service, refused: list[tuple[Task, PlacementFailure]]) -> None:
+    """Mark tasks as pending with the reason why they cannot be placed, and emit one event for the service."""
+    is_new_failure = False
+    for task, failure in refused:
+        status = draft.status_of(task.id)
+        is_new_failure = is_new_failure or not status.reason
+        draft.put(
+            msgspec.structs.replace(
+                status,
+                state=TaskState.PENDING,
+                at=status.at if status.state is TaskState.PENDING else draft.now,
+                message="waiting for a node",
+                error=failure.message,
+                reason=failure.code,
+            )
+        )
+    if is_new_failure:
+        task, failure = refused[0]
+        others = f" (and {len(refused) - 1} more)" if len(refused) > 1 else ""
+        draft.event("task.unplaceable", task_name(service, task) + others, failure.message, stack=service.stack)

@@ -1,0 +1,64 @@
+"""Fallback from a start-first to a stop-first update when the old and new task cannot fit at the same time.
+
+With a host port on every node, a limit of one task per node, or a full cluster, a start-first task would wait forever for its
+predecessor's resources. The fallback applies, with an event, only if no stopping task and no other slot of the update is about
+to free resources.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import msgspec
+
+from stackd.engine.schedule.node_set import reusable_resources
+from stackd.engine.schedule.placement import Placements, TaskGroup, place
+from stackd.engine.schedule.spread import NodeProvider
+from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.slots.slot_set import task_name
+from stackd.engine.slots.slots import is_live
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Task
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.view import View
+from stackd.spec.stack import UpdateOrder
+
+
+def fall_back_to_stop_first(draft: Draft, group: TaskGroup, nodes: NodeProvider, placements: Placements) -> None:
+    """Retry the unplaced start-first tasks as stop-first, using their predecessors' resources, and update `placements`."""
+    if _capacity_will_be_freed(draft, group, nodes, placements):
+        return
+    tasks = [_stop_first(task) for task in group.tasks if _may_fall_back(draft, group, task)]
+    discounts = {task.id: found for task in tasks if (found := reusable_resources(draft, group.service, task)) is not None}
+    second = place(replace(group, tasks=tasks), nodes, discounts)
+    for task in tasks:
+        if task.id in second.assigned:
+            draft.put(_stop_first(draft.tasks.get(task.id) or task), "no node can run the old and the new task at once")
+            name, why = task_name(group.service, task), placements.unplaced.pop(task.id).message
+            draft.event("rollout.gave_way", name, f"falling back to stop-first: {why}", stack=group.service.stack)
+    placements.assigned |= second.assigned
+    placements.given |= second.given
+
+
+def _capacity_will_be_freed(view: View, group: TaskGroup, nodes: NodeProvider, placements: Placements) -> bool:
+    """Return True if a task is stopping, or a scheduled start-first task of the service will soon stop its predecessor."""
+    if any(info.stopping and info.status.state is NodeState.READY for info in nodes.all()):
+        return True
+    placed = [task for task in view.transitioning_tasks(group.service.id) if task.node_id or task.id in placements.assigned]
+    return any(is_live(task) and _is_start_first(view, group, task) for task in placed)
+
+
+def _may_fall_back(view: View, group: TaskGroup, task: Task) -> bool:
+    return task.desired is TaskState.READY and task.order is None and _is_start_first(view, group, task)
+
+
+def _is_start_first(view: View, group: TaskGroup, task: Task) -> bool:
+    """Return True if the task must be running before its predecessor is stopped (start-first)."""
+    order = task.order or update_config_of(group.service, view.rollouts.get(group.service.id)).order
+    old = view.tasks.get(task.replaces)
+    return order is UpdateOrder.START_FIRST and old is not None and is_live(old)
+
+
+def _stop_first(task: Task) -> Task:
+    return msgspec.structs.replace(task, order=UpdateOrder.STOP_FIRST)

@@ -1,0 +1,84 @@
+"""Read-only detection of stuck tasks: those that no node is suitable for, or that a node keeps rejecting.
+
+The engine keeps retrying, because the cause may be fixed at any time. A client that waits for the service uses this to stop
+waiting early.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from stackd.base.time import SECOND, Duration, Instant
+from stackd.engine.schedule.filters import FILTERS
+from stackd.engine.slots.slot_set import task_name
+from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
+from stackd.engine.state.model import Service
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
+from stackd.engine.state.view import View
+
+PERSISTENT_FAILURE_CODES = frozenset(one.code for one in FILTERS if not one.about_usage) - {
+    "schedule.not_ready",
+    "schedule.executor",
+}
+"""Scheduling failure codes that persist until a user changes a node or the service.
+
+Other failures can clear by themselves, when capacity is freed or a node or its Docker Engine recovers.
+"""
+
+
+RETRY_WAIT_MAX = Duration(10 * SECOND)
+"""Longest restart delay that is worth waiting for after a rejection. A registry may recover, or another node have the image."""
+
+
+class StuckTask(NamedTuple):
+    """The reason why a task is stuck, and the time since when."""
+
+    reason: str
+    at: Instant
+
+
+def find_stuck_task(view: View, service: Service) -> StuckTask | None:
+    """Return the reason for the service's first stuck slot, or None if waiting may still help.
+
+    A slot is stuck if no node is suitable, if its last two tasks were rejected, or if one was and the restart delay is long.
+    """
+    if service.removing or service.spec not in view.specs:
+        return None
+    wanted = DesiredSpec(view, service)
+    for slot in slots_of(view, service).values():
+        for task in slot.live:
+            status = view.status_of(task.id)
+            if status.state is TaskState.PENDING and status.reason in PERSISTENT_FAILURE_CODES:
+                return StuckTask(f"{task_name(service, task)}: {status.error}", status.at)
+        refused = _consecutive_rejections(view, wanted, service.iteration, slot)
+        if refused and (len(refused) > 1 or wanted.spec.restart.delay_ns > RETRY_WAIT_MAX):
+            last = refused[0]
+            name = task_name(service, next(task for task in slot.tasks if task.id == last.id))
+            return StuckTask(f"{name} {last.state.word}: {last.error or last.message}", last.at)
+    return None
+
+
+def _consecutive_rejections(view: View, wanted: DesiredSpec, iteration: int, slot: Slot) -> list[TaskStatus]:
+    """Return the slot's latest consecutive rejected attempts of the desired spec, newest first. Empty if a task is running."""
+    refused: list[TaskStatus] = []
+    for task in reversed(slot.tasks):
+        status = view.status_of(task.id)
+        if not wanted.is_up_to_date(task) or task.iteration != iteration:
+            break
+        if status.state in SELF_TERMINATED:
+            if not _is_rejected(status):
+                break
+            refused.append(status)
+        elif status.state is TaskState.RUNNING and is_live(task):
+            return []
+    return refused
+
+
+def _is_rejected(status: TaskStatus) -> bool:
+    """Return True if the executor could not start the task at all.
+
+    A program that ran and exited, or never became healthy, has an exit code and does not count.
+    """
+    never_ran = not status.running_at and status.exit_code is None
+    return status.state is TaskState.REJECTED or (status.state is TaskState.FAILED and never_ran)

@@ -1,0 +1,110 @@
+"""Volume affinity: schedules tasks on the node that has their volumes, and explains the options if that is not possible."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import msgspec
+
+from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
+from stackd.engine.schedule.placement import PlacementFailure
+from stackd.engine.slots.slots import is_down, is_live, spec_of
+from stackd.engine.slots.volumes import (
+    VolumeAffinity,
+    persistent_volumes,
+    release_lost_copies,
+    unavailable_reason,
+    volume_affinity_of,
+)
+from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.view import View
+from stackd.spec.stack import WhenLost
+
+VOLUME_ELSEWHERE = "schedule.volume_elsewhere"
+
+VOLUMES_SPLIT = PlacementFailure(VOLUME_ELSEWHERE, "", lacks_room=False)
+"""Result for a task whose volumes are on different nodes. `explain_affinity` adds the message."""
+
+IN_USE = PlacementFailure(VOLUME_ELSEWHERE, "the previous task is still stopping on that node", lacks_room=False)
+
+
+def release_lost_volumes(draft: Draft, service_id: ServiceId, digest: SpecDigest, tasks: list[Task]) -> None:
+    """Release the tasks' volumes on lost nodes, if the service is configured to start without its data.
+
+    This runs before any placement, because a released volume may also have pinned other services.
+    """
+    service = draft.services.get(service_id)
+    if service is None or service.settings.when_lost is not WhenLost.EMPTY or service.settings.mode in GLOBAL_MODES:
+        return
+    if volumes := persistent_volumes(spec_of(draft, digest)):
+        for task in tasks:
+            release_lost_copies(draft, service, task, volumes)
+
+
+def volume_affinities(
+    view: View, service: Service, tasks: list[Task], volumes: tuple[str, ...]
+) -> dict[TaskId, VolumeAffinity]:
+    """Return the volume affinity of each task that has one. Tasks of global services are already bound to a node."""
+    if not volumes or service.settings.mode in GLOBAL_MODES:
+        return {}
+    return {task.id: affinity for task in tasks if (affinity := volume_affinity_of(view, service, task, volumes)) is not None}
+
+
+def blocked_by_volumes(
+    view: View, tasks: list[Task], affinities: dict[TaskId, VolumeAffinity]
+) -> dict[TaskId, PlacementFailure]:
+    """Return the tasks that cannot be placed on their volumes' node, regardless of capacity.
+
+    This includes a task that was allowed to start because its predecessor's node was lost, if the predecessor turns out to be
+    running.
+    """
+    blocked = {}
+    for task in tasks:
+        affinity = affinities.get(task.id)
+        if affinity is not None and affinity.other is not None:
+            blocked[task.id] = VOLUMES_SPLIT
+        elif affinity is not None and task.desired > TaskState.READY and _is_in_use(view, task, affinity.copy.node_id):
+            blocked[task.id] = IN_USE
+    return blocked
+
+
+def _is_in_use(view: View, task: Task, node_id: NodeId) -> bool:
+    """Return True if an earlier task of the same slot is still stopping on the node."""
+    others = view.tasks_in_slots(task.service_id, {slot_key(task)})
+    return any(not is_live(other) and other.node_id == node_id and not is_down(view, other) for other in others)
+
+
+def pinned_to_volume_node(task: Task, affinity: VolumeAffinity | None) -> Task:
+    return task if affinity is None else msgspec.structs.replace(task, node_id=affinity.copy.node_id)
+
+
+def explain_affinity(draft: Draft, affinity: VolumeAffinity | None, failure: PlacementFailure) -> PlacementFailure:
+    """Extend a placement failure with the location of the task's volumes and the commands that resolve it."""
+    if affinity is None:
+        return failure
+    name, where = affinity.copy.name, affinity.copy.hostname or affinity.copy.node_id
+    if affinity.other is not None:
+        other = affinity.other.hostname or affinity.other.node_id
+        why = f"the task's volumes are on two nodes, {name} on {where} and {affinity.other.name} on {other}"
+        return PlacementFailure(VOLUME_ELSEWHERE, f"{why}; release one with `stackd volume release`", lacks_room=False)
+    if away := unavailable_reason(draft, affinity):
+        options = (
+            f"bring {where} back,{_recovery_hint(draft, affinity)} or start without the data: `stackd volume release {name}`"
+        )
+        return PlacementFailure(VOLUME_ELSEWHERE, f"volume {name} is on {where}, which {away}; {options}", lacks_room=False)
+    return replace(failure, message=f"volume {name} is on {where}: {failure.message}")
+
+
+def _recovery_hint(view: View, affinity: VolumeAffinity) -> str:
+    """Return a hint for keeping the data: move the volume if its node is reachable, otherwise restore a backup if there is
+    one.
+    """
+    copy, status = affinity.copy, view.node_statuses.get(affinity.copy.node_id)
+    if status is not None and status.state is NodeState.READY:
+        return f" move the data: `stackd volume move {copy.name} --to NODE`,"
+    has_backup = copy.backup is not None and copy.backup.at
+    return f" restore its backup: `stackd volume restore {copy.name} --to NODE`," if has_backup else ""

@@ -1,0 +1,350 @@
+"""Read-only service health, with one-line explanations of why a task is not running or a service has not converged.
+
+The health values are:
+
+- `healthy`: the service is in its desired state.
+- `progressing`: it is converging without errors.
+- `degraded`: tasks fail or cannot be scheduled, and are retried.
+- `failed`: no progress is possible without user action.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from stackd.base.ids import NodeId
+from stackd.base.time import SECOND, Instant
+from stackd.engine.slots.dependencies import startup_wait_reason
+from stackd.engine.slots.job_runs import runs_of, wanted_completions
+from stackd.engine.slots.restart_policy import may_restart
+from stackd.engine.slots.slot_set import task_name
+from stackd.engine.slots.slots import (
+    DesiredSpec,
+    Slot,
+    accepts_tasks,
+    is_finished,
+    is_live,
+    is_lost,
+    is_paused,
+    node_eviction_reason,
+    node_matches,
+    slots_of,
+)
+from stackd.engine.slots.stability import consecutive_failures, stable_at
+from stackd.engine.slots.update_order import update_blockers
+from stackd.engine.state.dirty import Scope, SlotKey
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.status import Rollout
+from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.values import ACTIVE, PAUSED
+from stackd.engine.state.view import View
+from stackd.spec.stack import ServiceMode, UpdateConfig
+
+HEALTHY = "healthy"
+PROGRESSING = "progressing"
+DEGRADED = "degraded"
+FAILED = "failed"
+
+
+class ServiceHealth(NamedTuple):
+    """A service's health. `converged` is True if all slots run or completed the desired spec, with no surplus or open
+    rollout.
+    """
+
+    health: str
+    converged: bool
+    message: str
+
+
+class ConditionKind(enum.StrEnum):
+    """Category of the condition that keeps a service from converging."""
+
+    UNDERWAY = "underway"
+    FROZEN = "frozen"
+    PAUSED = "paused"
+    FAILING = "failing"
+    GIVEN_UP = "given-up"
+    WAITING = "waiting"
+    TURN = "turn"
+
+
+class ServiceCondition(NamedTuple):
+    """A condition that keeps a service from converging, with its message. `task` is the affected task, if any."""
+
+    health: str
+    kind: ConditionKind
+    what: str
+    why: str = ""
+    task: Task | None = None
+
+    @property
+    def message(self) -> str:
+        return f"{self.what}: {self.why}" if self.why else self.what
+
+
+class _LazyCondition(NamedTuple):
+    """A ServiceCondition whose text is built lazily, because only one of thousands may be shown.
+
+    `is_stop` is True if the condition is that old tasks are still stopping.
+    """
+
+    health: str
+    what: Callable[[], str]
+    kind: ConditionKind = ConditionKind.UNDERWAY
+    task: Task | None = None
+    why: Callable[[], str] = str
+    is_stop: bool = False
+
+    def resolve(self) -> ServiceCondition:
+        return ServiceCondition(self.health, self.kind, self.what(), self.why(), self.task)
+
+
+def service_health(view: View, service: Service, scope: Scope = None) -> ServiceHealth:
+    """Return a service's health and the main reason why it has not converged. With `scope`, check only those slots."""
+    condition = service_condition(view, service, scope)
+    return ServiceHealth(HEALTHY, True, "") if condition is None else ServiceHealth(condition.health, False, condition.message)
+
+
+def service_condition(view: View, service: Service, scope: Scope = None) -> ServiceCondition | None:
+    """Return the most severe condition that keeps the service from converging, or None if it has converged."""
+    if service.frozen:
+        return ServiceCondition(FAILED, ConditionKind.FROZEN, "frozen", service.frozen)
+    if service.removing:
+        left = len(view.tasks_of_service(service.id))
+        return ServiceCondition(PROGRESSING, ConditionKind.UNDERWAY, f"being removed, {_count_phrase(left)} left")
+    if service.spec not in view.specs:
+        return ServiceCondition(FAILED, ConditionKind.FROZEN, f"the service's spec {service.spec} is missing")
+    if (condition := _dependency_condition(view, service)) is not None:
+        return condition
+    rollout = view.rollouts.get(service.id)
+    if rollout is not None and rollout.state in PAUSED:
+        what, _, why = rollout.message.partition(": ")
+        if not rollout.cause:  # paused manually: nothing has failed, and a user can resume it
+            return ServiceCondition(PROGRESSING, ConditionKind.PAUSED, what, why)
+        return ServiceCondition(
+            FAILED, ConditionKind.PAUSED, what, why, view.tasks.get(rollout.failed[-1]) if rollout.failed else None
+        )
+    conditions = _job_conditions(view, service, scope) if service.iteration else _slot_conditions(view, service, scope)
+    worst = next((condition for condition in conditions if condition.health == FAILED), None)
+    worst = worst or next((condition for condition in conditions if condition.health == DEGRADED), None)
+    if worst is None and rollout is not None and rollout.state in ACTIVE:
+        stop = next((condition for condition in conditions if condition.is_stop), None)
+        return ServiceCondition(
+            PROGRESSING, ConditionKind.UNDERWAY, f"{rollout.message}; {stop.what()}" if stop else rollout.message
+        )
+    worst = worst or next(iter(conditions), None)
+    return worst.resolve() if worst is not None else None
+
+
+def _dependency_condition(view: View, service: Service) -> ServiceCondition | None:
+    """Return the condition of a service that waits for a dependency, or None. If the dependency has failed, so has the
+    service.
+    """
+    found = update_blockers(view, service)
+    if not found:
+        return (
+            ServiceCondition(PROGRESSING, ConditionKind.TURN, "update is about to start") if service.next is not None else None
+        )
+    roots = [one for one in found if not update_blockers(view, one.service)] or found
+    for one in roots:
+        condition = service_condition(view, one.service, set())  # a permanent failure is visible without scanning the slots
+        if one.is_lost or (condition is not None and condition.health == FAILED):
+            return ServiceCondition(
+                FAILED,
+                ConditionKind.TURN,
+                one.why,
+                condition.message if condition is not None else "the dependency was rolled back",
+            )
+    return ServiceCondition(PROGRESSING, ConditionKind.TURN, roots[0].why)
+
+
+def _job_conditions(view: View, service: Service, scope: Scope) -> list[_LazyCondition]:
+    """Return the conditions that keep a job from completing, followed by its overall progress."""
+    runs = runs_of(view, service, scope)
+    done, wanted = (len(runs.completed), wanted_completions(view, service)) if scope is None else (0, 0)
+    conditions = [_not_restarted_condition(view, service, slot.latest) for slot in runs.given_up.values()]
+    failures = [failed for slot in runs.active.values() if (failed := _last_failure(view, slot)) is not None]
+    conditions += [_degraded_by(view, service, failed) for failed in failures]
+    if why := startup_wait_reason(view, service):
+        conditions.append(_LazyCondition(PROGRESSING, lambda: why))
+    if done < wanted:
+        conditions.append(_LazyCondition(PROGRESSING, lambda: f"{done} of {wanted} runs have completed"))
+    return conditions
+
+
+def _not_restarted_condition(view: View, service: Service, task: Task) -> _LazyCondition:
+    status = view.status_of(task.id)
+    name, why = task_name(service, task), status.error or status.message
+    return _LazyCondition(
+        FAILED, lambda: f"{name} {status.state.word} and is not restarted", ConditionKind.GIVEN_UP, task, lambda: why
+    )
+
+
+def _degraded_by(view: View, service: Service, failed: Task) -> _LazyCondition:
+    status = view.status_of(failed.id)
+    name, why = task_name(service, failed), status.error or status.message
+    times = f" {failed.failures + 1} times" if failed.failures else ""
+    return _LazyCondition(DEGRADED, lambda: f"{name} {status.state.word}{times}", ConditionKind.FAILING, failed, lambda: why)
+
+
+def _slot_conditions(view: View, service: Service, scope: Scope) -> list[_LazyCondition]:
+    """Return all conditions that keep the service from converging, slot by slot."""
+    slots = slots_of(view, service, scope)
+    wanted = DesiredSpec(view, service)
+    filled = [slot for slot in slots.values() if slot.live or _counts_as_done(view, service, wanted, slot)]
+    conditions = [condition for slot in filled if (condition := _slot_condition(view, service, wanted, slot)) is not None]
+    missing, surplus = _difference(view, service, wanted, {slot.key for slot in filled}) if scope is None else (0, 0)
+    if missing and (why := startup_wait_reason(view, service)):
+        conditions.append(_LazyCondition(PROGRESSING, lambda: why))
+    elif missing:
+        conditions.append(_LazyCondition(PROGRESSING, lambda: f"{_count_phrase(missing)} still to be created"))
+    if surplus:
+        conditions.append(_LazyCondition(PROGRESSING, lambda: f"{_count_phrase(surplus)} still to be removed"))
+    if stopping := [task for slot in slots.values() for task in slot.tasks if _is_stopping(view, task)]:
+        conditions.append(_LazyCondition(PROGRESSING, lambda: _still_stopping(view, stopping), is_stop=True))
+    return conditions
+
+
+def _still_stopping(view: View, tasks: list[Task]) -> str:
+    """Describe the tasks that are still stopping. The grace period is shown because a task that ignores SIGTERM uses all of
+    it.
+    """
+    row = view.specs.get(tasks[0].spec)
+    limit = f" (stop_grace_period: {row.spec.container.stop_grace_ns / SECOND:g} s)" if row is not None else ""
+    return f"{_count_phrase(len(tasks), 'old task')} still stopping{limit}"
+
+
+def _count_phrase(number: int, what: str = "task") -> str:
+    return f"1 {what} is" if number == 1 else f"{number} {what}s are"
+
+
+def _counts_as_done(view: View, service: Service, wanted: DesiredSpec, slot: Slot) -> bool:
+    return is_finished(view, slot) and accepts_tasks(view, service, wanted.spec, slot.key)
+
+
+def _difference(view: View, service: Service, wanted: DesiredSpec, filled: set[SlotKey]) -> tuple[int, int]:
+    """Return the numbers of missing and surplus slots of a service."""
+    if service.settings.mode is ServiceMode.REPLICATED:
+        return max(0, service.settings.replicas - len(filled)), max(0, len(filled) - service.settings.replicas)
+    due: set[SlotKey] = {(0, node.id) for node in view.nodes.values()}
+    due = {key for key in due if accepts_tasks(view, service, wanted.spec, key)}
+    return len(due - filled), sum(not _may_hold(view, wanted, node_id) for _, node_id in filled)
+
+
+def _may_hold(view: View, wanted: DesiredSpec, node_id: NodeId) -> bool:
+    """Return True if a global service's task may stay on the node."""
+    return not node_eviction_reason(view, node_id) and (is_paused(view, node_id) or node_matches(view, wanted.spec, node_id))
+
+
+def _is_stopping(view: View, task: Task) -> bool:
+    if is_live(task):
+        return False
+    state = view.status_of(task.id).state
+    return TaskState.ASSIGNED <= state <= TaskState.RUNNING and not is_lost(view, task)
+
+
+def _slot_condition(view: View, service: Service, wanted: DesiredSpec, slot: Slot) -> _LazyCondition | None:
+    """Return the condition that keeps a filled slot from its desired state, or None."""
+    live = slot.live
+    if not live:
+        return _finished_condition(view, service, wanted, slot.latest)
+    clean = [task for task in live if wanted.is_up_to_date(task)]
+    running = [task for task in clean if view.status_of(task.id).state is TaskState.RUNNING]
+    if running and len(live) == 1:
+        return _unstable_condition(view, service, slot, running[0])
+    if running:
+        return _LazyCondition(
+            PROGRESSING, lambda: f"{task_name(service, running[0])} is running, but the task it replaces has not stopped yet"
+        )
+    failed = _last_failure(view, slot)
+    if failed is not None and wanted.is_up_to_date(failed) and not _has_recovered(view, slot, failed):
+        return _degraded_by(view, service, failed)
+    task = clean[0] if clean else live[0]
+    health, kind = (
+        (DEGRADED, ConditionKind.WAITING) if view.status_of(task.id).reason else (PROGRESSING, ConditionKind.UNDERWAY)
+    )
+    return _LazyCondition(health, lambda: task_name(service, task), kind, task, lambda: explain_task(view, task))
+
+
+def _unstable_condition(view: View, service: Service, slot: Slot, task: Task) -> _LazyCondition | None:
+    """Return a condition if a running task has not yet run long enough to count as stable, otherwise None."""
+    at = stable_at(view, service, slot, task)
+    if at <= view.now:
+        return None
+    if failed := consecutive_failures(view, slot, task):
+        return _degraded_by(view, service, failed[-1])
+    watched = service.settings.update.monitor_ns / SECOND
+    return _LazyCondition(PROGRESSING, lambda: f"{task_name(service, task)} is running and is monitored for {watched:g} s")
+
+
+def _finished_condition(view: View, service: Service, wanted: DesiredSpec, task: Task) -> _LazyCondition | None:
+    status = view.status_of(task.id)
+    if not wanted.is_up_to_date(task):
+        return _LazyCondition(PROGRESSING, lambda: f"{task_name(service, task)} is waiting to be replaced")
+    if status.state is TaskState.COMPLETE:
+        return None
+    return _not_restarted_condition(view, service, task)
+
+
+def _runs(view: View, task: Task) -> bool:
+    return view.status_of(task.id).state is TaskState.RUNNING
+
+
+def _has_recovered(view: View, slot: Slot, failed: Task) -> bool:
+    """Return True if a task newer than the failed one is running in the slot."""
+    return any(_runs(view, task) for task in slot.tasks[slot.tasks.index(failed) + 1 :])
+
+
+def _last_failure(view: View, slot: Slot) -> Task | None:
+    """Return the slot's most recently ended task if it failed or was rejected, otherwise None."""
+    over = [task for task in slot.tasks if is_terminal(view.status_of(task.id).state)]
+    bad = over and view.status_of(over[-1].id).state in (TaskState.FAILED, TaskState.REJECTED)
+    return over[-1] if bad else None
+
+
+def explain_task(view: View, task: Task) -> str:
+    """Return a one-line explanation of why a task is not running, or "running"."""
+    status = view.status_of(task.id)
+    if is_terminal(status.state):
+        words = status.error or status.message or "no reason given"
+        again = "" if may_restart(view, task) or not is_live(task) else ", and its restart policy allows no further attempt"
+        return f"{status.state.word}: {words}{again}"
+    if not is_live(task):
+        return "asked to stop" + (", but its node is unreachable" if is_lost(view, task) else "")
+    if status.state is TaskState.RUNNING:
+        return "running"
+    if status.state < TaskState.ASSIGNED:
+        return status.error or "waiting for a node"
+    if is_lost(view, task):
+        return "the task's node is unreachable"
+    if status.state is TaskState.READY and task.desired is TaskState.READY:
+        return _explain_hold(view, task)
+    return status.error or status.message or status.state.word
+
+
+def explain_rollout_delay(rollout: Rollout, config: UpdateConfig, now: Instant) -> str:
+    """Describe the monitor period or update delay that a rollout is waiting for, or return ""."""
+    if rollout.monitor_until > now:
+        return f"monitoring the new tasks until {_format_time(rollout.monitor_until)} (monitor)"
+    delays = [at for at in rollout.not_before if at > now]
+    left = rollout.total - rollout.done
+    if config.delay_ns and left > 0 and len(delays) >= (config.parallelism or left):
+        return f"continuing at {_format_time(min(delays))} (delay)"
+    return ""
+
+
+def _format_time(at: Instant) -> str:
+    """Format a time of day in UTC, rounded up to the second."""
+    return f"{datetime.fromtimestamp(-(-at // SECOND), UTC):%H:%M:%S} UTC"
+
+
+def _explain_hold(view: View, task: Task) -> str:
+    gate = task.gate
+    if gate is None:
+        return "prepared, waiting for its turn in the update"
+    if gate.not_before > view.now:
+        return "prepared, waiting for the restart delay"
+    return f"prepared, waiting for task {gate.after} to stop" if gate.after else "prepared, about to start"

@@ -1,0 +1,132 @@
+"""Read-only progress of a job: the slots of its current iteration, grouped by the outcome of their runs (semantics 7)."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from dataclasses import dataclass, field
+
+from stackd.base.ids import NodeId
+from stackd.engine.slots.restart_policy import may_restart
+from stackd.engine.slots.slots import Slot, accepts_tasks, has_completed, is_live, never_started, nodes_in, slots_of, spec_of
+from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey
+from stackd.engine.state.model import Service
+from stackd.engine.state.run_outcomes import RunOutcome
+from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.view import View
+from stackd.spec.stack import ServiceMode
+
+
+@dataclass(frozen=True, slots=True)
+class OutOfScopeRuns:
+    """Summary of a job's slots that are out of scope, by slot name. `done` slots have a completed run, `open` ones an active
+    run.
+
+    Both sets may also contain slots in scope (`looked_at`), for which the tasks themselves are authoritative.
+    """
+
+    done: Set[str] = frozenset()
+    open: Set[str] = frozenset()
+    looked_at: Set[str] = frozenset()
+
+    def __contains__(self, name: object) -> bool:
+        return name not in self.looked_at and (name in self.done or name in self.open)
+
+    @property
+    def number_done(self) -> int:
+        return len(self.done) - len(self.looked_at & self.done)
+
+    @property
+    def number_open(self) -> int:
+        """Return the number of active slots, excluding those in which a run presumed lost has completed after all."""
+        counted_as_done = (self.done & self.open) - self.looked_at
+        return len(self.open) - len(self.looked_at & self.open) - len(counted_as_done)
+
+
+@dataclass(slots=True)
+class JobRuns:
+    """The slots of a job's current iteration, grouped into completed, active and abandoned."""
+
+    completed: dict[SlotKey, Slot] = field(default_factory=dict)
+    active: dict[SlotKey, Slot] = field(default_factory=dict)
+    given_up: dict[SlotKey, Slot] = field(default_factory=dict)
+    out_of_scope: OutOfScopeRuns = field(default_factory=OutOfScopeRuns)
+
+    def has_run(self, key: SlotKey) -> bool:
+        """Return True if the slot already has a run and needs no new one."""
+        return key in self.completed or key in self.active or key in self.given_up or _name(key) in self.out_of_scope
+
+    def __len__(self) -> int:
+        return self.number_completed + self.number_active + len(self.given_up)
+
+    @property
+    def number_completed(self) -> int:
+        return len(self.completed) + self.out_of_scope.number_done
+
+    @property
+    def number_active(self) -> int:
+        return len(self.active) + self.out_of_scope.number_open
+
+
+def runs_of(view: View, service: Service, scope: Scope = None) -> JobRuns:
+    """Return the progress of a job's current iteration.
+
+    With `scope`, tasks are read only for those slots and for slots whose outcome the ledger cannot determine.
+    """
+    runs = JobRuns()
+    if scope is not None:
+        scope = scope | _undetermined_slots(view, service)
+        outcomes = view.ledger.run_outcomes
+        done, opened = outcomes.slots(service, RunOutcome.DONE), outcomes.slots(service, RunOutcome.OPEN)
+        runs.out_of_scope = OutOfScopeRuns(done, opened, {_name(key) for key in scope})
+    for key, slot in slots_of(view, service, scope).items():
+        own = [task for task in slot.tasks if task.iteration == service.iteration]
+        present = Slot(key, own)
+        if any(has_completed(view, task) for task in own):
+            runs.completed[key] = present
+        elif own and _is_given_up(view, present):
+            runs.given_up[key] = present
+        elif present.live:
+            runs.active[key] = present
+    return runs
+
+
+def _undetermined_slots(view: View, service: Service) -> set[SlotKey]:
+    """Return the slots whose runs all ended without completing. Only their tasks show whether they will be retried."""
+    over, opened, done = (
+        view.ledger.run_outcomes.slots(service, outcome) for outcome in (RunOutcome.OVER, RunOutcome.OPEN, RunOutcome.DONE)
+    )
+    names = [name for name in over if name not in opened and name not in done]
+    everywhere = service.settings.mode in GLOBAL_MODES
+    return {(0, NodeId(name)) if everywhere else (int(name), NodeId("")) for name in names}
+
+
+def _name(key: SlotKey) -> str:
+    """Return the slot's name in the `RunOutcomes` index."""
+    return str(key[0] or key[1])
+
+
+def _is_given_up(view: View, slot: Slot) -> bool:
+    """Return True if the slot's last run ended or was stopped and will not be retried. Removed runs do not count."""
+    latest = slot.latest
+    over = is_terminal(view.status_of(latest.id).state) or not is_live(latest)
+    return over and latest.desired is not TaskState.REMOVE and not (may_restart(view, latest) or never_started(view, latest))
+
+
+def wanted_slots(view: View, service: Service, scope: Scope = None) -> list[SlotKey]:
+    """Return the slots in `scope` for the nodes that can run a global job now."""
+    spec = spec_of(view, service.spec)
+    keys: list[SlotKey] = [(0, node.id) for node in nodes_in(view, scope)]
+    return [key for key in keys if accepts_tasks(view, service, spec, key) and _is_ready(view, key[1])]
+
+
+def _is_ready(view: View, node_id: NodeId) -> bool:
+    status = view.node_statuses.get(node_id)
+    return status is not None and status.state is NodeState.READY
+
+
+def wanted_completions(view: View, service: Service) -> int:
+    """Return the number of completions that a job needs. A global job counts the eligible nodes and those already completed."""
+    if service.settings.mode is ServiceMode.REPLICATED_JOB:
+        return service.settings.replicas
+    return len({*wanted_slots(view, service), *runs_of(view, service).completed})

@@ -1,0 +1,228 @@
+"""The task lifecycle within a slot (semantics 4, 5, 6, 9 and 14).
+
+These rules run in order, and each sees the results of the earlier ones:
+
+- A task prepared for an update on a node that it must leave is removed. The updater creates another one later.
+- When the new task of a move is running or times out, the old task is stopped.
+- A task that must leave its node is moved start-first if the service asks for that, and otherwise replaced.
+- A task that has ended is replaced if its restart policy allows.
+- A prepared task is started when its start gate opens.
+
+A replacement is created immediately with the service's current spec and is prepared during the restart delay. Delays, attempts
+and start gates are stored, so a new leader continues where the old one stopped. Rolling updates belong to `updater`, and the
+set of slots to the orchestrators.
+"""
+
+from __future__ import annotations
+
+from stackd.base.time import Instant, after
+from stackd.engine.slots.fence import fence_end
+from stackd.engine.slots.restart_attempts import attempts_after, attempts_so_far, failure_count, last_attempt
+from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
+from stackd.engine.slots.rollout import active_rollout
+from stackd.engine.slots.slot_set import SlotSet, task_name
+from stackd.engine.slots.slots import Slot, accepts_tasks, has_completed, is_down, is_lost, task_eviction_reason
+from stackd.engine.slots.task_moves import failed_move_replacement, is_move_replacement, may_move, move_task
+from stackd.engine.state.dirty import GLOBAL_MODES
+from stackd.engine.state.model import Task
+from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.values import PAUSED, Availability, StartGate
+from stackd.spec.stack import ServiceMode
+
+
+def advance_slot(slots: SlotSet, slot: Slot) -> None:
+    """Run the task lifecycle rules on one slot."""
+    if slots.service.settings.mode is ServiceMode.REPLICATED:
+        _drop_prepared(slots, slot)
+        _finish_moves(slots, slot)
+    _evict(slots, slot)
+    _restart_ended(slots, slot)
+    _start_due(slots, slot)
+
+
+def _drop_prepared(slots: SlotSet, slot: Slot) -> None:
+    """Remove prepared update tasks whose node must be left. Failed ones are kept, because they count as attempts.
+
+    This runs first, so that such a task is not taken for the replacement of a task that must also leave.
+    """
+    for task in slot.live:
+        if is_terminal(slots.draft.status_of(task.id).state):
+            continue
+        if task.replaces and slot.is_held(task) and (reason := task_eviction_reason(slots.draft, task)):
+            slots.remove(task, reason)
+
+
+def _finish_moves(slots: SlotSet, slot: Slot) -> None:
+    draft = slots.draft
+    for replacement in [task for task in slot.live if is_move_replacement(task)]:
+        runs = draft.status_of(replacement.id).state is TaskState.RUNNING
+        left = next((task for task in slot.live if task.id == replacement.replaces), None)
+        if left is not None and runs:
+            slots.stop(left, "the replacement task is running")
+        elif left is not None and 0 < replacement.overlap_until <= draft.now:
+            slots.stop(left, "the replacement task did not start in time")
+        elif left is not None:
+            draft.wake(replacement.overlap_until, slots.service.id)
+        if runs:
+            slots.change(replacement, replaces="", order=None, overlap_until=Instant(0))
+
+
+def _evict(slots: SlotSet, slot: Slot) -> None:
+    """Move or replace the slot's tasks that must leave their node. Tasks of global services are only stopped.
+
+    The new task of a move is handled first, so that the old task is evaluated against the slot's final contents.
+    """
+    draft, service = slots.draft, slots.service
+    for task in sorted(slot.live, key=lambda task: not is_move_replacement(task)):
+        reason = "" if has_completed(draft, task) else task_eviction_reason(draft, task)
+        if not reason:
+            continue
+        if service.settings.mode in GLOBAL_MODES:
+            slots.stop(task, reason)
+        elif any(is_move_replacement(other) and other.replaces == task.id for other in slot.live) and not is_lost(draft, task):
+            continue  # the task is stopped once its replacement is running
+        elif (failed := failed_move_replacement(draft, slot, task)) is not None and not is_lost(draft, task):
+            draft.wake(failed.overlap_until, service.id)
+        elif may_move(slots, slot, task):
+            move_task(slots, slot, task, attempts_after(draft, service, task), reason)
+            draft.event(
+                "task.moved", task_name(service, task), f"moving the task to another node: {reason}", stack=service.stack
+            )
+        else:
+            _replace(slots, slot, task, reason, evicted=True)
+
+
+def _restart_ended(slots: SlotSet, slot: Slot) -> None:
+    draft = slots.draft
+    for task in slot.live:
+        status = draft.status_of(task.id)
+        if not is_terminal(status.state) or has_completed(draft, task):
+            continue
+        if accepts_tasks(draft, slots.service, slots.wanted.spec, slot.key):
+            _replace(slots, slot, task, f"the task has ended: {status.error or status.state.word}")
+        else:
+            slots.stop(task, "the node accepts no new tasks of this service")
+
+
+def _start_due(slots: SlotSet, slot: Slot) -> None:
+    """Start each prepared task whose start gate has opened, or whose predecessor ended without the updater stopping it."""
+    draft = slots.draft
+    for task in slot.live:
+        if task.desired is not TaskState.READY:
+            continue
+        gate = task.gate
+        if gate is not None and gate.not_before > draft.now:
+            draft.wake(gate.not_before, slots.service.id)
+        elif slot.is_held(task):
+            if task is slot.live[-1] and all(slot.is_held(other) for other in slot.live):
+                slots.start(task, "the task being replaced has ended")
+        elif gate is None or not gate.after:
+            slots.start(task, "the start delay has elapsed")
+        elif (predecessor := draft.tasks.get(gate.after)) is None or is_down(draft, predecessor):
+            slots.start(task, "the previous task has stopped")
+        else:
+            draft.wake(fence_end(draft, predecessor), task.service_id)
+
+
+def _replace(slots: SlotSet, slot: Slot, task: Task, reason: str, *, evicted: bool = False) -> None:
+    """Shut down `task` and create a replacement in its slot if the restart policy allows."""
+    draft, service, wanted = slots.draft, slots.service, slots.wanted
+    if task.gate is not None and task.gate.not_before > draft.now and not evicted:
+        draft.wake(task.gate.not_before, service.id)  # it failed before its start time; still wait out the delay
+        return
+    allowed = _may_replace(slots, slot, task)
+    others = [other for other in slot.live if other.id != task.id]
+    surviving = [other for other in others if not (slot.is_held(other) or is_terminal(draft.status_of(other.id).state))]
+    slots.stop(task, reason)
+    if task.iteration != service.iteration:
+        return  # the task belongs to an earlier iteration of the job and is not replaced
+    if any(is_move_replacement(other) and other.replaces == task.id for other in others):
+        return  # the new task of the move already replaces it
+    if surviving and wanted.is_up_to_date(task):
+        if allowed and not evicted and not _is_paused(slots):
+            _prepare_again(slots, slot, task, reason)
+    elif surviving or any(wanted.is_up_to_date(other) for other in others):
+        return  # the slot already has a replacement
+    elif not allowed:
+        message = f"the restart policy allows no restart: {reason}"
+        draft.event("task.given_up", task_name(service, task), message, stack=service.stack)
+    elif wanted.is_up_to_date(task) or active_rollout(draft, service) is None:
+        _make_successor(slots, slot, task, reason)
+    else:
+        _update_early(slots, slot, task, reason)
+
+
+def _may_replace(slots: SlotSet, slot: Slot, task: Task) -> bool:
+    """Return True if the restart policy allows replacing the task.
+
+    Replacing a task with an outdated spec counts as another attempt of the current spec.
+    """
+    last = None if slots.wanted.is_up_to_date(task) else last_attempt(slots.draft, slots.service, slot)
+    return may_restart(slots.draft, task) and (last is None or may_restart(slots.draft, last))
+
+
+def _is_paused(slots: SlotSet) -> bool:
+    rollout = slots.draft.rollouts.get(slots.service.id)
+    return rollout is not None and rollout.state in PAUSED
+
+
+def _prepare_again(slots: SlotSet, slot: Slot, failed: Task, reason: str) -> None:
+    """Recreate a failed replacement after the restart delay, while the old task keeps running.
+
+    The updater or the move that created the failed task decides when the new one starts.
+    """
+    due = after(slots.draft.now, restart_policy_of(slots.draft, failed).delay_ns)
+    slots.create_task(
+        slot.key,
+        reason,
+        held=True,
+        rollout=failed.rollout,
+        replaces=failed.replaces,
+        restarts=attempts_after(slots.draft, slots.service, failed),
+        order=failed.order,
+        overlap_until=failed.overlap_until,
+        failures=failure_count(slots.draft, slots.service, failed),
+        gate=StartGate(not_before=due),
+    )
+    slots.draft.wake(due, slots.service.id)
+
+
+def _update_early(slots: SlotSet, slot: Slot, task: Task, reason: str) -> None:
+    """Update a slot immediately, as part of the rollout, because its old task was lost during the update.
+
+    The restart delay is skipped, since it protects against crash loops and the new task has a different spec.
+    """
+    draft, service = slots.draft, slots.service
+    rollout = active_rollout(draft, service)
+    successor = slots.create_task(
+        slot.key,
+        reason,
+        held=True,
+        rollout=rollout.generation if rollout is not None else 0,
+        replaces=task.id,
+        restarts=attempts_so_far(draft, service, slot),
+    )
+    slots.start(successor, reason, max(draft.now, fence_end(draft, task)))
+
+
+def _make_successor(slots: SlotSet, slot: Slot, task: Task, reason: str) -> None:
+    """Create a task's replacement after the restart delay. It stays part of the task's rollout unless the failure was
+    counted.
+    """
+    draft, service = slots.draft, slots.service
+    node = draft.nodes.get(task.node_id)
+    drained = node is not None and node.availability is Availability.DRAIN
+    delay = 0 if drained else restart_policy_of(draft, task).delay_ns
+    rollout = active_rollout(draft, service)
+    uncounted = rollout is not None and task.rollout == rollout.generation and task.id not in rollout.failed
+    successor = slots.create_task(
+        slot.key,
+        reason,
+        held=True,
+        rollout=task.rollout if task.spec == service.spec else 0,
+        replaces=task.replaces if uncounted else None,
+        restarts=attempts_after(draft, service, task),
+        failures=failure_count(draft, service, task),
+    )
+    slots.start(successor, reason, max(after(draft.now, delay), fence_end(draft, task)))
+    draft.event("task.restarted", task_name(service, task), f"restarting in {delay / 1e9:g} s: {reason}", stack=service.stack)

@@ -1,0 +1,144 @@
+"""The task reaper: deletes removed tasks, excess task history, removed services and unreferenced content (semantics 11).
+
+The newest task of a slot is always kept, so that a permanently failed slot is not filled again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from stackd.base.ids import BlobDigest, SpecDigest
+from stackd.base.time import MINUTE, Duration, Instant, after
+from stackd.engine.slots.fence import fence_end
+from stackd.engine.slots.manifest_retention import entry_has_space, retain_manifests
+from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.slots import Slot, is_live
+from stackd.engine.state.dirty import CONTENT, DEADLINE, Scope, slot_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Blob, Cluster, Service, SpecRow, Task
+from stackd.engine.state.status import Rollout, TaskStatus
+from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.view import View
+
+DEFAULT_HISTORY = 5
+"""Task history limit per slot, including the live task, used until the cluster record exists."""
+
+STAGED_CONTENT_TTL = Duration(10 * MINUTE)
+"""Time for which staged but unreferenced content is kept for its deployment, before garbage collection checks it again."""
+
+
+def with_removed_slots(draft: Draft, service: Service, scope: Scope) -> Scope:
+    """Return `scope`, extended after a deadline by the slots with tasks marked for removal.
+
+    Their fence may have expired, which no other input reports.
+    """
+    if scope is None or DEADLINE not in scope:
+        return scope
+    return scope | {slot_key(task) for task in draft.tasks_to_remove(service.id)}
+
+
+def remove_all(slots: SlotSet) -> None:
+    """Mark all tasks of a removed service for removal. Partial passes skip this, because a full pass has already done it."""
+    if slots.scope is not None:
+        return
+    for task in slots.draft.budgeted(slots.service.id, [task for slot in slots for task in slot.tasks]):
+        slots.remove(task, "the service was removed")
+
+
+def reap(slots: SlotSet) -> None:
+    """Delete the service's obsolete task records, and delete a removed service once it has no tasks."""
+    draft, service = slots.draft, slots.service
+    in_scope = slots.in_scope()
+    for task in draft.budgeted(service.id, [task for slot in in_scope for task in slot.tasks if not is_live(task)]):
+        _end_unplaced(draft, task)
+        if task.desired is TaskState.REMOVE and _may_delete(draft, task):
+            _delete_task(draft, task)
+        elif task.desired is TaskState.REMOVE:
+            draft.wake(fence_end(draft, task), service.id)
+    if not service.removing:
+        _trim_history(draft, service, in_scope)
+    elif not draft.has_tasks(service.id):
+        draft.delete(Rollout, service.id)
+        draft.delete(Service, service.id)
+        draft.event("service.removed", service.name, "the service and all its tasks were removed", stack=service.stack)
+
+
+def _end_unplaced(draft: Draft, task: Task) -> None:
+    """Mark a task as shut down if it was stopped before it was assigned to a node."""
+    status = draft.status_of(task.id)
+    if status.state < TaskState.ASSIGNED:
+        draft.put(
+            msgspec.structs.replace(
+                status, state=TaskState.SHUTDOWN, at=draft.now, message="stopped before it was scheduled", error="", reason=""
+            )
+        )
+
+
+def _may_delete(view: View, task: Task) -> bool:
+    """Return True if a task's record can be deleted: the task will never run again, and its fence has expired."""
+    state = view.status_of(task.id).state
+    return (is_terminal(state) or state < TaskState.ASSIGNED) and fence_end(view, task) <= view.now
+
+
+def _delete_task(draft: Draft, task: Task) -> None:
+    draft.delete(Task, task.id)
+    draft.delete(TaskStatus, task.id)
+
+
+def _trim_history(draft: Draft, service: Service, slots: Iterable[Slot]) -> None:
+    limit = _history_limit(draft, service)
+    for slot in slots:
+        if len(slot.tasks) <= limit:
+            continue
+        tasks = [task for task in slot.tasks if task.id in draft.tasks]
+        surplus = len(tasks) - limit
+        for task in tasks:
+            if surplus > 0 and task is not slot.latest and not is_live(task) and _may_delete(draft, task):
+                _delete_task(draft, task)
+                surplus -= 1
+
+
+def _history_limit(view: View, service: Service) -> int:
+    """Return the number of task records to keep per slot. With `max_attempts`, all attempts are kept, as in SwarmKit."""
+    row = view.specs.get(service.spec)
+    attempts = row.spec.restart.max_attempts if row is not None else 0
+    cluster: Cluster | None = view.cluster
+    limit = cluster.history_limit if cluster is not None else DEFAULT_HISTORY
+    return attempts + 1 if attempts else max(limit, 1)
+
+
+def collect_content(draft: Draft) -> None:
+    """Delete the specs and blobs that are no longer referenced, except those staged recently.
+
+    Specs are referenced by tasks, retained revisions and current, previous or pending service versions. Blobs are referenced by
+    specs, configs, secrets and retained revisions.
+    """
+    specs: set[SpecDigest] = {task.spec for task in draft.tasks.values()}
+    for service in draft.services.values():
+        specs.add(service.spec)
+        if service.previous is not None:
+            specs.add(service.previous.spec)
+        specs.add(service.submitted.spec)
+    blobs: set[BlobDigest] = {row.digest for row in draft.configs.values()}
+    blobs.update(row.digest for row in draft.secrets.values())
+    retain_manifests(draft, specs, blobs)
+    young = draft.now - STAGED_CONTENT_TTL
+    spared: list[Instant] = []
+    for row in list(draft.specs.values()):
+        named = row.digest in specs
+        if named or row.staged_at > young:
+            blobs.update(ref.digest for ref in (*row.spec.container.configs, *row.spec.container.secrets))
+            spared += () if named else (row.staged_at,)
+        elif entry_has_space(draft):
+            draft.delete(SpecRow, row.digest)
+    for blob in list(draft.blobs.values()):
+        if blob.digest in blobs:
+            continue
+        if blob.staged_at > young:
+            spared.append(blob.staged_at)
+        elif entry_has_space(draft):
+            draft.delete(Blob, blob.digest)
+    if spared:
+        draft.wake(after(min(spared), STAGED_CONTENT_TTL), CONTENT)

@@ -1,0 +1,38 @@
+"""Restart and failure counts that a new task inherits from the earlier tasks in its slot."""
+
+from __future__ import annotations
+
+from stackd.base.time import Instant
+from stackd.engine.slots.restart_policy import counted_restarts, restart_policy_of
+from stackd.engine.slots.slots import Slot
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
+from stackd.engine.state.view import View
+
+
+def failure_count(view: View, service: Service, task: Task) -> int:
+    """Return the number of failed tasks of the service's current spec in the slot, including `task`."""
+    has_failed = view.status_of(task.id).state in (TaskState.FAILED, TaskState.REJECTED)
+    return task.failures + has_failed if task.spec == service.spec else 0
+
+
+def attempts_after(view: View, service: Service, task: Task) -> tuple[Instant, ...]:
+    """Return the restart times that count against the replacement of `task`, including now. A spec change resets them."""
+    if task.spec != service.spec:
+        return ()
+    return counted_restarts(restart_policy_of(view, task), (*task.restarts, view.now), view.now)
+
+
+def attempts_so_far(view: View, service: Service, slot: Slot) -> tuple[Instant, ...]:
+    """Return the restart times that a new task of the current rollout inherits from the rollout's last attempt in the slot."""
+    last = last_attempt(view, service, slot)
+    return attempts_after(view, service, last) if last is not None else ()
+
+
+def last_attempt(view: View, service: Service, slot: Slot) -> Task | None:
+    """Return the current rollout's last task in the slot that ended without being stopped, or None."""
+    rollout = view.rollouts.get(service.id)
+    if rollout is None or rollout.spec_version != service.spec_version:
+        return None
+    ended = [task for task in slot.tasks if task.rollout == rollout.generation and task.desired is TaskState.SHUTDOWN]
+    return next((task for task in reversed(ended) if view.status_of(task.id).state in SELF_TERMINATED), None)

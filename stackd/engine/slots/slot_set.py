@@ -1,0 +1,189 @@
+"""The mutable slots of one service during a decision, with the operations to create, start, stop and remove tasks.
+
+All task changes by the orchestrators go through this module and are immediately visible to later stages. A task's desired state
+only increases. A task that must not start yet gets the desired state READY, so its node prepares it and waits. It is released
+by its start gate (a stored time and a task to wait for) or, without one, by the updater. The final desired state is COMPLETE
+for jobs and RUNNING for other tasks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+
+import msgspec
+
+from stackd.base.ids import TaskId
+from stackd.base.time import Instant
+from stackd.base.truncation import truncate_middle
+from stackd.engine.slots.fence import fence_end
+from stackd.engine.slots.slots import DesiredSpec, Slot, group_by_slot, slots_of, still_stopping, with_transitioning_slots
+from stackd.engine.state.dirty import Scope, SlotKey, slot_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import StartGate
+from stackd.spec.stack import UpdateOrder
+
+REASON_LENGTH = 120
+"""Maximum length of the reason stored with a task. The full error is in the status of the task that failed."""
+
+
+class SlotSet:
+    """The slots of `service` that are in `scope` or have a pending replacement or start. Other slots are loaded on demand."""
+
+    def __init__(self, draft: Draft, service: Service, scope: Scope) -> None:
+        self.draft = draft
+        self.service = service
+        self.scope = scope
+        self._slots = slots_of(draft, service, with_transitioning_slots(draft, service, scope))
+        self._others: dict[SlotKey, Slot] = {}
+
+    @cached_property
+    def wanted(self) -> DesiredSpec:
+        """Return the service's desired spec. Raises LookupError if the spec is missing."""
+        return DesiredSpec(self.draft, self.service)
+
+    def __iter__(self) -> Iterator[Slot]:
+        """Iterate over the slots in key order."""
+        return iter([self._slots[key] for key in sorted(self._slots)])
+
+    def in_scope(self) -> list[Slot]:
+        """Return the slots in scope, without those included only for a pending replacement or start."""
+        scope = self.scope
+        return [slot for slot in self if scope is None or slot.key in scope]
+
+    def get(self, key: SlotKey) -> Slot | None:
+        return self._slots.get(key) or self._others.get(key)
+
+    def widen(self) -> None:
+        """Extend the scope to all slots of the service."""
+        if self.scope is not None:
+            self._slots = self.group_by_slot(self.draft.tasks_of_service(self.service.id))
+            self.scope = None
+
+    def group_by_slot(self, tasks: list[Task]) -> dict[SlotKey, Slot]:
+        """Group tasks by slot, reusing loaded slots. `tasks` must include all tasks of those slots."""
+        return {key: self.get(key) or self._others.setdefault(key, slot) for key, slot in group_by_slot(tasks).items()}
+
+    def load(self, keys: Iterable[SlotKey]) -> None:
+        """Load the given slots with their stored tasks."""
+        self.group_by_slot(self.draft.tasks_in_slots(self.service.id, {key for key in keys if self.get(key) is None}))
+
+    def open(self, key: SlotKey) -> Slot:
+        """Create an empty slot for a key that has never had a task."""
+        return self._others.setdefault(key, Slot(key))
+
+    # Task operations.
+
+    def create_task(
+        self,
+        key: SlotKey,
+        reason: str,
+        *,
+        held: bool = False,
+        rollout: int = 0,
+        replaces: TaskId | None = None,
+        restarts: tuple[Instant, ...] = (),
+        order: UpdateOrder | None = None,
+        overlap_until: Instant | None = None,
+        failures: int = 0,
+        gate: StartGate | None = None,
+    ) -> Task:
+        """Create an unscheduled task with the service's current spec. A `held` task is prepared but not started."""
+        draft, service = self.draft, self.service
+        number, node_id = key
+        task = Task(
+            id=TaskId(draft.new_id()),
+            service_id=service.id,
+            slot=number,
+            node_id=node_id,
+            spec=service.spec,
+            desired=TaskState.READY if held else _final_desired_state(service.iteration),
+            created_at=draft.now,
+            spec_version=service.spec_version,
+            gate=gate,
+            rollout=rollout,
+            replaces=replaces or TaskId(""),
+            restarts=restarts,
+            revision=service.revision,
+            version=draft.next_version,
+            iteration=service.iteration,
+            order=order,
+            overlap_until=overlap_until or Instant(0),
+            failures=failures,
+            why_made=truncate_middle(reason, REASON_LENGTH),
+            failing_since=self._first_failure(key) if failures else Instant(0),
+        )
+        draft.put(TaskStatus(id=task.id, state=TaskState.NEW, at=draft.now, message="created"))
+        return self._put(task, reason)
+
+    def _first_failure(self, key: SlotKey) -> Instant:
+        """Return the time of the first failure in the slot's current series of failures, whose records may already be
+        deleted.
+        """
+        slot = self.get(key)
+        before = next((task for task in reversed(slot.tasks) if task.spec == self.service.spec), None) if slot else None
+        return Instant(0) if before is None else before.failing_since or self.draft.status_of(before.id).at
+
+    def change(self, task: Task, reason: str = "", **fields: object) -> Task:
+        """Store the latest version of the task with the given `fields` changed."""
+        return self._put(msgspec.structs.replace(self.draft.tasks.get(task.id) or task, **fields), reason)
+
+    def stop(self, task: Task, reason: str) -> None:
+        """Stop the task and keep its record."""
+        self._end(task, TaskState.SHUTDOWN, reason)
+
+    def remove(self, task: Task, reason: str) -> None:
+        """Stop the task and delete its record once it has stopped."""
+        self._end(task, TaskState.REMOVE, reason)
+
+    def release(self, task: Task, reason: str) -> Task:
+        """Allow a prepared task to start."""
+        return self.change(task, reason, desired=_final_desired_state(task.iteration), gate=None)
+
+    def start(self, task: Task, reason: str, not_before: Instant | None = None) -> Task:
+        """Start a prepared task at `not_before`, once any task that is still stopping in its slot has stopped.
+
+        That wait has no timeout, because two databases on one volume are worse than a short outage. If nothing blocks the task,
+        it starts immediately.
+        """
+        due = self.draft.now if not_before is None else not_before
+        slot = self.get(slot_key(task))
+        predecessor = still_stopping(self.draft, slot) if slot is not None else None
+        if predecessor is None and due <= self.draft.now:
+            return self.release(task, reason)
+        gate = StartGate(not_before=due)
+        if predecessor is not None:
+            gate = StartGate(not_before=due, after=predecessor.id)
+            self.draft.wake(fence_end(self.draft, predecessor), self.service.id)
+        self.draft.wake(due, self.service.id)
+        return self.change(task, reason, gate=gate)
+
+    def _end(self, task: Task, desired: TaskState, reason: str) -> None:
+        present = self.draft.tasks.get(task.id) or task
+        if present.desired < desired:
+            self.change(present, reason, desired=desired, gate=None, why_stopped=truncate_middle(reason, REASON_LENGTH))
+
+    def _put(self, task: Task, reason: str) -> Task:
+        self.draft.put(task, reason)
+        task = self.draft.tasks.get(task.id) or task  # read it back without the fields above the cluster's feature level
+        key = slot_key(task)
+        slot = self.get(key)
+        if slot is None:
+            self.load([key])
+            slot = self._others[key]
+        slot.put(task)
+        if self.scope is None or task.replaces or task.gate is not None or task.desired is TaskState.READY:
+            self._slots.setdefault(key, slot)
+        return task
+
+
+def _final_desired_state(iteration: int) -> TaskState:
+    return TaskState.COMPLETE if iteration else TaskState.RUNNING
+
+
+def task_name(service: Service, task: Task) -> str:
+    """Return a task's display name: `shop_web.3`, or `shop_web.<node>` for a global service."""
+    return f"{service.name}.{task.slot or task.node_id}"

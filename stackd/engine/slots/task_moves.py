@@ -1,0 +1,86 @@
+"""Start-first moves: a healthy task is stopped only after its replacement is running on another node.
+
+A drain uses moves if the service asks for them. The new task has `order` start-first and starts immediately. The old task is
+stopped when the new one is running or times out. Unlike in an update, both tasks have the same spec.
+"""
+
+from __future__ import annotations
+
+from stackd.base.time import Instant, after
+from stackd.engine.slots.restart_policy import may_restart
+from stackd.engine.slots.rollout import update_config_of
+from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.slots import Slot, is_live, is_lost, spec_of
+from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.model import Task
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
+from stackd.engine.state.values import Availability
+from stackd.engine.state.view import View
+from stackd.spec.stack import ServiceMode, UpdateOrder
+
+
+def is_move_replacement(task: Task) -> bool:
+    """Return True if the task is the new task of a move, whose predecessor keeps running until it has started."""
+    return task.order is UpdateOrder.START_FIRST and bool(task.replaces)
+
+
+def may_move(slots: SlotSet, slot: Slot, task: Task) -> bool:
+    """Return True if the task should be moved off its drained node start-first, rather than stopped and replaced.
+
+    The task must be running, up to date and alone in its slot. It must not be fenced or pinned to the node by a volume.
+    """
+    view, settings = slots.draft, slots.service.settings
+    node = view.nodes.get(task.node_id)
+    return (
+        settings.drain_start_first
+        and settings.mode is ServiceMode.REPLICATED
+        and (node is not None and node.availability is Availability.DRAIN)
+        and not is_lost(view, task)
+        and view.status_of(task.id).state is TaskState.RUNNING
+        and len(slot.live) == 1
+        and slots.wanted.is_up_to_date(task)
+        and may_restart(view, task)
+        and not spec_of(view, task.spec).fence
+        and not persistent_volumes(spec_of(view, task.spec))
+        and not _move_timed_out(view, slot, task)
+    )
+
+
+def _move_timed_out(view: View, slot: Slot, task: Task) -> bool:
+    before = last_move_attempt(slot, task)
+    return before is not None and 0 < before.overlap_until <= view.now
+
+
+def failed_move_replacement(view: View, slot: Slot, task: Task) -> Task | None:
+    """Return the failed replacement of a task being moved if its restart policy allows no retry, otherwise None.
+
+    In that case the old task keeps running until the move's deadline.
+    """
+    before = last_move_attempt(slot, task)
+    if before is None or _move_timed_out(view, slot, task) or may_restart(view, before):
+        return None
+    return before if view.status_of(before.id).state in SELF_TERMINATED else None
+
+
+def last_move_attempt(slot: Slot, task: Task) -> Task | None:
+    """Return the last stopped replacement from an earlier attempt to move `task`, or None."""
+    return next(
+        (one for one in reversed(slot.tasks) if is_move_replacement(one) and one.replaces == task.id and not is_live(one)), None
+    )
+
+
+def move_task(slots: SlotSet, slot: Slot, task: Task, restarts: tuple[Instant, ...], reason: str) -> None:
+    """Create the start-first replacement of `task`. All attempts of one move share the service's progress deadline."""
+    draft, service = slots.draft, slots.service
+    deadline = update_config_of(service, draft.rollouts.get(service.id)).progress_deadline_ns
+    before = last_move_attempt(slot, task)
+    until = before.overlap_until if before is not None else after(draft.now, deadline) if deadline else Instant(0)
+    draft.wake(until, service.id)
+    slots.create_task(
+        slot.key,
+        f"replaces a moved task: {reason}",
+        replaces=task.id,
+        restarts=restarts,
+        order=UpdateOrder.START_FIRST,
+        overlap_until=until,
+    )

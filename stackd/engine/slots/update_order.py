@@ -1,0 +1,159 @@
+"""Update order within a stack: the dependencies that block a service's pending version.
+
+`dependencies` covers services without tasks. Here a running service keeps its current version until its dependencies are
+healthy or completed with their new versions. A dependency that got there and fails later does not block the update.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from stackd.base.time import Instant
+from stackd.engine.slots.dependencies import desired_task_count, has_started, unmet_dependencies
+from stackd.engine.slots.job_runs import runs_of
+from stackd.engine.slots.slots import DesiredSpec, is_down, slots_of, spec_of
+from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.dirty import SlotKey, slot_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
+from stackd.engine.state.view import View
+from stackd.spec.stack import Dependency, DependencyCondition, ServiceSettings
+
+
+class UpdateBlocker(NamedTuple):
+    """A service that blocks an update, with a message that describes the unmet condition.
+
+    `at` is the time at which the block may expire, or 0. `is_lost` is True if it will never clear without user action.
+    """
+
+    service: Service
+    why: str
+    at: Instant = Instant(0)
+    is_lost: bool = False
+
+
+def has_ordered_updates(settings: ServiceSettings) -> bool:
+    """Return True if the settings have a `depends_on` condition that can delay updates."""
+    return any(_delays_updates(one) for one in settings.depends_on)
+
+
+def update_blockers(view: View, service: Service) -> list[UpdateBlocker]:
+    """Return the blockers of a pending version, a new service or a new job iteration. Empty for an unchanged service."""
+    if service.next is not None:
+        return list(_dependency_blockers(view, service))
+    if has_started(view, service):
+        return []
+    is_new = service.previous is None or bool(service.iteration)
+    ordered = _dependency_blockers(view, service) if is_new and has_ordered_updates(service.settings) else ()
+    return [*_removed_volume_users(view, service), *ordered]
+
+
+def is_update_blocked(draft: Draft, service: Service) -> bool:
+    """Return True if a dependency blocks the service, and schedule a wake-up for each blocker that expires with time."""
+    found = update_blockers(draft, service)
+    for blocker in found:
+        draft.wake(blocker.at, service.id)
+    return bool(found)
+
+
+def still_waits(view: View, service: Service) -> bool:
+    """Return True if a service that was waiting for its dependencies is still blocked."""
+    return bool(update_blockers(view, service)) or (service.next is None and any(unmet_dependencies(view, service)))
+
+
+def _dependency_blockers(view: View, service: Service) -> Iterator[UpdateBlocker]:
+    """Yield the blockers among the service's transitive dependencies, since a direct dependency may itself be unchanged."""
+    submitted = service.next.at if service.next is not None else service.updated_at
+    left, seen = [service], {service.id}
+    while left:
+        dependent = left.pop()
+        for other, condition in _ordered_before(view, dependent):
+            if other.id not in seen:
+                seen.add(other.id)
+                left.append(other)
+                yield from _blockers_of(view, other, condition, submitted)
+
+
+def _removed_volume_users(view: View, service: Service) -> Iterator[UpdateBlocker]:
+    """Yield removed services of the stack that still run on this service's volumes, as happens when a service is renamed."""
+    volumes = set(persistent_volumes(spec_of(view, service.spec)))
+    if not volumes:
+        return
+    for other in [one for one in view.services_of_stack(service.stack) if one.removing and one.spec in view.specs]:
+        is_shared = not volumes.isdisjoint(persistent_volumes(spec_of(view, other.spec)))
+        if is_shared and not all(is_down(view, task) for task in view.each_task_of_service(other.id)):
+            yield UpdateBlocker(other, f"waits until the removed service {other.name} has stopped using its volume")
+
+
+def _delays_updates(dependency: Dependency) -> bool:
+    return dependency.condition is not DependencyCondition.STARTED
+
+
+def _ordered_before(view: View, service: Service) -> Iterable[tuple[Service, DependencyCondition]]:
+    for one in filter(_delays_updates, service.submitted.settings.depends_on):
+        if (other := view.service_named(f"{service.stack}_{one.service}")) is not None:
+            yield other, one.condition
+
+
+def _blockers_of(view: View, other: Service, condition: DependencyCondition, submitted: Instant) -> Iterator[UpdateBlocker]:
+    """Yield at most one blocker for the dependency `other`."""
+    if other.next is not None:
+        yield UpdateBlocker(other, f"waits until {other.name} is updated, which is also waiting")
+        return
+    wanted = desired_task_count(view, other)
+    if condition is DependencyCondition.COMPLETED:
+        done = _completed(view, other)
+        if done < wanted:
+            yield UpdateBlocker(other, f"waits until {other.name} has completed ({done} of {wanted})")
+        return
+    rollout = view.rollouts.get(other.id)
+    if rollout is not None and (rollout.state in ACTIVE or rollout.state in PAUSED):
+        yield UpdateBlocker(other, f"waits until {other.name} is updated ({rollout.done} of {rollout.total})")
+    elif rollout is not None and rollout.state is RolloutState.ROLLBACK_COMPLETED and rollout.started_at >= submitted:
+        yield UpdateBlocker(other, f"waits for a working version of {other.name}", is_lost=True)
+    elif other.created_at >= submitted and (running := view.ledger.running.count(other.id)) < wanted:
+        # The dependency is new, so its running count is enough and its task history need not be scanned.
+        yield UpdateBlocker(other, f"waits until {other.name} runs ({running} of {wanted})")
+    else:
+        healthy_times = _healthy_times(view, other)
+        done = sum(at <= view.now for at in healthy_times)
+        if done < wanted:
+            later = min((at for at in healthy_times if at > view.now), default=Instant(0))
+            yield UpdateBlocker(other, f"waits until {other.name} is healthy ({done} of {wanted})", later)
+
+
+def _completed(view: View, service: Service) -> int:
+    """Return the number of completed tasks of the service's current version, for jobs and for services that do not restart."""
+    if service.iteration:
+        return runs_of(view, service, set()).number_completed
+    wanted = DesiredSpec(view, service)
+    latest = [slot.latest for slot in slots_of(view, service).values()]
+    return sum(wanted.is_up_to_date(task) and view.status_of(task.id).state is TaskState.COMPLETE for task in latest)
+
+
+def _healthy_times(view: View, service: Service) -> list[Instant]:
+    """Return, for each slot that has run the current version, the time at which it first counted as healthy."""
+    wanted = DesiredSpec(view, service)
+    first: dict[SlotKey, Instant] = {}
+    for task in view.each_task_of_service(service.id):
+        if task.iteration == service.iteration and wanted.is_up_to_date(task):
+            at = _healthy_since(view, service, task)
+            if at is not None:
+                first[slot_key(task)] = min(at, first.get(slot_key(task), at))
+    return list(first.values())
+
+
+def _healthy_since(view: View, service: Service, task: Task) -> Instant | None:
+    """Return the time from which a task counted as healthy, or None if it never did.
+
+    A task with a health check is healthy once it is running. Without one, it must survive the monitor period.
+    """
+    status = view.status_of(task.id)
+    if not status.running_at:
+        return None
+    has_check = spec_of(view, task.spec).container.healthcheck is not None
+    at = Instant(status.running_at + (0 if has_check else service.settings.update.monitor_ns))
+    return None if is_terminal(status.state) and status.at < at else at

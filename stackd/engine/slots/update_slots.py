@@ -1,0 +1,120 @@
+"""The updater's read-only view of slots: the new task, the old tasks, and whether the slot is dirty (semantics 8.2).
+
+A rolling update of thousands of slots cannot scan them all in every step, so `upcoming_slots` continues from the rollout's
+cursor.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from stackd.base.ids import NodeId
+from stackd.engine.slots.restart_policy import may_restart
+from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_finished, is_live
+from stackd.engine.slots.task_moves import is_move_replacement
+from stackd.engine.state.dirty import GLOBAL_MODES, SlotKey
+from stackd.engine.state.model import Task
+from stackd.engine.state.status import Rollout
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
+from stackd.engine.state.view import SLOTS_PER_BLOCK, View
+
+END_OF_SLOTS: SlotKey = (2**31, NodeId(""))
+"""Slot key that sorts after all real slot keys."""
+
+
+@dataclass(slots=True)
+class UpdateSlot:
+    """The update state of a slot.
+
+    `new` is the live task with the desired spec, if any, and `old` the other live tasks. `up` is True if an old task is
+    starting or running. `clean_end` is True if the last task had the desired spec and needs no restart. `moving` is True if the
+    slot is in transition.
+    """
+
+    slot: Slot
+    new: Task | None
+    old: list[Task]
+    up: bool
+    clean_end: bool
+    moving: bool
+
+    @property
+    def dirty(self) -> bool:
+        return bool(self.old) or (self.new is None and not self.clean_end)
+
+    @property
+    def held(self) -> bool:
+        """Return True if the slot's new task is prepared and waiting for the updater to start it."""
+        return self.new is not None and self.slot.is_held(self.new)
+
+
+def update_slot_of(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
+    """Return the update state of a slot, or None if the slot is empty or its node accepts no tasks of the global service."""
+    view, wanted, live = slots.draft, slots.wanted, slot.live
+    if not (live or is_finished(view, slot)) or not accepts_tasks(view, slots.service, wanted.spec, slot.key):
+        return None
+    clean = {task.id: task for task in live if wanted.is_up_to_date(task)}
+    movers = {task.id for task in clean.values() if is_move_replacement(task) and task.replaces in clean}
+    new = max(clean.values(), key=lambda task: (task.desired, view.status_of(task.id).state), default=None)
+    old = [task for task in live if task is not new and task.id not in movers]
+    up = any(view.status_of(task.id).state in (TaskState.STARTING, TaskState.RUNNING) for task in old)
+    clean_end = not live and wanted.is_up_to_date(slot.latest)
+    return UpdateSlot(slot, new, old, up, clean_end, moving=_is_in_transition(view, wanted, slot))
+
+
+def needs_update(slots: SlotSet, update_slot: UpdateSlot) -> bool:
+    """Return True if the slot still needs updating.
+
+    A slot keeps its old task if the new task failed and the restart policy allows no further attempt.
+    """
+    return update_slot.dirty and not _is_given_up(slots, update_slot)
+
+
+def _is_given_up(slots: SlotSet, update_slot: UpdateSlot) -> bool:
+    latest = update_slot.slot.latest
+    return bool(
+        update_slot.old
+        and update_slot.new is None
+        and not is_live(latest)
+        and slots.wanted.is_up_to_date(latest)
+        and slots.draft.status_of(latest.id).state in SELF_TERMINATED
+        and not may_restart(slots.draft, latest)
+    )
+
+
+def _is_in_transition(view: View, wanted: DesiredSpec, slot: Slot) -> bool:
+    """Return True if the slot's new task has been released but is not running yet.
+
+    A task of a superseded update counts only once it is starting.
+    """
+    for task in slot.live:
+        state = view.status_of(task.id).state
+        released = task.replaces and not slot.is_held(task) and state < TaskState.RUNNING
+        if released and (state >= TaskState.STARTING or wanted.is_up_to_date(task)):
+            return True
+    return False
+
+
+def upcoming_slots(slots: SlotSet, rollout: Rollout) -> Iterator[UpdateSlot]:
+    """Yield the slots that need updating from the rollout's cursor on, except those already in scope."""
+    known = {slot.key for slot in slots}
+    for slot in _slots_from(slots, rollout):
+        if slot.key >= rollout.cursor and slot.key not in known:
+            update_slot = update_slot_of(slots, slot)
+            if update_slot is not None and needs_update(slots, update_slot):
+                yield update_slot
+
+
+def _slots_from(slots: SlotSet, rollout: Rollout) -> Iterator[Slot]:
+    """Yield the service's slots in key order, starting at or shortly before the rollout's cursor."""
+    view, service = slots.draft, slots.service
+    if rollout.cursor >= END_OF_SLOTS:
+        return
+    if service.settings.mode in GLOBAL_MODES:
+        for node in view.nodes_from(rollout.cursor[1]):
+            yield from slots.group_by_slot(view.tasks_in_slots(service.id, {(0, node.id)})).values()
+        return
+    for block in range(rollout.cursor[0] // SLOTS_PER_BLOCK, rollout.last_slot // SLOTS_PER_BLOCK + 1):
+        yield from slots.group_by_slot(view.tasks_in_block(service.id, block)).values()

@@ -1,0 +1,394 @@
+"""The rolling updater (semantics 8). It is level-triggered: each step is derived from the current state of the slots.
+
+Deliberate differences from SwarmKit:
+
+- The new tasks of the next slots are created ahead and held at READY, so image pulls overlap with the rollout.
+- A running old task is stopped only when its replacement is READY. A task that cannot be prepared or placed causes no downtime.
+- Everything that a status report enables happens in the same decision, without polling or pauses.
+- A start-first task is released once its node has accepted it. If it can never fit beside the old task, the scheduler switches
+  its slot to stop-first.
+
+A slot is *in transition* while its new task is released but not yet running. At most `parallelism` slots are in transition or
+in their update delay. Broken tasks usually fail immediately, so each slot also waits out the start of its monitor period. A
+broken image thus affects only `parallelism` tasks.
+
+A new spec during an update needs no special handling: tasks that match it count as done.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from heapq import merge
+from itertools import chain
+
+from stackd.base.time import MILLISECOND, SECOND, Duration, Instant, after
+from stackd.engine.slots.health import explain_rollout_delay
+from stackd.engine.slots.restart_attempts import attempts_so_far
+from stackd.engine.slots.rollout import (
+    active_rollout,
+    describe_blocking_task,
+    open_rollout,
+    progress_deadline,
+    put_rollout,
+    update_config_of,
+)
+from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.slots import Slot, is_live
+from stackd.engine.slots.task_moves import is_move_replacement
+from stackd.engine.slots.update_slots import END_OF_SLOTS, UpdateSlot, needs_update, upcoming_slots, update_slot_of
+from stackd.engine.slots.volumes import persistent_volumes
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.status import Rollout
+from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
+from stackd.engine.state.view import View
+from stackd.spec.stack import REPLICAS_MAX, UpdateConfig, UpdateOrder
+
+PREEMPTION_DELAY_NS = Duration(10 * SECOND)
+"""Time that a slot without a running task waits for a node before it preempts the tasks prepared for other slots.
+
+It is longer than a task takes to stop, so that capacity which is about to be freed is used first.
+"""
+
+EARLY_FAILURE_WINDOW = Duration(500 * MILLISECOND)
+"""Time within which a broken program usually exits, for example on a missing file, a bad setting or a refused connection."""
+
+LOOKAHEAD_MAX = 4
+"""Maximum number of slots prepared ahead: enough to hide an image pull, yet few enough that a bad image costs little."""
+
+
+def update(slots: SlotSet) -> None:
+    """Advance the service's rolling update, if it needs one. Jobs are not updated; they start a new iteration instead."""
+    if slots.service.iteration:
+        return
+    rollout = active_rollout(slots.draft, slots.service)
+    if rollout is not None and rollout.sweep:
+        slots.widen()
+    if not _update(slots):
+        slots.widen()
+        _update(slots)
+
+
+def _update(slots: SlotSet) -> bool:
+    """Advance the update using only the loaded slots. Return False if all slots are needed, to start or finish a rollout."""
+    draft, service = slots.draft, slots.service
+    update_slots = [update_slot for slot in slots if (update_slot := _prune_slot(slots, slot)) is not None]
+    todo = [update_slot for update_slot in update_slots if needs_update(slots, update_slot)]
+    moving = sum(update_slot.moving for update_slot in update_slots if not update_slot.dirty)
+    if slots.scope is not None and todo and not _is_open(draft, service):
+        return False
+    rollout = open_rollout(draft, service, len(todo), moving)
+    if rollout is None:
+        return True
+    rollout = _count_done(slots, rollout, update_slots)
+    if rollout.state in PAUSED:
+        _remove_new_tasks(slots, update_slots)
+    if rollout.state not in ACTIVE:
+        return True
+    unseen = iter(()) if slots.scope is None else upcoming_slots(slots, rollout)
+    return _UpdatePass(slots, rollout).run(update_slots, todo, unseen)
+
+
+def _is_open(view: View, service: Service) -> bool:
+    """Return True if the service's current spec version has an active or paused rollout."""
+    rollout = view.rollouts.get(service.id)
+    if rollout is None or rollout.spec_version != service.spec_version:
+        return False
+    return rollout.state in ACTIVE or rollout.state in PAUSED
+
+
+def _prune_slot(slots: SlotSet, slot: Slot) -> UpdateSlot | None:
+    """Stop the slot's redundant tasks and return its update state.
+
+    All old tasks are redundant once the new one is running. Before that, only the newest running old task and its move
+    replacement are kept. Prepared tasks with an outdated spec are removed.
+    """
+    update_slot = update_slot_of(slots, slot)
+    if update_slot is None or not update_slot.old:
+        return update_slot
+    held = [task for task in update_slot.old if slot.is_held(task)] if len(slot.live) > 1 else []
+    new_runs = update_slot.new is not None and _runs(slots.draft, update_slot.new)
+    running_old = next((task for task in reversed(update_slot.old) if _runs(slots.draft, task)), None)
+    for task in update_slot.old:
+        if task in held:
+            slots.remove(task, "prepared for an update that was superseded")
+        elif new_runs:
+            slots.stop(task, "the new task is running")
+        elif (
+            running_old is not None
+            and task.id != running_old.id
+            and not (is_move_replacement(task) and task.replaces == running_old.id)
+        ):
+            slots.stop(task, "started by an update that was superseded")
+    return update_slot_of(slots, slot)
+
+
+def _runs(view: View, task: Task) -> bool:
+    return view.status_of(task.id).state is TaskState.RUNNING
+
+
+def _count_done(slots: SlotSet, rollout: Rollout, update_slots: Iterable[UpdateSlot]) -> Rollout:
+    """Count each slot once when its new task is running or has failed, and start its update delay."""
+    draft, config = slots.draft, update_config_of(slots.service, rollout)
+    done = 0
+    for update_slot in update_slots:
+        for task in list(update_slot.slot.tasks):
+            runs_or_ran = draft.status_of(task.id).state in (TaskState.RUNNING, TaskState.COMPLETE)
+            if task.replaces and not is_move_replacement(task) and (runs_or_ran or task.id in rollout.failed):
+                slots.change(task, replaces="", order=None)
+                counted = update_slot.slot.key in rollout.failed_slots and task.id not in rollout.failed
+                done += task.rollout == rollout.generation and not counted
+    if not done:
+        return rollout
+    delays = tuple(at for at in rollout.not_before if at > draft.now)
+    if rest := max(config.delay_ns, min(config.monitor_ns, EARLY_FAILURE_WINDOW)):
+        delays += (after(draft.now, rest),) * done
+    return put_rollout(draft, rollout, done=rollout.done + done, not_before=delays, progress_at=draft.now)
+
+
+def _remove_new_tasks(slots: SlotSet, update_slots: Iterable[UpdateSlot]) -> None:
+    """Remove the new tasks of slots that still have their old task, because the update is paused."""
+    for update_slot in update_slots:
+        if update_slot.old and update_slot.new is not None:
+            slots.remove(update_slot.new, "the update is paused")
+
+
+class _UpdatePass:
+    """One pass of the updater over an active rollout, which decides the slots to continue, start and prepare.
+
+    In a partial pass, slots outside the scope are loaded lazily from the rollout's cursor. Full and partial passes reach the
+    same decision.
+    """
+
+    def __init__(self, slots: SlotSet, rollout: Rollout) -> None:
+        self._slots = slots
+        self._draft = slots.draft
+        self._service = slots.service
+        self._rollout = rollout
+        self._config = update_config_of(slots.service, rollout)
+        self._is_full_pass = slots.scope is None
+        self._keeps_data = bool(persistent_volumes(slots.wanted.spec))
+
+    def run(self, update_slots: list[UpdateSlot], todo: list[UpdateSlot], unseen: Iterator[UpdateSlot]) -> bool:
+        """Start, stop and prepare tasks as the update config allows. Return False if a full pass is needed first."""
+        draft, config = self._draft, self._config
+        self._adopt_prepared(update_slots)
+        moving = sum(update_slot.moving for update_slot in update_slots)
+        if not todo and not moving:
+            first = next(unseen, None)
+            if first is None:
+                if self._is_full_pass:
+                    _complete(draft, self._rollout, config)
+                return self._is_full_pass
+            unseen = chain((first,), unseen)
+        self._rollout = put_rollout(draft, self._rollout, monitor_until=Instant(0))
+        delays = [at for at in self._rollout.not_before if at > draft.now]
+        for at in (*delays, progress_deadline(self._rollout, config)):
+            draft.wake(at, self._service.id)
+        parallelism = config.parallelism or REPLICAS_MAX
+        free = parallelism - moving - len(delays)
+        waiting = [update_slot for update_slot in todo if not update_slot.moving]
+        later = self._start_slots(sorted(waiting, key=lambda update_slot: (update_slot.up, update_slot.slot.key)), free)
+        free -= len(waiting) - len(later)
+        limit = max(free, 0) + min(parallelism, LOOKAHEAD_MAX)
+        if waits := [
+            update_slot.new
+            for update_slot in update_slots
+            if update_slot.new and _waits_for_its_node(draft, update_slot, update_slot.new)
+        ]:
+            limit = 0  # prepared tasks could take the ports or memory that the waiting tasks need
+            self._preempt_prepared([task for task in waits if not task.node_id], later)
+        self._prepare_ahead(later, unseen, limit)
+        if self._is_full_pass:
+            put_rollout(
+                draft, self._rollout, last_slot=max((update_slot.slot.key[0] for update_slot in update_slots), default=0)
+            )
+        return True
+
+    def _adopt_prepared(self, update_slots: Iterable[UpdateSlot]) -> None:
+        """Adopt tasks prepared by an earlier update into this rollout, so that their failures count here.
+
+        A task prepared for stop-first may rely on the old task's reservation. For start-first it is removed and scheduled
+        again.
+        """
+        for update_slot in update_slots:
+            new = update_slot.new
+            if new is None or not (update_slot.held and new.replaces) or new.rollout == self._rollout.generation:
+                continue
+            beside = update_slot.up and _order_of(self._config, new) is UpdateOrder.START_FIRST
+            if beside and new.node_id == update_slot.old[-1].node_id:
+                self._slots.remove(new, "prepared for stop-first, but the update is now start-first")
+                update_slot.new = None
+            else:
+                update_slot.new = self._slots.change(new, "adopted by a newer update", rollout=self._rollout.generation)
+
+    def _start_slots(self, waiting: list[UpdateSlot], free: int) -> list[UpdateSlot]:
+        """Start updating up to `free` slots, and return the remaining ones."""
+        later: list[UpdateSlot] = []
+        for update_slot in self._draft.budgeted(self._service.id, waiting):
+            if free > 0 and _may_start_slot(self._draft, self._config, update_slot):
+                self._start_slot(update_slot)
+                free -= 1
+            else:
+                later.append(update_slot)
+        return later
+
+    def _start_slot(self, update_slot: UpdateSlot) -> None:
+        slots = self._slots
+        new = update_slot.new = (
+            self._adopt_task(update_slot.new, update_slot.old)
+            if update_slot.new is not None
+            else self._create_new_task(update_slot)
+        )
+        update_slot.moving = True
+        if update_slot.up and _order_of(self._config, new) is UpdateOrder.START_FIRST:
+            slots.release(new, "started by the update")
+            return
+        for task in update_slot.old:
+            slots.stop(task, "replaced by the update")
+        slots.start(new, "started by the update")
+
+    def _adopt_task(self, new: Task, old: Sequence[Task]) -> Task:
+        """Return the slot's new task. If it predates the old tasks and never ran, first mark it as their replacement."""
+        if new.replaces or not old:
+            return new
+        generation = self._rollout.generation
+        return self._slots.change(new, "adopted by the update", replaces=old[-1].id, rollout=generation)
+
+    def _preempt_prepared(self, unscheduled: Sequence[Task], later: Iterable[UpdateSlot]) -> None:
+        """Preempt prepared tasks once another task has waited PREEMPTION_DELAY_NS for a node, to avoid a deadlock."""
+        if not unscheduled:
+            return
+        due = after(min(task.created_at for task in unscheduled), PREEMPTION_DELAY_NS)
+        if due > self._draft.now:
+            self._draft.wake(due, self._service.id)
+            return
+        for update_slot in later:
+            if (
+                update_slot.held
+                and update_slot.up
+                and update_slot.new is not None
+                and not _has_ended(self._draft, update_slot.new)
+            ):
+                self._slots.remove(update_slot.new, "preempted by a task that is waiting for a node")
+                update_slot.new = None
+
+    def _prepare_ahead(self, later: list[UpdateSlot], unseen: Iterator[UpdateSlot], limit: int) -> None:
+        """Prepare the new tasks of the next slots, and move the rollout's cursor to the first slot that has none.
+
+        A slot without a running task has priority, so while one remains, the next pass scans all slots.
+        """
+        generation = self._rollout.generation
+        prepared = sum(
+            update_slot.held and update_slot.new is not None and update_slot.new.rollout == generation for update_slot in later
+        )
+        without = sorted(
+            (update_slot for update_slot in later if update_slot.new is None), key=lambda update_slot: update_slot.slot.key
+        )
+        left = None
+        for update_slot in self._draft.budgeted(
+            self._service.id, merge(without, unseen, key=lambda update_slot: update_slot.slot.key)
+        ):
+            if not update_slot.up:
+                left = left or update_slot
+            elif prepared < limit:
+                self._create_new_task(update_slot)
+                prepared += 1
+            else:
+                left = left or update_slot
+                break
+        self._rollout = put_rollout(
+            self._draft,
+            self._rollout,
+            cursor=left.slot.key if left is not None else END_OF_SLOTS,
+            sweep=self._draft.full or any(not update_slot.up for update_slot in (*without, left) if update_slot is not None),
+        )
+
+    def _create_new_task(self, update_slot: UpdateSlot) -> Task:
+        replaced = update_slot.old[-1] if update_slot.old else update_slot.slot.latest
+        return self._slots.create_task(
+            update_slot.slot.key,
+            "the service has changed",
+            held=True,
+            rollout=self._rollout.generation,
+            replaces=replaced.id,
+            restarts=attempts_so_far(self._draft, self._service, update_slot.slot),
+            order=UpdateOrder.STOP_FIRST if self._keeps_data else None,
+        )
+
+
+def _has_ended(view: View, task: Task) -> bool:
+    return is_terminal(view.status_of(task.id).state)
+
+
+def _order_of(config: UpdateConfig, new: Task) -> UpdateOrder:
+    return new.order or config.order
+
+
+def _waits_for_its_node(view: View, update_slot: UpdateSlot, new: Task) -> bool:
+    """Return True if the slot has no running task, and its released new task has not been accepted by a node yet."""
+    return update_slot.moving and not update_slot.up and view.status_of(new.id).state <= TaskState.ASSIGNED
+
+
+def _may_start_slot(view: View, config: UpdateConfig, update_slot: UpdateSlot) -> bool:
+    """Return True if the slot's update may start.
+
+    The new task must be READY for stop-first, or accepted by its node for start-first. A slot without a running old task has
+    nothing to lose and need not wait.
+    """
+    new = update_slot.new
+    if new is not None and new.gate is not None and new.gate.not_before > view.now:
+        return False
+    if not update_slot.up:
+        return True
+    if new is None:
+        return False
+    state = view.status_of(new.id).state
+    if _order_of(config, new) is UpdateOrder.START_FIRST:
+        return state > TaskState.ASSIGNED
+    return state is TaskState.READY
+
+
+def _complete(draft: Draft, rollout: Rollout, config: UpdateConfig) -> None:
+    """Complete a rollout whose slots are all done, after the monitor period. A period below one millisecond is skipped."""
+    until = rollout.monitor_until
+    if config.monitor_ns >= MILLISECOND and not until:
+        until = after(draft.now, config.monitor_ns)
+        rollout = put_rollout(draft, rollout, monitor_until=until)
+    if until > draft.now:
+        draft.wake(until, rollout.service_id)
+        return
+    rolled_back = rollout.state is RolloutState.ROLLBACK_STARTED
+    put_rollout(
+        draft,
+        rollout,
+        state=RolloutState.ROLLBACK_COMPLETED if rolled_back else RolloutState.COMPLETED,
+        completed_at=draft.now,
+        message=_completion_message(rollout, "rollback" if rolled_back else "update"),
+    )
+
+
+def _completion_message(rollout: Rollout, what: str) -> str:
+    if rollout.cause:
+        return f"{what} completed; caused by: {rollout.cause}"
+    if rollout.failed:
+        return f"{what} completed with {len(rollout.failed)} failed tasks"
+    return f"{what} completed"
+
+
+def update_rollout_message(draft: Draft, service: Service) -> None:
+    """Update the rollout's message with its progress or the reason why it is blocked. This runs after scheduling."""
+    rollout = draft.rollouts.get(service.id)
+    if rollout is None or rollout.state not in ACTIVE:
+        return
+    what = "rollback" if rollout.state is RolloutState.ROLLBACK_STARTED else "update"
+    going = f"{what} in progress: {rollout.cause}" if rollout.cause else f"{what} in progress"
+    stuck = any(
+        is_live(task) and status.reason and status.state < TaskState.ASSIGNED
+        for task in draft.transitioning_tasks(service.id)
+        for status in (draft.status_of(task.id),)
+    )
+    if delays := explain_rollout_delay(rollout, update_config_of(service, rollout), draft.now):
+        going = f"{going}; {delays}"
+    put_rollout(draft, rollout, message=f"{what} waits for {describe_blocking_task(draft, service)}" if stuck else going)

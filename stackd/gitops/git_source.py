@@ -1,0 +1,214 @@
+"""A git repository source: polls a ref at an interval and reads its commit without a checkout.
+
+A poll costs one round trip (`ls-remote`), and a commit is fetched only once, when the ref moves. A failure changes nothing: an
+unreachable repository or a missing ref is an error, never an empty source.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import posixpath
+import re
+from collections.abc import Container, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from stackd.base.errors import Position, Problem, StackdError
+from stackd.base.time import SECOND, Duration
+from stackd.engine.state.values import SkippedCommit
+from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
+from stackd.gitops.git import SUBMODULE, Commit, GitMirror, TreeEntry
+from stackd.gitops.git_tree import GitTree
+from stackd.gitops.mount_packing import MountPacker, MountStore
+from stackd.gitops.remote import validate_path, validate_ref, validate_remote
+from stackd.gitops.signatures import UNSIGNED
+from stackd.gitops.snapshot import ReadResult, SourceSnapshot, StackReader
+from stackd.spec.mounts import contents_of
+
+FAILURES_PER_MIRROR = 3
+"""Number of consecutive failures to fetch or read an existing commit before the mirror is recreated. A power failure may have
+corrupted the mirror.
+"""
+
+MAX_SUBMODULES_LISTED = 3
+
+_COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GitLocation:
+    """The location of a git source.
+
+    `ref` is a branch, tag or commit ("" is the remote's HEAD). `path` is a directory ("" is the root). `allow_local` permits
+    repositories on this host. `signers` lists the allowed commit signers ("" requires no signature).
+    """
+
+    url: str
+    ref: str = ""
+    path: str = ""
+    interval_ns: Duration = Duration(30 * SECOND)
+    allow_local: bool = False
+    signers: str = ""
+
+
+class GitSource:
+    """Implements `runner.SnapshotProvider` for a git repository, with its mirror under `home`.
+
+    Using a variable from `environment` causes a warning unless it is in `allowed_variables` (None allows all). The constructor
+    raises StackdError `source.url.bad`, `source.url.secret`, `source.ref.bad` or `source.path.bad`.
+    """
+
+    def __init__(
+        self,
+        location: GitLocation,
+        *,
+        home: Path,
+        environment: Mapping[str, str],
+        allowed_variables: Container[str] | None = None,
+        credentials: Credentials = NO_CREDENTIALS,
+        mount_store: MountStore | None = None,
+    ) -> None:
+        remote = validate_remote(location.url, allow_local=location.allow_local)
+        self._ref = validate_ref(location.ref)
+        self._path = validate_path(location.path)
+        self._signers = location.signers
+        self._interval_seconds = location.interval_ns / SECOND
+        self._root_name = posixpath.basename(self._path) or remote.name
+        self._git = GitMirror(home, remote, credentials)
+        self._reader = StackReader(environment)
+        self._mount_store = mount_store
+        self._packing = MountPacker(mount_store) if mount_store is not None else None
+        self._allowed_variables = allowed_variables
+        self._prepared = False
+        self._failures = 0
+        self._wanted = ""
+        self._latest: SourceSnapshot | None = None
+
+    async def snapshot(self) -> SourceSnapshot:
+        """Return a snapshot of the ref's current commit. Raises StackdError `source.git.*` or `source.ref.missing`."""
+        if not self._prepared:
+            await self._git.prepare()
+            self._prepared = True
+        wanted, commit = await self._resolve()
+        if self._latest is None or self._latest.label != commit or not await self._mounts_are_stored(self._latest):
+            self._latest = await self._fetch_snapshot(wanted, commit)
+        latest = self._latest
+        if any(problem.code == UNSIGNED for problem in latest.problems):
+            self._latest = None  # do not cache: the cause of the failed verification may be fixed on this host
+        return latest
+
+    async def _mounts_are_stored(self, snapshot: SourceSnapshot) -> bool:
+        """Return True if the snapshot's packed mounts are still stored. The check also renews them, since a commit may wait for
+        days.
+        """
+        mount_store = self._mount_store
+        specs = (service.task for stack in snapshot.stacks for service in stack.spec.services)
+        names = {content for spec in specs for content in contents_of(spec)}
+        return mount_store is None or not names or await asyncio.to_thread(lambda: all(map(mount_store.has, names)))
+
+    async def changed(self) -> None:
+        await asyncio.sleep(self._interval_seconds)
+
+    async def close(self) -> None:
+        self._git.close()
+        self._prepared = False
+
+    async def _resolve(self) -> tuple[str, str]:
+        """Return the ref to fetch and its commit ID. A branch takes precedence over a tag with the same name."""
+        ref = self._ref
+        if _COMMIT_ID.fullmatch(ref):
+            return ref, ref
+        names = ["HEAD"] if not ref else [ref] if ref.startswith("refs/") else [f"refs/heads/{ref}", f"refs/tags/{ref}"]
+        refs = await self._git.remote_refs(*names, *(f"{name}^{{}}" for name in names))
+        for name in names:
+            if name in refs:
+                return name, refs.get(f"{name}^{{}}", refs[name])
+        message = (
+            f'branch or tag "{ref}" not found in the repository' if ref else "the repository's HEAD does not point to a commit"
+        )
+        raise StackdError(
+            "source.ref.missing", message, hint="push the ref, or use another one (a commit requires its full ID)"
+        )
+
+    async def _fetch_snapshot(self, wanted: str, commit: str) -> SourceSnapshot:
+        if self._failures == FAILURES_PER_MIRROR:
+            self._failures = 0
+            await self._git.recreate()
+        self._failures += 1
+        self._wanted, fetched = wanted, await self._git.fetch(wanted, commit)
+        if self._signers:
+            self._failures = 0
+            if (problem := await self._git.check_signature(fetched.id, self._signers)) is not None:
+                return self._make_snapshot(fetched, problems=(problem,))
+        snapshot = await self._snapshot_of(fetched)
+        self._failures = 0
+        return snapshot
+
+    def _make_snapshot(self, commit: Commit, **found: Any) -> SourceSnapshot:
+        async def skipped_commits(known: str) -> tuple[SkippedCommit, ...]:
+            others = await self._git.commits_between(self._wanted, known, commit.id)
+            return tuple(
+                SkippedCommit(commit=one.id, author=one.author, subject=one.subject, newer=commit.id)
+                for one in reversed(others)
+            )
+
+        return SourceSnapshot(
+            label=commit.id, author=commit.author, subject=commit.subject, skipped_commits=skipped_commits, **found
+        )
+
+    async def _snapshot_of(self, commit: Commit) -> SourceSnapshot:
+        entries = await self._git.tree(commit.id)
+        reading = await asyncio.to_thread(self._read, entries)
+        return self._make_snapshot(
+            commit,
+            stacks=reading.stacks,
+            problems=reading.problems,
+            warnings=(*reading.warnings, *_submodules(entries, self._path, reading), *self._variable_warnings(reading)),
+            unseen=reading.unseen,
+            settings=reading.settings,
+        )
+
+    def _variable_warnings(self, reading: ReadResult) -> list[Problem]:
+        """Return a warning for each daemon environment variable that is used but not explicitly allowed.
+
+        Anyone with push access can read such variables, and another leader may have different values.
+        """
+        allowed_variables = self._allowed_variables
+        if allowed_variables is None:
+            return []
+        uses = [
+            (file, name)
+            for file, names in reading.variables_used.items()
+            for name in sorted(names)
+            if name not in allowed_variables
+        ]
+        return [
+            Problem(
+                "source.variable.unnamed",
+                f"{file} uses ${name} from the daemon's environment",
+                Position(file),
+                f"allow the variable explicitly: `stackd cluster update --allow-add env:{name}`",
+                severity="warning",
+            )
+            for file, name in uses
+        ]
+
+    def _read(self, entries: Mapping[str, TreeEntry]) -> ReadResult:
+        with self._git.blobs() as blobs:
+            return self._reader.read(GitTree(entries, blobs, self._path, self._packing), self._root_name)
+
+
+def _submodules(entries: Mapping[str, TreeEntry], path: str, reading: ReadResult) -> list[Problem]:
+    """Return a warning if the source contains submodules, since the user may expect their stacks to be deployed."""
+    found = [
+        entry_path
+        for entry_path in reading.unseen
+        if (one := entries.get(posixpath.join(path, entry_path))) and one.mode == SUBMODULE
+    ]
+    if not found:
+        return []
+    names = ", ".join(sorted(found)[:MAX_SUBMODULES_LISTED]) + (" and others" if len(found) > MAX_SUBMODULES_LISTED else "")
+    message = f"stacks in submodules are not deployed: {names}"
+    hint = "commit their files directly, or use --path to select a directory without submodules"
+    return [Problem("source.submodule.ignored", message, Position(sorted(found)[0]), hint, severity="warning")]

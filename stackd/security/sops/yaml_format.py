@@ -1,0 +1,262 @@
+"""The SOPS YAML format. The YAML scanner locates each value, and the layout and comments between values are preserved."""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from stackd.security.sops.cipher import Timestamp, Value
+from stackd.security.sops.document import LIST, MAP, MAX_DEPTH, PREFIX, Comment, FileFormat, Leaf, SopsDocument, damaged_error
+from stackd.spec.load import scan
+from stackd.spec.nodes import SourceText
+from stackd.spec.scalars import resolve
+from stackd.spec.tree import Event, Kind
+from stackd.spec.yaml_writer import quoted_text, scalar_text
+
+INDENT = 4
+"""Indentation width that SOPS uses for YAML."""
+
+_COMMENT = re.compile(r"(?:^|(?<=\s))#([^\r\n]*)", re.MULTILINE)
+_TIMESTAMP = re.compile(
+    r"\d{4}-\d\d?-\d\d?(?:(?:[Tt]|[ \t]+)\d\d?:\d\d?:\d\d?(?:\.\d*)?(?:[ \t]*(?:Z|[-+]\d\d?(?::?\d\d)?))?)?"
+)
+_TAGS = ("", "!", "tag:yaml.org,2002:str", "tag:yaml.org,2002:int", "tag:yaml.org,2002:float", "tag:yaml.org,2002:bool")
+
+
+@dataclass(slots=True)
+class _OpenCollection:
+    """A YAML mapping or list that is being parsed.
+
+    `name` is its flattened key prefix within the `sops` section, and `key` is the key whose value comes next.
+    """
+
+    is_mapping: bool
+    path: tuple[str, ...]
+    name: str
+    column: int
+    in_flow_style: bool
+    key: str | None = None
+    items: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class _Token:
+    """The span of a key or value, with the path of its mapping. A comment is assigned to the mapping of an adjacent token."""
+
+    start: int
+    end: int
+    within: tuple[str, ...]
+
+
+class _Reader:
+    def __init__(self, source: SourceText) -> None:
+        self._source = source
+        self._lines = [0]
+        for line in source.text.splitlines(keepends=True):
+            self._lines.append(self._lines[-1] + len(line))
+        self._open: list[_OpenCollection] = []
+        self._tokens: list[_Token] = []
+        self._leaves: list[Leaf] = []
+        self._section: dict[str, str] = {}
+        self._section_start: int | None = None
+        self._section_spans: list[tuple[int, int]] = []
+
+    def read(self, events: Iterator[Event]) -> SopsDocument:
+        for event in events:
+            self._handle_event(event)
+        self._close_section(len(self._source.text))
+        section_text = "".join(self._source.text[start:stop] for start, stop in self._section_spans[:1])
+        comments = tuple(
+            one for one in self._comments() if not any(start <= one.start < stop for start, stop in self._section_spans)
+        )
+        return SopsDocument(
+            self._source, tuple(self._leaves), comments, self._section, tuple(self._section_spans), section_text
+        )
+
+    def _handle_event(self, event: Event) -> None:
+        start = self._lines[min(event.line, len(self._lines) - 1)] + event.column
+        match event.kind:
+            case Kind.SCALAR:
+                self._scalar(event, start)
+            case Kind.MAPPING | Kind.SEQUENCE:
+                self._begin(event, start)
+            case Kind.END:
+                if len(self._open) == 1:
+                    self._close_section(self._lines[min(event.line, len(self._lines) - 1)])
+                self._open.pop()
+            case Kind.ALIAS:
+                hint = "replace the alias with its value, because each value is encrypted separately"
+                raise damaged_error(self._source, start, "YAML aliases are not allowed in an encrypted file", hint)
+            case Kind.DOCUMENT:
+                pass
+
+    def _begin(self, event: Event, start: int) -> None:
+        is_mapping, in_flow_style = event.kind is Kind.MAPPING, self._source.text[start : start + 1] in ("{", "[")
+        if not self._open:
+            if not is_mapping:
+                raise damaged_error(self._source, start, "a YAML file with secrets must be a mapping, not a list")
+            self._open.append(_OpenCollection(True, (), "", event.column, in_flow_style))
+            return
+        if len(self._open) >= MAX_DEPTH:
+            raise damaged_error(self._source, start, f"values are nested more than {MAX_DEPTH} levels deep")
+        path, name, around = self._next_node_path(start)
+        self._open.append(_OpenCollection(is_mapping, path, name, event.column, in_flow_style or around))
+
+    def _scalar(self, event: Event, start: int) -> None:
+        if not self._open:
+            if event.text:
+                raise damaged_error(self._source, start, "a YAML file with secrets must be a mapping, not a single value")
+            return
+        parent = self._open[-1]
+        end = self._end(event, start)
+        self._tokens.append(_Token(start, end, parent.path))
+        if parent.is_mapping and parent.key is None:
+            self._key(event, parent, start)
+            return
+        path, name, in_flow_style = self._next_node_path(start)
+        value = self._value(event, start)
+        if path[0] != PREFIX:
+            # Continuation lines must be indented past the parent's column: that of a mapping's keys or a list's dashes.
+            indent = None if in_flow_style else parent.column + INDENT
+            self._leaves.append(Leaf(path, value, start, end, indent))
+        elif value is not None:
+            self._section[name] = event.text
+
+    def _key(self, event: Event, parent: _OpenCollection, start: int) -> None:
+        if event.plain and not isinstance(resolve(event.text), str):
+            raise damaged_error(
+                self._source, start, "a key must be a string, not a number, boolean or null", "put the key in quotes"
+            )
+        if len(self._open) == 1:
+            line = self._lines[event.line]
+            self._close_section(line)
+            if event.text == PREFIX:
+                self._section_start = line
+        parent.key = event.text
+
+    def _next_node_path(self, start: int) -> tuple[tuple[str, ...], str, bool]:
+        """Return the key path and flattened name of the next YAML node, and whether it is in flow style."""
+        parent = self._open[-1]
+        if not parent.is_mapping:
+            name = f"{parent.name}{LIST}{parent.items}"
+            parent.items += 1
+            return parent.path, name, parent.in_flow_style
+        if parent.key is None:
+            raise damaged_error(self._source, start, "a key must be a string, not a list or mapping")
+        key, parent.key = parent.key, None
+        name = f"{parent.name}{MAP}{key}" if parent.name else key
+        return (*parent.path, key), "" if len(self._open) == 1 and key == PREFIX else name, parent.in_flow_style
+
+    def _value(self, event: Event, start: int) -> Value | None:
+        if event.tag not in _TAGS:
+            tag = event.tag.replace("tag:yaml.org,2002:", "!!")
+            raise damaged_error(
+                self._source,
+                start,
+                f"the YAML tag {tag} is not allowed in an encrypted file",
+                "remove the tag, or put the value in quotes",
+            )
+        if event.tag[-4:] in ("!", ":str") or (not event.plain and not event.tag):
+            return event.text
+        return Timestamp(_normalize_timestamp(event.text)) if _TIMESTAMP.fullmatch(event.text) else resolve(event.text)
+
+    def _end(self, event: Event, start: int) -> int:
+        """Return the end offset of a scalar, excluding the trailing blank lines that the scanner includes in a block scalar."""
+        end = self._lines[min(event.end_line, len(self._lines) - 1)] + event.end_column
+        return start + len(self._source.text[start:end].rstrip()) if event.end_line > event.line else end
+
+    def _close_section(self, end: int) -> None:
+        if self._section_start is not None:
+            self._section_spans.append((self._section_start, end))
+            self._section_start = None
+
+    def _comments(self) -> list[Comment]:
+        """Return the YAML comments found between keys and values."""
+        text, found = self._source.text, []
+        starts = [token.start for token in self._tokens]
+        for comment in _COMMENT.finditer(text):
+            index = bisect_right(starts, comment.start())
+            before, after = self._tokens[max(index - 1, 0) : index], self._tokens[index : index + 1]
+            if before and comment.start() < before[0].end:
+                continue  # the # is inside a value
+            is_trailing = bool(before) and "\n" not in text[before[0].end : comment.start()]
+            nearest = (*before, *after) if is_trailing else (*after, *before)
+            parent_paths = dict.fromkeys(
+                token.within[:length] for token in nearest for length in range(len(token.within), -1, -1)
+            )
+            found.append(Comment(comment[1], comment.start(1), comment.end(1), tuple(parent_paths) or ((),)))
+        return found
+
+
+def _normalize_timestamp(text: str) -> str:
+    """Normalize a YAML timestamp to RFC 3339, as SOPS does. An unrecognized format is returned unchanged."""
+    found = re.fullmatch(r"(\d{4}-\d\d-\d\d)(?:[Tt ](\d\d:\d\d:\d\d)(?:\.(\d*?)0*)?(Z|[-+]\d\d:\d\d)?)?", text)
+    if found is None:
+        return text
+    day, time, fraction, zone = found.groups()
+    return f"{day}T{time or '00:00:00'}{'.' + fraction if fraction else ''}{(zone or 'Z').replace('+00:00', 'Z')}"
+
+
+def _read(source: SourceText) -> SopsDocument:
+    return scan(source, lambda events: _Reader(source).read(events))
+
+
+def _format_plain(document: SopsDocument, leaf: Leaf, value: Value) -> str:
+    if isinstance(value, Timestamp) or not isinstance(value, str):
+        return str(value) if isinstance(value, Timestamp) else scalar_text(value)
+    if leaf.indent is None:
+        return quoted_text(value)  # in flow style, a comma would end an unquoted value
+    return _format_block_scalar(document, leaf, value) or scalar_text(value)
+
+
+def _format_block_scalar(document: SopsDocument, leaf: Leaf, text: str) -> str | None:
+    """Format a multi-line string as a YAML block scalar, or return None if it must be quoted."""
+    rest = document.source.text[leaf.end :].partition("\n")[0]
+    if leaf.indent is None or rest.strip() or "\n" not in text.rstrip("\n") or text[0].isspace() or "\r" in text:
+        return None
+    lines = text.rstrip("\n").split("\n")
+    if not all(line.replace("\t", " ").isprintable() for line in lines):
+        return None
+    ends = len(text) - len(text.rstrip("\n"))
+    if ends > 1:
+        return None
+    blank = " " * leaf.indent
+    return "\n".join(("|" if ends else "|-", *(f"{blank}{line}" if line else "" for line in lines)))
+
+
+def _format_encrypted(document: SopsDocument, leaf: Leaf, text: str) -> str:
+    return f'"{text}"' if leaf.indent is None or not text else text
+
+
+def _format_section(values: Mapping[str, object]) -> str:
+    return f"{PREFIX}:\n{''.join(f'{line}{chr(10)}' for line in _lines(values, INDENT))}"
+
+
+def _lines(values: Mapping[str, object], column: int) -> list[str]:
+    """Format scalars and lists of mappings as YAML lines, in the layout that SOPS uses."""
+    lines: list[str] = []
+    blank = " " * column
+    for name, value in values.items():
+        match value:
+            case list():
+                lines.append(f"{blank}{name}:")
+                for item in value:
+                    first, *others = _lines(item, column + INDENT + 2)
+                    lines += [f"{blank}{' ' * INDENT}- {first.lstrip()}", *others]
+            case str() if "\n" in value:
+                inner = " " * (column + 2)
+                lines += [f"{blank}{name}: |", *(f"{inner}{line}" for line in value.rstrip("\n").split("\n"))]
+            case str() if value.startswith("ENC["):
+                lines.append(f"{blank}{name}: {value}")
+            case _:
+                lines.append(f"{blank}{name}: {scalar_text(value)}")
+    return lines
+
+
+def _append_section(text: str, section: str) -> str:
+    return f"{text}{'' if text.endswith(chr(10)) else chr(10)}{section}"
+
+
+YAML = FileFormat("yaml", _read, _format_plain, _format_encrypted, _format_section, _append_section)

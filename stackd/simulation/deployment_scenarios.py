@@ -1,0 +1,69 @@
+"""Scripted deployment scenarios: waiting for a migration job, an automatic revert, and a manual pause."""
+
+from __future__ import annotations
+
+import asyncio
+
+from stackd.engine.admit.inputs import PauseService
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import SYSTEM, Availability, RolloutState
+from stackd.simulation.cluster import Violation
+from stackd.simulation.scenario_driver import ScenarioDriver
+from stackd.simulation.stacks import a_service
+from stackd.spec.stack import RestartCondition, ServiceMode, ServiceSpec
+
+MIGRATED, HANGING = "exits-0-after-2s", "starts-in-900s"
+
+
+def a_release(version: int, migration: str = MIGRATED) -> tuple[ServiceSpec, ServiceSpec]:
+    """Return a migration job and a web service that depends on its completion."""
+    job = a_service("migrate", f"db{version}:{migration}", mode=ServiceMode.REPLICATED_JOB, restart=RestartCondition.NONE)
+    return job, a_service("web", f"img:v{version}", replicas=2, completed="migrate", monitor_seconds=1.0)
+
+
+async def node_is_drained_while_release_waits(driver: ScenarioDriver) -> None:
+    """Drain a node while a release waits for its migration.
+
+    Tasks that move or fail meanwhile are replaced with the current release. The next deployment supersedes the waiting one.
+    """
+    await driver.deploy(*a_release(1))
+    before = driver.service.spec
+    await driver.start_deploy(*a_release(2, HANGING))
+    left, _ = driver.running
+    await driver.set_availability(left, Availability.DRAIN)
+    await driver.until(lambda: all(task.node_id != left.node_id for task in driver.running), "the task has moved")
+    driver.crash(driver.running[0])
+    await asyncio.sleep(20.0)
+    if len(driver.running) != 2 or driver.service.spec != before:
+        raise Violation("the previous release did not keep running")
+    await driver.deploy(*a_release(3))
+
+
+async def failed_release_is_reverted(driver: ScenarioDriver) -> None:
+    """Fail a release after its migration. The previous release must be restored immediately."""
+    await driver.deploy(*a_release(1))
+    before = driver.service.spec
+    await driver.start_deploy(
+        *a_release(2)[:1], a_service("web", "img:exits-1-after-2s", replicas=2, completed="migrate"), reverts=True
+    )
+    await driver.until(lambda: len(driver.cluster.view.revisions) == 3, "the failed release is reverted")
+    await driver.cluster.wait_converged()
+    if driver.service.spec != before:
+        raise Violation("the previous release was not restored")
+
+
+async def rollout_is_paused_manually(driver: ScenarioDriver) -> None:
+    """Pause a rollout manually. No further task is stopped until it is resumed, whatever happens on the nodes."""
+    await driver.deploy(a_service(replicas=4, delay_seconds=2.0))
+    await driver.start_deploy(a_service(image="img:v2", replicas=4, delay_seconds=2.0))
+    await driver.until(lambda: driver.running, "the first slot is updated")
+    await driver.cluster.submit(PauseService(name="shop_web", principal=SYSTEM))
+    driver.crash(driver.running[0])
+    await asyncio.sleep(30.0)
+    if driver.rollout is not RolloutState.PAUSED or len(driver.tasks_in(TaskState.RUNNING)) != 4 or len(driver.running) == 4:
+        raise Violation("the rollout was not paused")
+    await driver.cluster.submit(PauseService(name="shop_web", principal=SYSTEM, resume=True))
+    await driver.cluster.wait_converged()
+
+
+DEPLOYMENT_SCENARIOS = (node_is_drained_while_release_waits, failed_release_is_reverted, rollout_is_paused_manually)

@@ -1,0 +1,408 @@
+"""Scripted scenarios for corner cases that random simulation runs rarely reach.
+
+These cases need a day of virtual time, thousands of records or several coincidences. Scenarios use the same invariant checks
+and coverage table as random runs. A scenario only has to reach its case, and the cluster must converge afterwards.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import msgspec
+
+from stackd.base.time import HOUR
+from stackd.engine.admit.inputs import ForceUpdate, ReleaseVolume, RemoveNode, RemoveStack, ScaleService, StageContent
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import SYSTEM, Availability, Owner, RolloutState
+from stackd.manager.deploy.staging import prepare
+from stackd.simulation.cluster import Violation
+from stackd.simulation.deployment_scenarios import DEPLOYMENT_SCENARIOS
+from stackd.simulation.fencing import STOP_GRACE_SECONDS
+from stackd.simulation.scenario_driver import ScenarioDriver, with_deadline, with_image, with_start_first_drain, with_task
+from stackd.simulation.stacks import a_service, a_stack
+from stackd.spec.stack import FailureAction, Mount, MountType, Placement, RestartCondition, UpdateOrder, WhenLost
+
+Scenario = Callable[[ScenarioDriver], Awaitable[None]]
+
+NODES = 2
+"""Number of nodes in a scenario's cluster."""
+
+SEED = 1
+
+GRAIN = 0.25
+"""Timer granularity of the event loop, in seconds. Nearly simultaneous events are decided in one step."""
+
+DAY_SECONDS = 86_400.0
+
+RESCHEDULE_SECONDS = 30.0
+"""Maximum time from a Docker Engine failure until the node's tasks run on another node."""
+
+LEASE_SECONDS = 15.0
+"""Duration of a node's lease in the simulated cluster."""
+
+UNSATISFIABLE = Placement(constraints=("node.labels.disk == tape",))
+IN_ZONE_A = Placement(constraints=("engine.labels.zone == a",))
+
+MANY_SPECS = 2_100
+"""A number of specs that exceeds the limit on records changed by one log entry."""
+
+
+async def drain_replacement_fails_permanently(driver: ScenarioDriver) -> None:
+    """Drain a node while the replacement task fails permanently. The old task stays until the progress deadline."""
+    await driver.deploy(with_start_first_drain(with_deadline(a_service(max_attempts=1, restart_seconds=0.0), 60.0)))
+    (old,) = driver.running
+    driver.other_node(old).host.registry_up = False
+    await driver.set_availability(old, Availability.DRAIN)
+    await driver.until(lambda: driver.tasks_in(TaskState.REJECTED), "the replacement task is rejected")
+    driver.other_node(old).host.registry_up = True
+    await driver.cluster.wait_converged()
+
+
+async def task_crashes_during_drain(driver: ScenarioDriver) -> None:
+    """Crash a task during a start-first drain. The replacement that is already being prepared becomes its successor."""
+    await driver.deploy(with_start_first_drain(a_service(image="img:pulls-in-10s")))
+    (old,) = driver.running
+    await driver.set_availability(old, Availability.DRAIN)
+    await driver.until(lambda: driver.tasks_in(TaskState.PREPARING), "the replacement task is being prepared")
+    driver.crash(old)
+    await driver.cluster.wait_converged()
+
+
+async def nodes_are_down_for_a_day(driver: ScenarioDriver) -> None:
+    """Keep the nodes down for a day. Their tasks must be marked as orphaned automatically."""
+    await driver.deploy(a_service(everywhere=True))
+    for node in driver.cluster.nodes:
+        await driver.cluster.kill_agent(node)
+    await asyncio.sleep(DAY_SECONDS + 600.0)
+    if not driver.tasks_in(TaskState.ORPHANED):
+        raise Violation("the tasks of the lost nodes were not marked as orphaned")
+    for node in driver.cluster.nodes:
+        driver.cluster.start_agent(node)
+    await driver.cluster.wait_converged()
+
+
+async def task_crashes_on_paused_node(driver: ScenarioDriver) -> None:
+    """Crash a global task on a paused node. The task is not replaced until the node is active again."""
+    await driver.deploy(a_service(everywhere=True))
+    lost, _ = driver.running
+    await driver.set_availability(lost, Availability.PAUSE)
+    driver.crash(lost)
+    await driver.until(lambda: driver.tasks_in(TaskState.FAILED), "the task has failed")
+    await driver.set_availability(lost, Availability.ACTIVE)
+    await driver.cluster.wait_converged()
+
+
+async def update_fails_without_previous_spec(driver: ScenarioDriver) -> None:
+    """Fail an update that has no previous spec to roll back to.
+
+    A rollback clears the previous spec. A node that was paused during the rollback still runs the failed spec. Replacing that
+    task later counts as a new update, and this update fails.
+    """
+    first = a_service(everywhere=True, failure_action=FailureAction.ROLLBACK, monitor_seconds=30.0, parallelism=0)
+    await driver.deploy(first)
+    await driver.start_deploy(with_image(first, "img:v2"))
+    await driver.until(lambda: len(driver.running) == NODES, "the second spec is running")
+    left, changed = driver.running
+    await driver.set_availability(left, Availability.PAUSE)
+    driver.crash(changed)
+    await driver.until_update_is(RolloutState.ROLLBACK_COMPLETED)
+    await driver.set_availability(left, Availability.ACTIVE)
+    await driver.until_update_is(RolloutState.UPDATING)
+    await driver.until(lambda: len(driver.running) == NODES, "the first spec is running again")
+    driver.crash(next(task for task in driver.running if task.node_id == left.node_id))
+    await driver.until_update_is(RolloutState.PAUSED)
+    await driver.cluster.submit(ForceUpdate(name="shop_web", principal=SYSTEM))
+    await driver.cluster.wait_converged()
+
+
+async def update_stalls(driver: ScenarioDriver) -> None:
+    """Stall an update with unschedulable tasks until its progress deadline fails it, then redeploy the old spec."""
+    first = with_deadline(a_service(), 20.0)
+    await driver.deploy(first)
+    await driver.start_deploy(with_task(with_image(first, "img:v2"), placement=UNSATISFIABLE))
+    await driver.until_update_is(RolloutState.PAUSED)
+    await driver.deploy(first)
+
+
+async def update_stalls_during_drain(driver: ScenarioDriver) -> None:
+    """Drain a node during a stalled update. The update's message must not name a running task as what it waits for."""
+    slow = with_start_first_drain(
+        with_deadline(a_service(image="img:pulls-in-60s", replicas=3, failure_action=FailureAction.CONTINUE), 20.0)
+    )
+    await driver.deploy(with_image(slow, "img:v1"))
+    await driver.start_deploy(slow)
+    await driver.until(lambda: driver.running, "the first slot is updated")
+    await driver.set_availability(driver.running[0], Availability.DRAIN)
+    await driver.cluster.wait_converged()
+
+
+async def update_fails_in_every_slot(driver: ScenarioDriver) -> None:
+    """Fail an update in every slot. Each new task is retried once, the old tasks stay, and the update continues."""
+    first = a_service(replicas=6, failure_action=FailureAction.CONTINUE, max_attempts=1)
+    await driver.deploy(first)
+    await driver.start_deploy(with_image(first, "img:missing:pulls-in-2s"))
+    await driver.until_update_is(RolloutState.COMPLETED)
+    await driver.deploy(with_image(first, "img:v2"))
+
+
+async def update_pauses_with_prepared_tasks(driver: ScenarioDriver) -> None:
+    """Pause an update while replacement tasks are prepared. Those in slots that still have their old task are removed."""
+    first = a_service(replicas=4)
+    await driver.deploy(first)
+    await driver.start_deploy(with_image(first, "img:exits-1-after-2s"))
+    await driver.until_update_is(RolloutState.PAUSED)
+    await driver.deploy(with_image(first, "img:v2"))
+
+
+async def update_is_superseded_while_starting(driver: ScenarioDriver) -> None:
+    """Supersede a start-first update while its task starts. That task is removed, and the old task keeps running."""
+    first = a_service(order=UpdateOrder.START_FIRST)
+    await driver.deploy(first)
+    await driver.start_deploy(with_image(first, "img:starts-in-30s"))
+    await driver.until(lambda: driver.tasks_in(TaskState.STARTING), "the task of the second spec is starting")
+    await driver.deploy(with_image(first, "img:v3"))
+
+
+async def update_is_reverted_before_first_task_runs(driver: ScenarioDriver) -> None:
+    """Revert a start-first update while the original task is still starting. That task takes over from its successor."""
+    first = a_service(image="img:starts-in-60s", order=UpdateOrder.START_FIRST)
+    await driver.start_deploy(first)
+    await driver.until(lambda: driver.tasks_in(TaskState.STARTING), "the task of the first spec is starting")
+    await driver.start_deploy(with_image(first, "img:starts-in-5s"))
+    await driver.until(lambda: len(driver.tasks_in(TaskState.STARTING)) > 1, "the tasks of both specs are starting")
+    await driver.deploy(first)
+
+
+async def update_order_changes(driver: ScenarioDriver) -> None:
+    """Change an update from stop-first to start-first.
+
+    The prepared task relies on resources that the old task holds, so it must be prepared again.
+    """
+    first = a_service(image="img:pulls-in-10s")
+    await driver.deploy(with_image(first, "img:v1"))
+    await driver.start_deploy(first)
+    await driver.until(lambda: driver.tasks_in(TaskState.PREPARING), "the replacement task is being prepared")
+    await driver.deploy(a_service(image="img:pulls-in-10s", order=UpdateOrder.START_FIRST))
+
+
+async def updated_task_completes(driver: ScenarioDriver) -> None:
+    """Update to an image that exits with status 0. A completed task that needs no restart is not an update failure."""
+    first = a_service(restart=RestartCondition.ON_FAILURE)
+    await driver.deploy(first)
+    await driver.start_deploy(with_image(first, "img:exits-0-after-2s"))
+    await driver.until_update_is(RolloutState.COMPLETED)
+    await driver.deploy(first)
+
+
+async def node_stops_matching_placement(driver: ScenarioDriver) -> None:
+    """Change only a service's placement. Its task stays while the node matches, and is replaced once it doesn't."""
+    for node in driver.cluster.nodes:
+        node.host.description = msgspec.structs.replace(node.host.description, engine_labels=(("zone", "a"),))
+        await driver.cluster.kill_agent(node)
+        driver.cluster.start_agent(node)
+    await driver.deploy(a_service())
+    await driver.deploy(with_task(a_service(), placement=IN_ZONE_A))
+    (left,) = [task for task in driver.tasks_in(TaskState.RUNNING) if task.desired is TaskState.RUNNING]
+    host = driver.node_of(left).host
+    host.description = msgspec.structs.replace(host.description, engine_labels=(("zone", "b"),))
+    await driver.until(lambda: driver.running and driver.running[0].id != left.id, "the task is replaced")
+    await driver.cluster.wait_converged()
+
+
+async def prepared_task_yields_its_node(driver: ScenarioDriver) -> None:
+    """Make a prepared task give up its node to a slot that has no running task.
+
+    The new spec fits only once, on one node. It is being prepared there for a slot that still has its old task when the other
+    slot's task exits.
+    """
+    closed = driver.cluster.nodes[0]
+    closed.host.description = msgspec.structs.replace(closed.host.description, features=())
+    await driver.cluster.kill_agent(closed)
+    driver.cluster.start_agent(closed)
+    await driver.deploy(a_service(replicas=2))
+    await driver.start_deploy(a_service(image="img:pulls-in-60s", replicas=2, port=30_000))
+    await driver.until(lambda: driver.tasks_in(TaskState.PREPARING), "a replacement task is being prepared")
+    (prepared,) = driver.tasks_in(TaskState.PREPARING)
+    driver.crash(next(task for task in driver.tasks_in(TaskState.RUNNING) if task.slot != prepared.slot))
+    await driver.until(lambda: prepared.id not in driver.cluster.view.tasks, "the prepared task is removed")
+    await driver.cluster.submit(ScaleService(name="shop_web", replicas=1, principal=SYSTEM))
+    await driver.cluster.wait_converged()
+
+
+async def service_starts_with_empty_volume(driver: ScenarioDriver) -> None:
+    """Lose the node of a volume whose service may start with an empty volume.
+
+    The copy that returns with the node is stale. When the second node is lost too, the user makes the first copy current again.
+    """
+    volume = Mount(type=MountType.VOLUME, target="/data", source="shop_data")
+    service = a_service()
+    service = with_task(service, container=msgspec.structs.replace(service.task.container, mounts=(volume,)))
+    settings = msgspec.structs.replace(service.settings, when_lost=WhenLost.EMPTY)
+    await driver.deploy(msgspec.structs.replace(service, settings=settings))
+    (old,) = driver.running
+    first, second = driver.node_of(old), driver.other_node(old)
+    await asyncio.sleep(5.0)
+    await driver.cluster.kill_agent(first)
+    await driver.until(
+        lambda: [task for task in driver.running if task.node_id == second.id], "the task runs on the other node"
+    )
+    driver.cluster.start_agent(first)
+    await driver.cluster.wait_converged()
+    await asyncio.sleep(5.0)
+    await driver.cluster.kill_agent(second)
+    await driver.until(lambda: driver.tasks_in(TaskState.PENDING), "the task is pending")
+    await driver.cluster.submit(ReleaseVolume(name="shop_data", principal=SYSTEM, to=first.id))
+    await driver.until(
+        lambda: [task for task in driver.running if task.node_id == first.id], "the task runs with the first copy of the volume"
+    )
+    driver.cluster.start_agent(second)
+    await driver.cluster.wait_converged()
+
+
+async def docker_engine_is_down_for_minutes(driver: ScenarioDriver) -> None:
+    """Stop a node's Docker Engine for minutes. Its task is soon rescheduled, and the old container stops after recovery."""
+    await driver.deploy(a_service(restart_seconds=5.0))
+    (lost,) = driver.running
+    host = driver.node_of(lost).host
+    host.engine_up = False
+    try:
+        async with asyncio.timeout(RESCHEDULE_SECONDS):
+            await driver.until(lambda: [task for task in driver.running if task.id != lost.id], "the task runs on another node")
+    except TimeoutError:
+        raise Violation(f"no replacement task is running {RESCHEDULE_SECONDS:g} s after the Docker Engine failed") from None
+    await asyncio.sleep(300.0)
+    host.engine_up = True
+    await driver.cluster.wait_converged()
+
+
+async def docker_engine_fails_under_fenced_task(driver: ScenarioDriver) -> None:
+    """Stop the Docker Engine under a fenced task.
+
+    The task may still be running, so it is not replaced until the Docker Engine recovers or the agent is disconnected too.
+    """
+    await driver.deploy(with_task(a_service(), fence=True))
+    (kept,) = driver.running
+    host = driver.node_of(kept).host
+    host.engine_up = False
+    await asyncio.sleep(300.0)
+    if [task.id for task in driver.running] != [kept.id]:
+        raise Violation("a fenced task was abandoned while it may still be running")
+    host.engine_up = True
+    await driver.cluster.wait_converged()
+    if [task.id for task in driver.running] != [kept.id]:
+        raise Violation("a fenced task was replaced unnecessarily")
+
+
+async def fenced_task_is_partitioned(driver: ScenarioDriver) -> None:
+    """Partition the node of a fenced task. No replacement starts until the lease has expired and the task has stopped."""
+    await driver.deploy(with_task(a_service(image="img:stops-in-8s"), fence=True))
+    (lost,) = driver.running
+    node = driver.node_of(lost)
+    node.cut_off(True)
+    await driver.until(lambda: [task for task in driver.running if task.id != lost.id], "a replacement task is running")
+    node.cut_off(False)
+    await driver.cluster.wait_converged()
+
+
+async def fenced_task_is_partitioned_and_agent_restarts(driver: ScenarioDriver) -> None:
+    """Restart the agent of a partitioned fenced task.
+
+    The restart doesn't extend the lease: the agent stops the task as soon as it is back, and the manager waits no longer than
+    usual.
+    """
+    await driver.deploy(with_task(a_service(image="img:stops-in-8s"), fence=True))
+    (lost,) = driver.running
+    node = driver.node_of(lost)
+    node.cut_off(True)
+    await asyncio.sleep(LEASE_SECONDS - 5.0)
+    await driver.cluster.kill_agent(node)
+    await asyncio.sleep(LEASE_SECONDS)
+    driver.cluster.start_agent(node)
+    await driver.until(lambda: [task for task in driver.running if task.id != lost.id], "a replacement task is running")
+    node.cut_off(False)
+    await driver.cluster.wait_converged()
+
+
+async def fenced_task_is_partitioned_and_clock_jumps(driver: ScenarioDriver) -> None:
+    """Make the manager's clock jump and restart the manager. Neither may shorten the wait for a partitioned fenced task."""
+    await driver.deploy(with_task(a_service(image="img:stops-in-8s"), fence=True))
+    (lost,) = driver.running
+    node = driver.node_of(lost)
+    node.cut_off(True)
+    await driver.until(lambda: driver.running == [], "the node is marked as down")
+    driver.cluster.leader.clock.drift = HOUR
+    await asyncio.sleep(1.0)
+    await driver.cluster.kill_manager()
+    await driver.cluster.start_manager()
+    await driver.until(lambda: driver.cluster.view.service_named("shop_web"), "the manager has restarted")
+    await driver.until(lambda: [task for task in driver.running if task.id != lost.id], "a replacement task is running")
+    node.cut_off(False)
+    await driver.cluster.wait_converged()
+
+
+async def node_of_fenced_task_is_removed(driver: ScenarioDriver) -> None:
+    """Remove the node of a fenced task. The node rejoins immediately, and so learns that it must stop the task."""
+    await driver.deploy(with_task(a_service(image="img:stops-in-8s"), fence=True))
+    await asyncio.sleep(STOP_GRACE_SECONDS)
+    (lost,) = driver.running
+    await driver.cluster.submit(RemoveNode(id=lost.node_id, principal=SYSTEM, force=True))
+    await driver.until(lambda: driver.running, "a replacement task is running")
+    await driver.cluster.wait_converged()
+
+
+async def host_reboots_while_task_starts(driver: ScenarioDriver) -> None:
+    """Reboot a host while a task is starting. The agent finds the exited process and doesn't start it again."""
+    await driver.start_deploy(a_service(image="img:starts-in-30s"))
+    await driver.until(lambda: driver.tasks_in(TaskState.STARTING), "the task is starting")
+    (starting,) = driver.tasks_in(TaskState.STARTING)
+    node = driver.node_of(starting)
+    await driver.cluster.kill_agent(node)
+    node.reboot()
+    driver.cluster.start_agent(node)
+    await driver.cluster.wait_converged()
+
+
+async def staged_content_is_never_deployed(driver: ScenarioDriver) -> None:
+    """Stage content that is never deployed. It is kept for a grace period, then collected over several log entries."""
+    await driver.deploy(a_service(), a_service("other"))
+    services = [a_service(f"s{number}", f"img:{number}") for number in range(MANY_SPECS)]
+    staged = prepare([(a_stack("never", *services, config=b"never"), Owner())], driver.cluster.key)
+    await driver.cluster.submit(StageContent(specs=staged.specs, blobs=staged.blobs))
+    await driver.deploy(a_service())
+    await asyncio.sleep(1200.0)
+    await driver.cluster.submit(RemoveStack(name="shop", principal=SYSTEM))
+    await asyncio.sleep(1200.0)
+    driver.cluster.require_nothing_left()
+
+
+SCENARIOS: dict[str, Scenario] = {
+    scenario.__name__: scenario
+    for scenario in (
+        drain_replacement_fails_permanently,
+        task_crashes_during_drain,
+        nodes_are_down_for_a_day,
+        task_crashes_on_paused_node,
+        update_fails_without_previous_spec,
+        update_stalls,
+        update_stalls_during_drain,
+        update_fails_in_every_slot,
+        update_pauses_with_prepared_tasks,
+        update_is_superseded_while_starting,
+        update_is_reverted_before_first_task_runs,
+        update_order_changes,
+        updated_task_completes,
+        node_stops_matching_placement,
+        prepared_task_yields_its_node,
+        service_starts_with_empty_volume,
+        docker_engine_is_down_for_minutes,
+        docker_engine_fails_under_fenced_task,
+        fenced_task_is_partitioned,
+        fenced_task_is_partitioned_and_agent_restarts,
+        fenced_task_is_partitioned_and_clock_jumps,
+        node_of_fenced_task_is_removed,
+        host_reboots_while_task_starts,
+        staged_content_is_never_deployed,
+        *DEPLOYMENT_SCENARIOS,
+    )
+}

@@ -1,0 +1,243 @@
+"""Resolves a service's references to top-level networks, volumes, configs and secrets to their cluster-wide names."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Callable, Iterable, Mapping
+
+import msgspec
+
+from stackd.base.errors import StackdError
+from stackd.base.ids import BlobDigest
+from stackd.base.records import pairs
+from stackd.spec import mounts
+from stackd.spec.deploy import enum_or_default
+from stackd.spec.document import (
+    AttachmentDocument,
+    BindDocument,
+    CredentialDocument,
+    FileObjectDocument,
+    Located,
+    MountDocument,
+    ReferenceDocument,
+    ServiceDocument,
+    StackDocument,
+    TmpfsDocument,
+    VolumeOptionsDocument,
+)
+from stackd.spec.files import Packed
+from stackd.spec.host_paths import host_path, is_relative
+from stackd.spec.names import PREDEFINED_NETWORKS, name_of
+from stackd.spec.nodes import nearest
+from stackd.spec.path_problems import PathProblems
+from stackd.spec.stack import SECRETS_FOLDER, CredentialSpec, FileRef, Mount, MountType, NetworkAttachment
+
+DEFAULT_NETWORK = "default"
+"""The network for services that do not list any."""
+
+_GROUP = "group:"
+"""Prefix of a cluster mount source that selects any volume in a group. Groups are not defined in the stack file."""
+
+
+class ReferenceResolver:
+    """Resolves references to a stack's top-level objects, and records which objects are used."""
+
+    def __init__(
+        self,
+        document: StackDocument,
+        stack: str,
+        directory: str | None,
+        environment: Mapping[str, str],
+        problems: PathProblems,
+        pack: Callable[[str], Packed] | None = None,
+    ) -> None:
+        """Create the resolver. See `LoadContext` for `pack`."""
+        self.used: set[tuple[str, str]] = set()
+        self._document = document
+        self._stack = stack
+        self._directory = directory
+        self._environment = environment
+        self._problems = problems
+        self._pack = pack
+
+    def is_defined(self, kind: str, key: str, known: Iterable[str], said: Located[object]) -> bool:
+        """Return True if the object is defined at the top level. Otherwise report an error."""
+        self.used.add((kind, key))
+        names = list(known)
+        if key in names:
+            return True
+        self._problems.error_at(
+            "spec.reference.undefined", f'{said.path}: undefined {kind} "{key}"', said, _undefined_hint(kind, key, names)
+        )
+        return False
+
+    # Networks
+
+    def attachments(self, service: ServiceDocument) -> tuple[NetworkAttachment, ...]:
+        """Return the service's network attachments, sorted by name. Its short name is an alias wherever aliases are
+        supported.
+        """
+        found = [self.attachment(service, key, said) for key, said in networks_of(service).items()]
+        return tuple(sorted((one for one in found if one is not None), key=lambda one: one.network))
+
+    def attachment(self, service: ServiceDocument, key: str, said: AttachmentDocument | None) -> NetworkAttachment | None:
+        """Return the service's attachment to the network `key`. Reports an undefined network and returns None."""
+        self.used.add(("network", key))
+        network = self._document.networks.get(key)
+        if network is None and key != DEFAULT_NETWORK:
+            path = f"{service.path}.networks.{key}"
+            hint = _undefined_hint("network", key, list(self._document.networks))
+            self._problems.key_error("spec.reference.undefined", f'{path}: undefined network "{key}"', path, hint)
+            return None
+        said = said or AttachmentDocument()
+        name = name_of(self._stack, key, network)
+        aliases = said.aliases if name in PREDEFINED_NETWORKS else (*said.aliases, service.name)
+        return NetworkAttachment(network=name, aliases=tuple(sorted(set(aliases))), driver_options=pairs(said.driver_opts))
+
+    # Mounts
+
+    def mount(self, said: Located[MountDocument]) -> Mount:
+        written = said.value
+        kind = enum_or_default(MountType, written.type, MountType.VOLUME)
+        bind, volume, tmpfs = written.bind or BindDocument(), written.volume or VolumeOptionsDocument(), written.tmpfs
+        tmpfs = tmpfs or TmpfsDocument()
+        mount = Mount(
+            type=kind,
+            target=_target(written.target),
+            source=written.source,
+            read_only=written.read_only,
+            no_copy=volume.nocopy,
+            size_bytes=tmpfs.size,
+            propagation=bind.propagation,
+            subpath=volume.subpath,
+            tmpfs_mode=tmpfs.mode,
+            create_host_path=bind.create_host_path,
+        )
+        return self._resolve_source(mount, said)
+
+    def _resolve_source(self, mount: Mount, said: Located[MountDocument]) -> Mount:
+        """Resolve the mount's source to a host path, packed content or cluster-wide volume name."""
+        match mount.type:
+            case MountType.BIND if self._pack is not None and is_relative(mount.source):
+                return self._packed(mount, said, self._pack)
+            case MountType.BIND:
+                return msgspec.structs.replace(mount, source=posixpath.normpath(self.host_path(said)))
+            case MountType.VOLUME if mount.source:
+                return self._of_volume(mount, said)
+            case MountType.CLUSTER if mount.source and not mount.source.startswith(_GROUP):
+                return self._of_volume(mount, said)
+            case _:
+                return mount
+
+    def _packed(self, mount: Mount, said: Located[MountDocument], pack: Callable[[str], Packed]) -> Mount:
+        """Pack a relative bind mount from git, for nodes to fetch."""
+        try:
+            if not mount.read_only:
+                message = f'"{mount.source}" comes from git and can only be mounted read-only'
+                hint = "add :ro (read_only: true), and use a volume for data that the service writes"
+                raise StackdError("spec.mount.relative_in_git", message, hint=hint)
+            packed = pack(mount.source)
+        except StackdError as error:
+            self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint)
+            return mount
+        return with_packed_content(mount, mount.source, packed)
+
+    def host_path(self, said: Located[MountDocument]) -> str:
+        """Return the absolute path of a bind mount's source."""
+        try:
+            return host_path(said.value.source, self._directory, self._environment)
+        except StackdError as error:
+            self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint)
+            return said.value.source
+
+    def _of_volume(self, mount: Mount, said: Located[MountDocument]) -> Mount:
+        if not self.is_defined("volume", mount.source, self._document.volumes, said):
+            return mount
+        volume = self._document.volumes[mount.source]
+        return msgspec.structs.replace(
+            mount,
+            source=name_of(self._stack, mount.source, volume),
+            driver=volume.driver,
+            driver_options=pairs(volume.driver_opts),
+            labels=pairs(volume.labels),
+        )
+
+    # Configs and secrets
+
+    def configs(self, service: ServiceDocument, digests: Mapping[str, BlobDigest]) -> tuple[FileRef, ...]:
+        return self._references("config", "/", service.configs, self._document.configs, digests)
+
+    def secrets(self, service: ServiceDocument) -> tuple[FileRef, ...]:
+        return self._references("secret", SECRETS_FOLDER, service.secrets, self._document.secrets, {})
+
+    def _references(
+        self,
+        kind: str,
+        folder: str,
+        said: tuple[Located[ReferenceDocument], ...],
+        known: Mapping[str, FileObjectDocument],
+        digests: Mapping[str, BlobDigest],
+    ) -> tuple[FileRef, ...]:
+        """Resolve config or secret references, skipping undefined ones. Config references include the content digest."""
+        found = [
+            FileRef(
+                source=name_of(self._stack, reference.source, known[reference.source]),
+                target=self._file_target(item, folder),
+                uid=reference.uid or "0",
+                gid=reference.gid or "0",
+                mode=0o444 if reference.mode is None else reference.mode,
+                digest=digests.get(reference.source, BlobDigest("")),
+                template=known[reference.source].template_driver,
+            )
+            for item in said
+            if (reference := item.value).source and self.is_defined(kind, reference.source, known, item)
+        ]
+        return tuple(sorted(found, key=lambda reference: (reference.source, reference.target)))
+
+    def _file_target(self, said: Located[ReferenceDocument], folder: str) -> str:
+        """Return the path of a config or secret in the container. A relative target is resolved against `folder`."""
+        target = posixpath.join(folder, said.value.target or said.value.source)
+        try:
+            return mounts.mount_target(target)
+        except StackdError as error:
+            self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint)
+            return target
+
+    def credentials(self, service: ServiceDocument) -> CredentialSpec | None:
+        """Resolve the service's Windows `credential_spec`. A config is referenced by its cluster-wide name."""
+        said, path = service.credential_spec, f"{service.path}.credential_spec"
+        if said == CredentialDocument():
+            return None
+        if len([one for one in (said.config, said.file, said.registry) if one]) > 1:
+            hint = "keep only one of config, file and registry"
+            self._problems.error("spec.credentials.bad", f"{path} has conflicting keys", path, hint)
+        if not said.config:
+            return CredentialSpec(file=said.file, registry=said.registry)
+        self.used.add(("config", said.config))
+        if said.config not in self._document.configs:
+            message = f'{path}: undefined config "{said.config}"'
+            hint = _undefined_hint("config", said.config, list(self._document.configs))
+            self._problems.error("spec.reference.undefined", message, f"{path}.config", hint)
+        return CredentialSpec(config=name_of(self._stack, said.config, self._document.configs.get(said.config)))
+
+
+def with_packed_content(mount: Mount, path: str, packed: Packed) -> Mount:
+    """Return `mount` pointing to packed content. `path` is its source, relative to the stack file's directory."""
+    source = posixpath.normpath(path)
+    display_path = source if source.startswith("..") else f"./{source}"
+    return msgspec.structs.replace(mount, source=display_path, content=packed.digest, size_bytes=packed.size_bytes)
+
+
+def networks_of(service: ServiceDocument) -> Mapping[str, AttachmentDocument | None]:
+    """Return the service's networks, or the default network if it lists none."""
+    return service.networks or {DEFAULT_NETWORK: None}
+
+
+def _target(text: str) -> str:
+    """Normalize a mount target. Invalid targets were already reported by the reader."""
+    return posixpath.normpath(text) if text else text
+
+
+def _undefined_hint(kind: str, key: str, names: list[str]) -> str:
+    near = nearest(key, names)
+    return f'did you mean "{near}"?' if near else f"define it at the top level, under {kind}s"

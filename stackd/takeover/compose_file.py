@@ -1,0 +1,67 @@
+"""Adapts an existing Compose file for another directory. Comments and variables are kept, and bind mount paths become
+absolute.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from stackd.base.errors import Position, StackdError
+from stackd.spec.document import Located, MountDocument
+from stackd.spec.host_paths import host_path
+from stackd.spec.load import LoadedDocument
+from stackd.spec.stack import MountType
+from stackd.takeover.result import Note
+
+_PLAIN = re.compile(r"[\w./@+-]+")
+"""Matches text that needs no escaping in any style of YAML scalar."""
+
+
+class RelocationError(Exception):
+    """Raised when a Compose file cannot be moved to another directory. The message gives the reason."""
+
+
+def relocate_compose_file(text: str, loaded: LoadedDocument, project: str) -> tuple[str, tuple[Note, ...]]:
+    """Rewrite the Compose file `text`, parsed as `loaded`, for the directory `project`. Raises RelocationError."""
+    lines = text.splitlines(keepends=True)
+    notes = []
+    for mount in _binds(loaded):
+        source = _full_path(mount, loaded)
+        notes.append(Note(f"bind {source}", "this host path was not copied", "run the service on this host"))
+        if source != mount.value.source:
+            _replace(lines, _source_position(mount, loaded), mount.value.source, source)
+    name = loaded.sources.key("name") if loaded.document.name else None
+    if name is not None and loaded.document.name == project:
+        lines[name.line - 1] = (
+            f"# `docker stack deploy` rejects this key, so the directory name is used: {lines[name.line - 1]}"
+        )
+    return "".join(lines), tuple(dict.fromkeys(notes))
+
+
+def _binds(loaded: LoadedDocument) -> Iterator[Located[MountDocument]]:
+    for service in loaded.document.services.values():
+        yield from (mount for mount in service.volumes if mount.value.type == MountType.BIND)
+
+
+def _full_path(mount: Located[MountDocument], loaded: LoadedDocument) -> str:
+    try:
+        return host_path(mount.value.source, loaded.around.files.directory, loaded.around.environment)
+    except StackdError as error:
+        raise RelocationError(error.message) from error
+
+
+def _source_position(mount: Located[MountDocument], loaded: LoadedDocument) -> Position:
+    position = loaded.sources.position(f"{mount.path}.source")
+    if position is None or position.file != loaded.around.file:
+        raise RelocationError(f"{mount.path} is defined in another file")
+    return position
+
+
+def _replace(lines: list[str], position: Position, old: str, new: str) -> None:
+    """Replace `old` with `new` at the given position, or just after it, such as after an opening quote."""
+    line = lines[position.line - 1]
+    start = line.find(old, position.column - 1)
+    if start < 0 or not _PLAIN.fullmatch(new):
+        raise RelocationError(f"cannot make the path {old} on line {position.line} absolute")
+    lines[position.line - 1] = line[:start] + new + line[start + len(old) :]

@@ -1,0 +1,282 @@
+"""Tests of the join protocol over real TLS on loopback: secrecy of the token, rejections and resource limits."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+
+import pytest
+
+from stackd.api.transport import join_protocol
+from stackd.api.transport.join_protocol import (
+    JoinRequest,
+    JoinResponse,
+    Redirect,
+    RenewalRequest,
+    join,
+    renew_expired,
+    serve_joiners,
+)
+from stackd.api.transport.mtls import TlsMaterial
+from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.ids import NodeId
+from stackd.base.time import Instant
+from stackd.engine.state.values import Role
+from stackd.security.authority import CertificateAuthority
+from stackd.security.identity import NodeIdentity, NodeKey, read_certificate, verify_certificate
+from stackd.security.tls import unverified_context
+from stackd.security.tokens import JoinSecrets, JoinToken, new_secret
+
+NOW = Instant(time.time_ns())
+WAIT_SECONDS = 30.0
+
+
+@dataclass
+class Manager:
+    """A minimal join handler that issues real certificates for the correct secret."""
+
+    authority: CertificateAuthority = field(default_factory=lambda: CertificateAuthority.create(NOW))
+    secrets: JoinSecrets = field(default_factory=lambda: JoinSecrets(worker=new_secret(), manager=new_secret()))
+    redirect: str = ""
+    seen: list[JoinRequest] = field(default_factory=list)
+    renewed: list[RenewalRequest] = field(default_factory=list)
+    port: int = 0
+
+    @property
+    def address(self) -> str:
+        return f"127.0.0.1:{self.port}"
+
+    @property
+    def token(self) -> JoinToken:
+        return JoinToken(self.authority.root.digest, self.secrets.worker)
+
+    def roots(self) -> bytes:
+        return self.authority.root.pem
+
+    async def join(self, request: JoinRequest) -> JoinResponse | Redirect:
+        self.seen.append(request)
+        if self.redirect:
+            return Redirect(address=self.redirect)
+        role = self.secrets.role_of(request.secret)
+        if role is None:
+            raise Refused("cluster.token.wrong", "the token is not valid any more")
+        certificate = self.authority.issue(request.request, NodeIdentity(NodeId("n1"), role, "cluster1"), NOW)
+        return JoinResponse(node_id="n1", cluster="cluster1", certificate=certificate, roots=self.roots(), managers=("m:1",))
+
+    async def renew(self, request: RenewalRequest) -> JoinResponse | Redirect:
+        self.renewed.append(request)
+        identity = read_certificate(request.certificate).node
+        certificate = self.authority.issue(request.request, identity, NOW)
+        return JoinResponse(node_id="n1", cluster="cluster1", certificate=certificate, roots=self.roots(), managers=("m:1",))
+
+    @asynccontextmanager
+    async def serving(self, shown: CertificateAuthority | None = None) -> AsyncIterator[None]:
+        key = NodeKey.create()
+        certificate = (shown or self.authority).issue(key.request(), NodeIdentity(NodeId("m1"), Role.MANAGER, "cluster1"), NOW)
+        material = TlsMaterial(certificate, key.pem(), self.roots())
+        async with serve_joiners("127.0.0.1", 0, lambda: material, self) as self.port:
+            yield
+
+
+def a_request(token: JoinToken, key: NodeKey) -> JoinRequest:
+    return JoinRequest(secret=token.secret, request=key.request(), hostname="host1")
+
+
+def test_join_returns_a_certificate_with_the_tokens_role() -> None:
+    manager, key = Manager(), NodeKey.create()
+
+    async def scenario() -> JoinResponse:
+        async with manager.serving():
+            return await join(manager.address, manager.token, a_request(manager.token, key))
+
+    response = asyncio.run(scenario())
+    presented = verify_certificate(response.certificate, response.roots, NOW)
+    assert presented.identity == NodeIdentity(NodeId("n1"), Role.WORKER, "cluster1")
+    assert key.matches_certificate(response.certificate)
+    assert manager.seen[0].peer == "127.0.0.1"
+
+
+def test_expired_certificate_is_renewed_without_a_token() -> None:
+    manager, key = Manager(), NodeKey.create()
+    old = manager.authority.issue(key.request(), NodeIdentity(NodeId("n1"), Role.WORKER, "cluster1"), NOW)
+    request = RenewalRequest(certificate=old, request=key.request())
+
+    async def scenario() -> JoinResponse:
+        async with manager.serving():
+            return await renew_expired(manager.address, manager.roots(), request)
+
+    assert verify_certificate(asyncio.run(scenario()).certificate, manager.roots(), NOW).node.node_id == "n1"
+    assert manager.renewed == [request]
+
+
+def test_join_with_a_wrong_secret_raises_the_managers_error() -> None:
+    manager = Manager()
+    token = JoinToken(manager.token.digest, new_secret())
+
+    async def scenario() -> None:
+        async with manager.serving():
+            await join(manager.address, token, a_request(token, NodeKey.create()))
+
+    with pytest.raises(Refused) as caught:
+        asyncio.run(scenario())
+    assert caught.value.code == "cluster.token.wrong"
+
+
+def test_join_never_sends_the_secret_to_another_cluster() -> None:
+    manager = Manager()
+    token = JoinToken(CertificateAuthority.create(NOW).root.digest, manager.secrets.worker)
+
+    async def scenario() -> None:
+        async with manager.serving():
+            await join(manager.address, token, a_request(token, NodeKey.create()))
+
+    with pytest.raises(StackdError) as caught:
+        asyncio.run(scenario())
+    assert caught.value.code == "security.root.other"
+    assert manager.seen == []
+
+
+def test_join_never_sends_the_secret_to_a_server_without_the_root_key() -> None:
+    manager = Manager()
+
+    async def scenario() -> None:
+        async with manager.serving(shown=CertificateAuthority.create(NOW)):
+            await join(manager.address, manager.token, a_request(manager.token, NodeKey.create()))
+
+    with pytest.raises(StackdError) as caught:
+        asyncio.run(scenario())
+    assert caught.value.code == "security.root.other"
+    assert manager.seen == []
+
+
+def test_join_follows_a_followers_redirect_to_the_leader() -> None:
+    leader = Manager()
+    follower = Manager(authority=leader.authority, secrets=leader.secrets)
+
+    async def scenario() -> JoinResponse:
+        async with leader.serving(), follower.serving():
+            follower.redirect = leader.address
+            return await join(follower.address, leader.token, a_request(leader.token, NodeKey.create()))
+
+    assert asyncio.run(scenario()).node_id == "n1"
+    assert len(follower.seen) == len(leader.seen) == 1
+
+
+def test_join_gives_up_on_a_redirect_loop() -> None:
+    manager = Manager()
+
+    async def scenario() -> None:
+        async with manager.serving():
+            manager.redirect = manager.address
+            await join(manager.address, manager.token, a_request(manager.token, NodeKey.create()))
+
+    with pytest.raises(Unavailable, match="disagree"):
+        asyncio.run(scenario())
+    assert len(manager.seen) == join_protocol.REDIRECTS_LIMIT
+
+
+def test_join_error_includes_the_address_of_an_unreachable_manager() -> None:
+    manager = Manager()
+
+    async def scenario() -> None:
+        async with manager.serving():
+            pass
+        await join(manager.address, manager.token, a_request(manager.token, NodeKey.create()))
+
+    with pytest.raises(Unavailable, match="join port at 127"):
+        asyncio.run(scenario())
+
+
+async def send_raw(manager: Manager, data: bytes) -> bytes:
+    """Send raw bytes and return what the manager sends until it closes the connection, even during the handshake."""
+    async with asyncio.timeout(WAIT_SECONDS):
+        with suppress(OSError):
+            reader, writer = await asyncio.open_connection("127.0.0.1", manager.port, ssl=unverified_context())
+            try:
+                writer.write(data)
+                return await reader.read()
+            finally:
+                writer.transport.abort()
+    return b""
+
+
+@pytest.mark.parametrize(
+    "said",
+    [
+        b"",
+        b"GET / HTTP/1.1\r\n\r\n",
+        b"\xff\xff\xff\xff",
+        b"\x00\x01\x00\x01",
+        b"\x00\x00\x00\x05hello",
+        b"\x00\x00\x00\x01\xc1",
+    ],
+)
+def test_join_listener_drops_garbage_and_still_serves_the_next_node(said: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    manager = Manager()
+
+    async def scenario() -> bytes:
+        async with manager.serving():
+            with monkeypatch.context() as hurried:
+                hurried.setattr(join_protocol, "SERVE_SECONDS", 1.0)
+                left = await send_raw(manager, said)
+            await join(manager.address, manager.token, a_request(manager.token, NodeKey.create()))
+        return left
+
+    assert asyncio.run(scenario()) == b""
+
+
+def test_join_listener_times_out_slow_and_idle_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(join_protocol, "SERVE_SECONDS", 1.0)
+    manager = Manager()
+
+    async def scenario() -> None:
+        async with manager.serving():
+            silent, writer = await asyncio.open_connection("127.0.0.1", manager.port)
+            assert await send_raw(manager, b"\x00") == b""
+            async with asyncio.timeout(WAIT_SECONDS):
+                with suppress(ConnectionResetError):
+                    assert await silent.read() == b""
+            writer.transport.abort()
+
+    asyncio.run(scenario())
+
+
+def test_join_listener_evicts_the_oldest_connection_at_its_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(join_protocol, "CONNECTIONS_LIMIT", 2)
+    manager = Manager()
+
+    async def scenario() -> None:
+        async with manager.serving():
+            held = [await asyncio.open_connection("127.0.0.1", manager.port) for _ in range(3)]
+            async with asyncio.timeout(WAIT_SECONDS):
+                assert await held[0][0].read() == b""
+            await join(manager.address, manager.token, a_request(manager.token, NodeKey.create()))
+            for _, writer in held:
+                writer.transport.abort()
+
+    asyncio.run(scenario())
+
+
+def test_join_request_repr_omits_the_secret() -> None:
+    request = JoinRequest(secret="hush", request=b"")
+    assert "hush" not in repr(request)
+
+
+def test_join_listener_rejects_tls_older_than_1_3() -> None:
+    manager = Manager()
+    old = unverified_context()
+    old.minimum_version = ssl.TLSVersion.TLSv1_2
+    old.maximum_version = ssl.TLSVersion.TLSv1_2
+
+    async def scenario() -> None:
+        async with manager.serving():
+            with pytest.raises((ssl.SSLError, OSError)):
+                await asyncio.open_connection("127.0.0.1", manager.port, ssl=old)
+
+    asyncio.run(scenario())

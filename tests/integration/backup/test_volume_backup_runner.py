@@ -1,0 +1,224 @@
+"""Failed backups and restores must resume tasks, leave no partial volume and report the cause. Uses real restic and fake
+tasks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import signal
+import subprocess
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from stackd.agent.volumes.backups import VolumeBackupRunner
+from stackd.agent.volumes.paused_tasks import PausedTasks
+from stackd.api.agent.volumes import BackUp, Restore
+from stackd.backup.repository import Repository
+from stackd.backup.restic import Restic, SnapshotResult
+from stackd.backup.snapshots import restorable_snapshots
+from stackd.base.errors import StackdError
+from stackd.base.ids import TaskId
+from stackd.engine.state.task_state import TaskState
+from stackd.simulation.host import MemoryTaskStates
+from stackd.simulation.loop import run as in_virtual_time
+
+pytestmark = pytest.mark.needs("restic")
+
+DATA = BackUp(volume="data", label="data")
+
+
+class FakeNode:
+    """Fake node with volumes on disk and one task. Counts how often the task is paused and stopped."""
+
+    def __init__(self, place: Path) -> None:
+        self.place = place
+        self.paused = self.stopped = 0
+        self.is_paused = False
+        self.exit_code = 0
+        worker: Any = SimpleNamespace(
+            controller=self, status=SimpleNamespace(state=TaskState.RUNNING), assignment=SimpleNamespace(id=TaskId("t1"))
+        )
+        self._workers = [worker]
+        self.keeper = VolumeBackupRunner(self, self, PausedTasks(MemoryTaskStates(), lambda _: worker), lambda: "east")  # type: ignore[arg-type]
+
+    # Executor interface.
+
+    async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
+        folder = self.place / "volumes" / name / "_data"
+        if make:
+            folder.mkdir(parents=True, exist_ok=True)
+        return folder if folder.exists() else None
+
+    async def remove_volume(self, name: str) -> None:
+        shutil.rmtree(self.place / "volumes" / name)
+
+    # Task set interface.
+
+    def users_of(self, volume: str) -> list[Any]:
+        return self._workers
+
+    @asynccontextmanager
+    async def lock_volume(self, volume: str) -> AsyncGenerator[None]:
+        yield
+
+    async def wait_unused(self, volume: str) -> None:
+        self.stopped += 1
+        self._workers = []
+
+    # Task controller interface.
+
+    async def pause(self) -> None:
+        self.paused, self.is_paused = self.paused + 1, True
+
+    async def resume(self) -> None:
+        self.is_paused = False
+
+    async def run(self, command: object) -> Any:
+        async def output() -> AsyncGenerator[tuple[str, bytes]]:
+            yield "stderr", b"no such database"
+
+        async def over() -> int:
+            return self.exit_code
+
+        return SimpleNamespace(output=output, ended=over, close=over)
+
+    def names(self) -> list[str]:
+        return sorted(path.name for path in (self.place / "volumes").iterdir())
+
+
+def run_scenario(place: Path, scenario: Callable[[FakeNode, Restic, Path], Awaitable[None]]) -> None:
+    async def main() -> None:
+        node = FakeNode(place)
+        folder = await node.volume_folder("data", make=True)
+        assert folder is not None
+        (folder / "table").write_text("one")
+        with Restic(Repository(location=f"{place}/repository", password="x"), place / "cache") as restic:
+            await scenario(node, restic, folder)
+        assert not node.is_paused
+
+    asyncio.run(main())
+
+
+def ignore_progress(step: str, *, stops: bool = False) -> None:
+    pass
+
+
+def test_backup_does_not_pause_tasks_if_the_repository_is_missing_or_the_pre_command_fails(tmp_path: Path) -> None:
+    async def scenario(node: FakeNode, restic: Restic, folder: Path) -> None:
+        with pytest.raises(StackdError) as away:
+            await node.keeper.back_up(restic, DATA, ignore_progress)
+        assert away.value.code == "backup.repository.missing"
+        await restic.open()
+        node.exit_code = 3
+        with pytest.raises(StackdError, match="exited with code 3: no such database"):
+            await node.keeper.back_up(restic, BackUp(volume="data", label="data", before="dump"), ignore_progress)
+        assert (node.paused, await restic.snapshots("data")) == (0, ())
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_backup_resumes_paused_tasks_after_one_minute(tmp_path: Path) -> None:
+    class Slow(Restic):
+        """Fake restic that always finds changes, and takes an hour while the service is paused."""
+
+        async def back_up(self, *what: object, gently: bool = False, **how: object) -> SnapshotResult:
+            await asyncio.sleep(1 if gently else 3600)
+            return SnapshotResult(snapshot="a", size_bytes=1, added_bytes=1, changed=True)
+
+    async def scenario() -> None:
+        node, loop = FakeNode(tmp_path), asyncio.get_running_loop()
+        await node.volume_folder("data", make=True)
+        begun = loop.time()
+        with pytest.raises(StackdError) as late:
+            await node.keeper.back_up(Slow(Repository(location="/nowhere"), None), DATA, ignore_progress)
+        assert (late.value.code, round(loop.time() - begun)) == ("backup.held_too_long", 61)
+        assert (node.paused, node.is_paused) == (1, False)
+
+    in_virtual_time(scenario())
+
+
+def test_interrupted_restore_leaves_the_volume_unchanged(tmp_path: Path) -> None:
+    class BreaksOff(Restic):
+        async def restore(self, snapshot: str, target: Path) -> None:
+            await super().restore(snapshot, target)
+            raise StackdError("backup.repository.failed", "connection reset by peer")
+
+    async def scenario(node: FakeNode, restic: Restic, folder: Path) -> None:
+        await restic.open()
+        made = await node.keeper.back_up(restic, DATA, ignore_progress)
+        (folder / "table").write_text("two")
+        with (
+            BreaksOff(Repository(location=f"{tmp_path}/repository", password="x"), None) as broken,
+            pytest.raises(StackdError, match="reset by peer"),
+        ):
+            await node.keeper.restore(broken, Restore(snapshot=made.snapshot, into="before", over="data"), ignore_progress)
+        assert (node.names(), node.stopped, (folder / "table").read_text()) == (["data"], 0, "two")
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_backup_pauses_tasks_only_if_the_volume_changed_and_restore_is_atomic(tmp_path: Path) -> None:
+    async def scenario(node: FakeNode, restic: Restic, folder: Path) -> None:
+        await restic.open()
+        first = await node.keeper.back_up(restic, DATA, ignore_progress)
+        again = BackUp(volume="data", label="data", parent=first.snapshot)
+        assert (await node.keeper.back_up(restic, again, ignore_progress)).held_ns == 0
+        assert node.paused == 1, "nothing had changed"
+        assert len(restorable_snapshots(await restic.snapshots("data"))) == 2
+        (folder / "table").write_text("two")
+
+        with pytest.raises(StackdError):
+            await node.keeper.restore(restic, Restore(snapshot="nothing", into="before", over="data"), ignore_progress)
+        assert (node.names(), node.stopped, (folder / "table").read_text()) == (["data"], 0, "two")
+        assert await node.keeper.restore(restic, Restore(snapshot=first.snapshot, into="before", over="data"), ignore_progress)
+        assert ((folder / "table").read_text(), node.stopped) == ("one", 1)
+        assert (tmp_path / "volumes/before/_data/table").read_text() == "two"
+        with pytest.raises(StackdError) as there:
+            await node.keeper.restore(restic, Restore(snapshot=first.snapshot, into="before"), ignore_progress)
+        assert there.value.code == "backup.volume.exists"
+
+    run_scenario(tmp_path, scenario)
+
+
+def test_backup_waits_for_a_locked_repository(tmp_path: Path) -> None:
+    environment = {**os.environ, "RESTIC_REPOSITORY": f"{tmp_path}/repository", "RESTIC_PASSWORD": "x"}
+
+    def is_locked() -> bool:
+        return any("tmp" not in path.name for path in (tmp_path / "repository/locks").iterdir())
+
+    def lock() -> subprocess.Popen[bytes]:
+        """Start `restic prune` and stop it with SIGSTOP while it holds the repository lock."""
+        while True:
+            other = subprocess.Popen(["restic", "--no-cache", "prune"], env=environment, stdout=subprocess.DEVNULL)
+            while other.poll() is None and not is_locked():
+                time.sleep(0.001)
+            other.send_signal(signal.SIGSTOP)
+            if other.poll() is None and is_locked():
+                return other
+            other.send_signal(signal.SIGCONT)
+            other.wait()
+
+    async def scenario(node: FakeNode, restic: Restic, folder: Path) -> None:
+        await restic.open()
+        other = lock()
+        try:
+            with pytest.raises(StackdError) as locked:
+                await restic.forget("latest")
+            assert locked.value.code == "backup.repository.locked"
+            assert await restic.snapshots("data") == (), "listing snapshots needs no lock"
+            asyncio.get_running_loop().call_later(2, other.send_signal, signal.SIGCONT)
+            made = await node.keeper.back_up(restic, DATA, ignore_progress)
+        finally:
+            other.kill()
+            other.wait()
+        assert [one.id for one in await restic.snapshots("data")] == [made.snapshot]
+
+    run_scenario(tmp_path, scenario)

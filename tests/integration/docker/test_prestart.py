@@ -1,0 +1,106 @@
+"""Prestarted containers: their program doesn't run before their turn, and unused ones are removed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import msgspec
+import pytest
+
+from stackd.agent.executor.base import Controller, TaskContext
+from stackd.base.time import Instant
+from stackd.engine.state.task_state import TaskState
+from stackd.spec.stack import Healthcheck
+from tests.support.builders.docker import a_context, shell
+
+if TYPE_CHECKING:
+    from tests.integration.docker.conftest import DockerHarness
+
+pytestmark = pytest.mark.needs("root", "docker", "net")
+
+Run = Callable[..., None]
+
+BEGIN = shell("trap 'exit 3' TERM; echo begun; sleep 1000000 & wait")
+
+
+def desired_ready(context: TaskContext) -> TaskContext:
+    """Return the task with the desired state READY, as when its predecessor is still running."""
+    return replace(context, assignment=msgspec.structs.replace(context.assignment, desired=TaskState.READY))
+
+
+async def read_lines(task: Controller) -> list[bytes]:
+    return [line.line async for block in task.logs(follow=False, tail=-1, since=Instant(0)) for line in block]
+
+
+async def wait_for_output(task: Controller) -> None:
+    while await read_lines(task) != [b"begun"]:
+        await asyncio.sleep(0.02)
+
+
+def test_prestarted_container_runs_its_program_only_when_the_task_is_started(bench: DockerHarness, run: Run) -> None:
+    context = desired_ready(a_context(BEGIN))
+
+    def state() -> dict[str, object]:
+        return bench.dockerd.inspect(bench.containers()[0])["State"]  # type: ignore[no-any-return]
+
+    async def scenario() -> None:
+        async with bench.task(context) as task:
+            await task.prepare()
+            await task.prestart()
+            assert state()["Running"]
+        async with bench.task(context) as task:  # a restarted daemon
+            found = await task.adopt()
+            assert found is not None
+            assert (found.running, found.exit, await read_lines(task)) == (False, None, [])
+            since = state()["StartedAt"]
+            await task.start()
+            await wait_for_output(task)
+            assert state()["StartedAt"] == since
+            stopped = await task.stop()
+            assert stopped is not None
+            assert stopped.code == 3
+            await task.remove()
+
+    run(scenario)
+
+
+def test_prestarted_container_can_be_stopped_killed_or_started_early_without_leftovers(bench: DockerHarness, run: Run) -> None:
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            unneeded, killed, hurried, probed = (
+                executor.controller(desired_ready(a_context(BEGIN, healthcheck=check)))
+                for check in (None, None, None, Healthcheck(test=("CMD", "true")))
+            )
+            for task in (unneeded, killed, hurried, probed):
+                await task.prepare()
+            await asyncio.gather(unneeded.prestart(), killed.prestart(), probed.prestart())
+            assert await unneeded.pid()
+            assert not await probed.pid()
+            assert await unneeded.stop() is None
+            assert not await unneeded.pid()
+
+            found = await killed.adopt()
+            assert found is not None
+            await asyncio.to_thread(bench.dockerd.docker, "kill", found.handle.container_id)
+            assert (await killed.wait()).code == 137
+            await killed.start()
+            await wait_for_output(killed)
+
+            waiting = asyncio.ensure_future(hurried.prestart())
+            await asyncio.sleep(0.01)
+            waiting.cancel()
+            await hurried.start()
+            await wait_for_output(hurried)
+            ended = asyncio.ensure_future(hurried.wait())
+            stopped = await hurried.stop()
+            assert stopped is not None
+            assert (stopped.code, (await ended).code) == (3, 3)
+            for task in (unneeded, killed, hurried, probed):
+                await task.remove()
+            assert bench.containers() == []
+            assert await executor.known_tasks() == ()
+
+    run(scenario)

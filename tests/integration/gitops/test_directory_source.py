@@ -1,0 +1,320 @@
+"""Tests of DirectorySource with real inotify and the ways that tools change files. Periodic polling is off by default."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import pytest
+
+from stackd.daemon.clock import SystemClock
+from stackd.gitops.directory_source import SWEEP_SECONDS, DirectorySource
+from stackd.gitops.runner import SourceRunner
+from tests.support.builders.sources import MemoryCluster, Repository, a_stack_file, until, write
+
+WITH_CONFIG = a_stack_file(extra="    configs: [motd]\nconfigs:\n  motd:\n    file: ./motd.txt\n")
+
+Scenario = Callable[["Followed"], Awaitable[None]]
+
+
+class Followed:
+    """A watched directory source and the fake cluster that it deploys to."""
+
+    def __init__(self, root: Path, cluster: MemoryCluster) -> None:
+        self.root = root
+        self.cluster = cluster
+
+    def image(self, stack: str = "shop") -> str:
+        latest = self.cluster.deployed[-1]
+        found = [each.spec.services[0].task.container.image for each in latest.stacks if each.spec.name == stack]
+        return found[0] if found else ""
+
+    async def runs(self, image: str, stack: str = "shop") -> None:
+        await until(lambda: self.image(stack) == image)
+
+    async def reports(self, error_code: str) -> None:
+        await until(lambda: self.cluster.reports[-1].error_code == error_code)
+
+
+def run_scenario(
+    root: Path, scenario: Scenario, *, exclude: tuple[Path, ...] = (), sweep_seconds: float = 3600
+) -> MemoryCluster:
+    async def main() -> MemoryCluster:
+        cluster = MemoryCluster()
+        origin = DirectorySource(root, environment={}, key=b"k", exclude=exclude, sweep_seconds=sweep_seconds)
+        sync_task = asyncio.create_task(SourceRunner("infra", origin, cluster, SystemClock()).run())
+        try:
+            await until(lambda: bool(cluster.reports))
+            await scenario(Followed(root, cluster))
+        finally:
+            sync_task.cancel()
+            await asyncio.gather(sync_task, return_exceptions=True)
+        return cluster
+
+    before = threading.active_count()
+    cluster = asyncio.run(main())
+    assert threading.active_count() <= before
+    return cluster
+
+
+@pytest.fixture
+def root(tmp_path: Path) -> Path:
+    root = tmp_path / "source"
+    write(root, {"shop.yaml": a_stack_file("app:1"), "other.yaml": a_stack_file("other:1")})
+    return root
+
+
+def test_directory_source_detects_an_in_place_save_before_the_periodic_poll(root: Path) -> None:
+    async def scenario(watched: Followed) -> None:
+        quickest = SWEEP_SECONDS
+        for number in range(2, 6):  # take the fastest of several runs, since the machine may be busy
+            began = time.monotonic()
+            (root / "shop.yaml").write_text(a_stack_file(f"app:{number}"))
+            await watched.runs(f"app:{number}")
+            quickest = min(quickest, time.monotonic() - began)
+        assert quickest < SWEEP_SECONDS / 4
+
+    run_scenario(root, scenario)
+
+
+def test_directory_source_detects_a_save_by_rename(root: Path) -> None:
+    async def scenario(watched: Followed) -> None:
+        for number in (2, 3):
+            (root / ".shop.yaml.swp").write_text(a_stack_file(f"app:{number}"))
+            (root / ".shop.yaml.swp").rename(root / "shop.yaml")
+            await watched.runs(f"app:{number}")
+
+    run_scenario(root, scenario)
+
+
+def test_directory_source_does_not_prune_when_an_editor_saves_with_a_backup_file(root: Path) -> None:
+    async def scenario(watched: Followed) -> None:
+        (root / "shop.yaml").rename(root / "shop.yaml~")
+        (root / "shop.yaml").write_text(a_stack_file("app:2"))
+        await watched.runs("app:2")
+
+    assert all(pruned == () for pruned in run_scenario(root, scenario).pruned)
+
+
+def test_directory_source_does_not_prune_a_briefly_missing_stack_file(root: Path) -> None:
+    async def scenario(watched: Followed) -> None:
+        (root / "shop.yaml").unlink()
+        await asyncio.sleep(0.1)  # longer than the debounce time
+        (root / "shop.yaml").write_text(a_stack_file("app:2"))
+        await watched.runs("app:2")
+
+    assert all(pruned == () for pruned in run_scenario(root, scenario).pruned)
+
+
+def test_deleting_a_stack_file_removes_its_stack(root: Path) -> None:
+    async def scenario(watched: Followed) -> None:
+        (root / "other.yaml").unlink()
+        await until(lambda: watched.cluster.stacks == {"shop"})
+
+    run_scenario(root, scenario)
+
+
+def test_directory_source_reports_an_error_and_changes_nothing_until_it_is_fixed(root: Path) -> None:
+    async def scenario(watched: Followed) -> None:
+        (root / "shop.yaml").write_text("services: [\n")
+        (root / "other.yaml").unlink()
+        await until(lambda: bool(watched.cluster.reports[-1].error))
+        assert watched.cluster.stacks == {"shop", "other"}
+        (root / "shop.yaml").write_text(a_stack_file("app:2"))
+        await until(lambda: watched.cluster.stacks == {"shop"})
+        await watched.reports("")
+
+    run_scenario(root, scenario)
+
+
+def test_directory_source_detects_a_stack_in_a_new_subdirectory(root: Path) -> None:
+    async def scenario(watched: Followed) -> None:
+        write(root, {"stacks/blog/stack.yaml": a_stack_file("blog:1")})
+        await watched.runs("blog:1", "blog")
+        write(root, {"stacks/blog/stack.yaml": a_stack_file("blog:2")})
+        await watched.runs("blog:2", "blog")
+
+    run_scenario(root, scenario)
+
+
+def test_changing_a_config_file_redeploys_its_stack(root: Path) -> None:
+    write(root, {"blog/stack.yaml": WITH_CONFIG, "blog/motd.txt": "one"})
+
+    async def scenario(watched: Followed) -> None:
+        first = watched.cluster.deployed[-1].label
+        write(root, {"blog/motd.txt": "two"})
+        await until(lambda: watched.cluster.deployed[-1].label != first)
+
+    run_scenario(root, scenario)
+
+
+def test_changing_a_dotenv_or_included_file_redeploys_its_stack(root: Path) -> None:
+    write(root, {"blog/stack.yaml": "include: [parts/web.yml]", "blog/parts/web.yml": a_stack_file("blog:${TAG:-1}")})
+
+    async def scenario(watched: Followed) -> None:
+        write(root, {"blog/.env": "TAG=2"})
+        await watched.runs("blog:2", "blog")
+        write(root, {"blog/parts/web.yml": a_stack_file("web:${TAG}")})
+        await watched.runs("web:2", "blog")
+
+    run_scenario(root, scenario)
+
+
+def test_directory_source_watches_the_target_of_a_symlinked_stack_file(root: Path) -> None:
+    elsewhere = root.parent / "elsewhere"
+    write(elsewhere, {"real.yaml": a_stack_file("linked:1"), "new.yaml": a_stack_file("linked:3")})
+    (root / "linked.yaml").symlink_to(elsewhere / "real.yaml")
+
+    async def scenario(watched: Followed) -> None:
+        (elsewhere / "real.yaml").write_text(a_stack_file("linked:2"))
+        await watched.runs("linked:2", "linked")
+        (elsewhere / "new.yaml").rename(elsewhere / "real.yaml")
+        await watched.runs("linked:3", "linked")
+
+    run_scenario(root, scenario)
+
+
+def test_directory_source_watches_the_target_of_a_symlinked_directory(root: Path) -> None:
+    elsewhere = root.parent / "elsewhere"
+    write(elsewhere, {"stack.yaml": WITH_CONFIG, "motd.txt": "one"})
+    (root / "blog").symlink_to(elsewhere)
+
+    async def scenario(watched: Followed) -> None:
+        first = watched.cluster.deployed[-1].label
+        write(elsewhere, {"motd.txt": "two"})
+        await until(lambda: watched.cluster.deployed[-1].label != first)
+
+    run_scenario(root, scenario)
+
+
+def test_directory_source_detects_a_swapped_root_symlink(tmp_path: Path) -> None:
+    for number in (1, 2):
+        write(tmp_path / f"release-{number}", {"shop.yaml": a_stack_file(f"app:{number}")})
+    root = tmp_path / "current"
+    root.symlink_to("release-1")
+
+    async def scenario(watched: Followed) -> None:
+        (tmp_path / "next").symlink_to("release-2")
+        (tmp_path / "next").rename(root)
+        await watched.runs("app:2")
+        write(tmp_path / "release-2", {"shop.yaml": a_stack_file("app:3")})
+        await watched.runs("app:3")
+
+    run_scenario(root, scenario)
+
+
+def test_directory_source_detects_an_atomic_data_symlink_swap(tmp_path: Path) -> None:
+    root = tmp_path / "mounted"
+    write(root, {"..one/shop.yaml": a_stack_file("app:1"), "..two/shop.yaml": a_stack_file("app:2")})
+    (root / "..data").symlink_to("..one")
+    (root / "shop.yaml").symlink_to("..data/shop.yaml")
+
+    async def scenario(watched: Followed) -> None:
+        (root / "..next").symlink_to("..two")
+        (root / "..next").rename(root / "..data")
+        await watched.runs("app:2")
+
+    run_scenario(root, scenario)
+
+
+def test_deleted_source_directory_is_an_error_until_it_is_recreated(root: Path) -> None:
+    async def scenario(watched: Followed) -> None:
+        shutil.rmtree(root)
+        await watched.reports("source.unreadable")
+        assert watched.cluster.stacks == {"shop", "other"}
+        write(root, {"shop.yaml": a_stack_file("app:2"), "other.yaml": a_stack_file("other:1")})
+        await watched.runs("app:2")
+        await watched.reports("")
+        write(root, {"shop.yaml": a_stack_file("app:3")})
+        await watched.runs("app:3")
+
+    run_scenario(root, scenario)
+
+
+def test_source_directory_is_picked_up_once_it_is_created(tmp_path: Path) -> None:
+    async def scenario(watched: Followed) -> None:
+        assert watched.cluster.reports[-1].error_code == "source.unreadable"
+        write(tmp_path / "fresh", {"shop.yaml": a_stack_file("app:1")})
+        await until(lambda: watched.cluster.stacks == {"shop"})
+
+    run_scenario(tmp_path / "fresh", scenario)
+
+
+@pytest.mark.needs("git")
+def test_git_checkout_in_a_directory_source_is_detected_and_prunes_nothing(tmp_path: Path) -> None:
+    stacks = [f"s{number:02d}" for number in range(40)]
+    repository = Repository(tmp_path / "work")
+    repository.commit({f"{name}/stack.yaml": a_stack_file("app:1") for name in stacks})
+    repository.git("checkout", "--quiet", "-b", "next")
+    repository.commit({f"{name}/stack.yaml": a_stack_file("app:2") for name in stacks})
+    repository.git("checkout", "--quiet", "main")
+
+    async def scenario(watched: Followed) -> None:
+        for branch, image in (("next", "app:2"), ("main", "app:1")):
+            await asyncio.to_thread(repository.git, "checkout", "--quiet", branch)
+            await until(lambda image=image: all(watched.image(name) == image for name in stacks))  # type: ignore[misc]
+
+    assert all(pruned == () for pruned in run_scenario(tmp_path / "work", scenario).pruned)
+
+
+def test_directory_source_ignores_changes_in_hidden_and_excluded_directories(root: Path) -> None:
+    write(root, {".git/index": "", "data/state": ""})
+
+    async def scenario(watched: Followed) -> None:
+        deployed, reported = len(watched.cluster.deployed), len(watched.cluster.reports)
+        for number in range(20):
+            write(root, {".git/index": str(number), "data/stack.yaml": "no stack", "readme.md": str(number)})
+        (root / "shop.yaml").write_text(a_stack_file("app:2"))
+        await watched.runs("app:2")
+        assert (len(watched.cluster.deployed), len(watched.cluster.reports)) == (deployed + 1, reported + 1)
+
+    run_scenario(root, scenario, exclude=(root / "data",))
+
+
+def test_touching_a_stack_file_does_not_redeploy(root: Path) -> None:
+    async def scenario(watched: Followed) -> None:
+        os.utime(root / "shop.yaml")
+        (root / "other.yaml").write_text(a_stack_file("other:2"))
+        await watched.runs("other:2", "other")
+        (root / "shop.yaml").write_text(a_stack_file("app:1"))
+        (root / "other.yaml").write_text(a_stack_file("other:3"))
+        await watched.runs("other:3", "other")
+        assert len(watched.cluster.deployed) == 3
+
+    run_scenario(root, scenario)
+
+
+def test_periodic_poll_detects_a_change_without_a_file_system_event(root: Path) -> None:
+    elsewhere = root.parent / "far" / "away"
+    write(elsewhere, {"real.yaml": a_stack_file("linked:1")})
+    (root.parent / "hop").symlink_to(elsewhere)
+    (root / "linked.yaml").symlink_to(root.parent / "hop" / "real.yaml")
+
+    async def scenario(watched: Followed) -> None:
+        write(root.parent / "far" / "again", {"real.yaml": a_stack_file("linked:2")})
+        (root.parent / "hop2").symlink_to(root.parent / "far" / "again")
+        (root.parent / "hop2").rename(root.parent / "hop")
+        await watched.runs("linked:2", "linked")
+
+    run_scenario(root, scenario, sweep_seconds=0.2)
+
+
+def test_directory_source_quickly_detects_a_change_in_one_of_200_stacks(tmp_path: Path) -> None:
+    root = tmp_path / "many"
+    write(root, {f"s{number:03d}/stack.yaml": a_stack_file("app:1") for number in range(200)})
+
+    async def scenario(watched: Followed) -> None:
+        quickest = SWEEP_SECONDS
+        for number in range(2, 5):
+            began = time.monotonic()
+            write(root, {"s100/stack.yaml": a_stack_file(f"app:{number}")})
+            await watched.runs(f"app:{number}", "s100")
+            quickest = min(quickest, time.monotonic() - began)
+        assert quickest < SWEEP_SECONDS / 4
+
+    run_scenario(root, scenario)

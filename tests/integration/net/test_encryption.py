@@ -1,0 +1,139 @@
+"""Encrypted overlay networks: no plaintext crosses the wire, and connections survive a WireGuard key rotation."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from stackd.engine.state.network_keys import KEY, NEXT, READY, ROUND
+from tests.support.hosts import overlay_host
+from tests.support.hosts.namespaces import Host, network_of_hosts
+
+pytestmark = pytest.mark.needs("root", "net", "wireguard")
+
+WORD = "a secret word"
+
+SERVER = f"""
+import socket, time
+server = socket.create_server(("", 80))
+print("listens", flush=True)
+client, _ = server.accept()
+try:
+    while True:
+        client.sendall(b"{WORD} " * 100)
+        time.sleep(0.01)
+except OSError:
+    pass  # it has heard enough
+"""
+
+CLIENT = """
+import select, socket, sys, time
+longest, total, left = 0, 0, 100_000
+with socket.create_connection(("10.9.0.2", 80), timeout=10) as client:
+    print("connected", flush=True)
+    while left > 0:
+        before, is_asked = time.monotonic(), select.select([sys.stdin], [], [], 0)[0]
+        heard = len(client.recv(99999))
+        longest = max(longest, time.monotonic() - before)
+        total, left = total + heard, left - heard * bool(is_asked)
+print(total, longest)
+"""
+
+WIRE = f"""
+import select, socket, sys
+wire, ports, read = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3)), set(), False
+wire.bind(("eth0", 0))
+print("listens", flush=True)
+while wire in select.select([wire, sys.stdin], [], [])[0]:
+    packet = wire.recv(2000)
+    read = read or b"{WORD}" in packet
+    if packet[12:14] == bytes([8, 0]) and packet[23] == socket.IPPROTO_UDP:
+        ports.add(int.from_bytes(packet[36:38], "big"))
+print(read, *ports)
+"""
+
+LOSE_A_HANDSHAKE = "add rule inet cut input udp dport 2378 @th,64,8 1 quota until 200 bytes counter drop"
+"""Drops the next handshake initiation (176 bytes). Dropping one on each host simulates two handshakes that collide."""
+
+
+@pytest.fixture
+def hosts() -> Iterator[list[Host]]:
+    with network_of_hosts(2) as network:
+        yield network.hosts
+
+
+def key_in(features: list[str], prefix: str) -> str:
+    return next((word.removeprefix(prefix) for word in features if word.startswith(prefix)), "")
+
+
+def test_encrypted_network_sends_no_plaintext_and_keeps_connections_through_a_key_rotation(
+    hosts: list[Host], tmp_path: Path
+) -> None:
+    running: list[subprocess.Popen[str]] = []
+
+    def run(*command: str) -> subprocess.Popen[str]:
+        running.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        return running[-1]
+
+    def read_line(process: subprocess.Popen[str]) -> str:
+        assert process.stdout is not None
+        return process.stdout.readline()
+
+    def send_keys(keys: list[str], next_keys: list[str], key_round: int) -> list[list[str]]:
+        """Send these keys to all hosts, and return the feature flags that each host then reports."""
+        peers = [(host.address, *both) for host, *both in zip(hosts, keys, next_keys, strict=True)]
+        for process in host_processes:
+            assert process.stdin is not None
+            process.stdin.write(json.dumps((peers, key_round)) + "\n")
+            process.stdin.flush()
+        answers = [read_line(process).split() for process in host_processes]
+        assert [answer[0] for answer in answers] == ["ready", "ready"]
+        return answers
+
+    try:
+        host_processes = [
+            run(*host.enter, sys.executable, overlay_host.__file__, str(tmp_path / host.namespace), str(host.number + 1))
+            for host in hosts
+        ]
+        first = [read_line(process).split() for process in host_processes]
+        tasks, keys = [features[0] for features in first], [key_in(features, KEY) for features in first]
+        send_keys(keys, ["", ""], 0)
+        inside = [("nsenter", "--net", "--target", task, sys.executable, "-c") for task in tasks]
+        wire, server = run(*hosts[0].enter, sys.executable, "-c", WIRE), run(*inside[1], SERVER)
+        assert read_line(wire) == read_line(server) == "listens\n"
+        client = run(*inside[0], CLIENT)
+        assert read_line(client) == "connected\n"
+
+        # Request a rotation: each host generates a key, reports that it is ready for the other's, and switches over.
+        next_keys = [key_in(features, NEXT) for features in send_keys(keys, ["", ""], 1)]
+        assert all(next_keys)
+        assert not {*next_keys} & {*keys}
+        ready = [key_in(features, READY) for features in send_keys(keys, next_keys, 1)]
+        assert ready == [next_keys[1][:8], next_keys[0][:8]]
+        for host in hosts:
+            host.run("nft", LOSE_A_HANDSHAKE)
+        changed = send_keys(next_keys, ["", ""], 1)
+        assert [key_in(features, KEY) for features in changed] == next_keys
+        assert [key_in(features, ROUND) for features in changed] == ["1", "1"]
+        assert not any(key_in(features, NEXT) or key_in(features, READY) for features in changed)
+        # The connection continues with the new keys. The client exits after receiving another 100 kB.
+        total, longest = client.communicate("\n", timeout=60)[0].split()
+        print(f"{total} bytes, longest silence {float(longest):.3f} s")
+        assert float(longest) < 4.8, "WireGuard alone takes five seconds for another handshake"
+        assert any("packets 1 " in host.run("nft", "list chain inet cut input") for host in hosts)
+
+        read, *ports = wire.communicate(timeout=10)[0].split()
+        assert (read, ports) == ("False", ["2378"])
+    finally:
+        for process in running[: len(hosts)]:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.communicate(timeout=20)  # a host stops wireguard-go when its stdin closes
+        for process in running:
+            process.kill()
+            process.wait()

@@ -1,0 +1,95 @@
+"""No task starts to use a volume while it is being restored or moved to another node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from stackd.agent.tasks.task_set import TaskSet
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.task_state import TaskState
+from stackd.simulation.executor import FakeExecutor
+from stackd.simulation.host import FakeHost
+from stackd.simulation.loop import VirtualClock, run
+from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
+from tests.support.builders.agent import NODE, a_host, an_assignment, assignments, desiring, until
+
+MOUNTS = (Mount(type=MountType.VOLUME, source="shop_data", target="/data"),)
+DATABASE = TaskSpec(container=ContainerSpec(image="img:stops-in-5s", mounts=MOUNTS))
+
+
+def run_with_task_set(story: Callable[[TaskSet, dict[str, TaskState]], Awaitable[None]], host: FakeHost | None = None) -> None:
+    """Run `story` against the task set of one agent process."""
+
+    place = host or a_host()
+
+    async def main() -> None:
+        clock, states = VirtualClock(), dict[str, TaskState]()
+
+        def report(status: TaskStatus) -> None:
+            states[status.id] = status.state
+
+        async with asyncio.TaskGroup() as group:
+            tasks = TaskSet(NODE, FakeExecutor(place, clock), place.states, report, clock, group, lambda _: True)
+            await tasks.restore()
+            story_task = asyncio.create_task(story(tasks, states))
+            await story_task
+            tasks.apply(assignments(0, complete=True))
+            await tasks.wait_idle()
+
+    run(main())
+
+
+def test_new_task_waits_until_its_volume_is_unlocked() -> None:
+    async def story(tasks: TaskSet, states: dict[str, TaskState]) -> None:
+        first = an_assignment("t1", spec=DATABASE)
+        tasks.apply(assignments(1, first, specs=[DATABASE]))
+        await until(lambda: states.get("t1") is TaskState.RUNNING)
+        async with tasks.lock_volume("shop_data"):
+            following = an_assignment("t2", spec=DATABASE)
+            tasks.apply(assignments(2, desiring(first, TaskState.SHUTDOWN), following))
+            await tasks.wait_unused("shop_data")
+            assert states["t1"] is TaskState.SHUTDOWN
+            await asyncio.sleep(60)
+            assert states["t2"] is TaskState.ACCEPTED
+        await until(lambda: states["t2"] is TaskState.RUNNING)
+
+    run_with_task_set(story)
+
+
+def test_interrupted_volume_move_keeps_the_lock_until_complete_assignments_arrive() -> None:
+    async def until_it_is_over(tasks: TaskSet) -> None:
+        async with tasks.lock_for_move("shop_data"):
+            await asyncio.Event().wait()
+
+    async def starts_after_resync(tasks: TaskSet, states: dict[str, TaskState]) -> None:
+        task = an_assignment("t1", spec=DATABASE)
+        tasks.apply(assignments(1, task, specs=[DATABASE], complete=False))
+        await asyncio.sleep(60)
+        assert states["t1"] is TaskState.ACCEPTED
+        tasks.apply(assignments(1, task, specs=[DATABASE]))
+        await until(lambda: states["t1"] is TaskState.RUNNING)
+
+    async def session_ends(tasks: TaskSet, states: dict[str, TaskState]) -> None:
+        leaving = asyncio.create_task(until_it_is_over(tasks))
+        await asyncio.sleep(1)
+        leaving.cancel()
+        await asyncio.wait([leaving])
+        await starts_after_resync(tasks, states)
+        assert host.states.load_leaving() == ()
+
+    host = a_host()
+    run_with_task_set(session_ends, host)
+    killed = a_host()
+    killed.states.save_leaving(("shop_data",))
+    run_with_task_set(starts_after_resync, killed)
+
+
+def test_finished_volume_move_is_removed_from_the_state_store() -> None:
+    async def story(tasks: TaskSet, states: dict[str, TaskState]) -> None:
+        async with tasks.lock_for_move("shop_data"):
+            assert host.states.load_leaving() == ("shop_data",)
+        assert host.states.load_leaving() == ()
+
+    host = a_host()
+    run_with_task_set(story, host)

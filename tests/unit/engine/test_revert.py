@@ -1,0 +1,123 @@
+"""Tests of `--on-failure revert`, which reverts a failed revision to the last converged one."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from stackd.engine.admit.inputs import Applied, FullPass, PutSource, Rejected
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SourceKind
+from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after, deploy_with_migration
+from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
+from tests.unit.engine.test_moved_sources import INFRA
+
+
+def a_cluster_with_source(**fields: Any) -> ToyCluster:
+    cluster = ToyCluster()
+    source = Source(name="infra", kind=SourceKind.GIT, location="https://git.test/one", reverts=True, **fields)
+    cluster.submit(PutSource(source=source, principal=TEST_USER))
+    return cluster
+
+
+def commit(cluster: ToyCluster, label: str, *images: str) -> Any:
+    """Deploy a commit whose stack has one service per image."""
+    services = [(f"s{number}", a_spec(image), settings(1)) for number, image in enumerate(images)]
+    return cluster.deploy(*services, source="infra", principal=INFRA, label=label)
+
+
+def results(cluster: ToyCluster) -> list[tuple[str, str, str]]:
+    rows = sorted(cluster.view.revisions.values(), key=lambda row: (row.created_at, row.id))
+    return [(row.label, row.state.value, row.back_from) for row in rows]
+
+
+def test_failed_commit_is_reverted_to_the_last_converged_one() -> None:
+    cluster = a_cluster_with_source()
+    commit(cluster, "good", "v1", "v1")
+    cluster.settle()
+    commit(cluster, "bad", "v2", BAD)
+    cluster.until(lambda: len(cluster.view.revisions) == 3)
+    cluster.settle()
+    assert results(cluster) == [("good", "converged", ""), ("bad", "failed", ""), ("good", "converged", "bad")]
+    assert cluster.images("shop_s0") + cluster.images("shop_s1") == ["v1", "v1"]
+
+    refused = commit(cluster, "bad", "v2", BAD)
+    assert isinstance(refused, Rejected)
+    assert refused.code == "source.held"
+    assert isinstance(commit(cluster, "better", "v3", "v3"), Applied)
+    cluster.settle()
+    assert cluster.images("shop_s0") + cluster.images("shop_s1") == ["v3", "v3"]
+
+
+def test_leader_change_does_not_repeat_an_automatic_revert() -> None:
+    """A new leader checks for failed revisions, because the old one may have stopped right after storing the failure."""
+    cluster = a_cluster_with_source()
+    commit(cluster, "good", "v1")
+    cluster.settle()
+    commit(cluster, "bad", BAD)
+    cluster.until(lambda: len(cluster.view.revisions) == 3)
+    cluster.new_leader()
+    cluster.submit(FullPass())
+    cluster.settle()
+    assert len(cluster.view.revisions) == 3
+
+
+def test_newer_commit_is_not_reverted_for_the_failure_of_an_earlier_one() -> None:
+    cluster = a_cluster_with_source()
+    commit(cluster, "good", "v1", "v1")
+    cluster.settle()
+    commit(cluster, "bad", "v1", BAD)
+    cluster.round()
+    commit(cluster, "newer", "v2", "v2")
+    cluster.settle()
+    assert [label for label, _, _ in results(cluster)] == ["good", "bad", "newer"]
+
+
+def test_failed_first_commit_is_not_reverted_and_emits_one_event() -> None:
+    cluster = a_cluster_with_source()
+    commit(cluster, "bad", BAD)
+    cluster.rounds(30)
+    commit(cluster, "worse", "crashing")
+    cluster.rounds(60)
+    cluster.new_leader()
+    assert all(not back_from for _, _, back_from in results(cluster))
+    assert cluster.event_kinds().count("revision.stays") <= 2
+
+
+def test_failed_manual_deploy_reverts_only_its_own_stack() -> None:
+    cluster = ToyCluster()
+    cluster.deploy(("web", a_spec("v1"), settings(1)), stack="blog")
+    cluster.deploy(("web", a_spec("v1"), settings(1)), label="shop-1")
+    cluster.settle()
+    cluster.deploy(("web", a_spec(BAD), settings(1)), label="shop-2", reverts=True)
+    cluster.until(lambda: len(cluster.view.revisions) == 4)
+    cluster.settle()
+    assert cluster.images("shop_web") == cluster.images("blog_web") == ["v1"]
+    assert results(cluster)[-1] == ("shop-1", "converged", "shop-2")
+
+
+def test_failed_commit_stays_deployed_without_automatic_revert() -> None:
+    cluster = a_cluster_with_source()
+    source = cluster.view.sources.get("infra")
+    assert source is not None
+    commit(cluster, "good", "v1")
+    cluster.settle()
+
+    cluster.put(msgspec.structs.replace(source, reverts=False))
+    commit(cluster, "bad", BAD)
+    cluster.rounds(60)
+    assert results(cluster)[-1][:2] == ("bad", "failed")
+
+
+def test_revert_neither_reruns_nor_waits_for_jobs() -> None:
+    """An older migration often fails on the schema that a newer one created."""
+    cluster = ToyCluster()
+    deploy_with_migration(cluster, "v1")
+    cluster.settle()
+    cluster.deploy(("migrate", a_job_spec("v2"), JOB), ("web", a_spec(BAD), after("migrate", COMPLETED, 2)), reverts=True)
+    cluster.until(lambda: len(cluster.view.revisions) == 3)
+    cluster.settle()
+    assert cluster.images() == ["v1", "v1"]
+    assert cluster.service("shop_migrate").iteration == 2
+    assert results(cluster)[-1][1] == "converged"

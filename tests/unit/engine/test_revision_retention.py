@@ -1,0 +1,144 @@
+"""Tests of revision retention: change lists, manifests, and the content that they reference."""
+
+from __future__ import annotations
+
+import pytest
+
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.time import MINUTE
+from stackd.engine.admit.changes import CHANGES_KEPT
+from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, StageContent
+from stackd.engine.slots import manifest_retention
+from stackd.engine.state.manifest import FileManifest
+from stackd.engine.state.model import Blob, Revision
+from stackd.engine.state.values import Change, ChangeAction
+from stackd.spec.digest import blob_digest
+from stackd.spec.key_positions import KeyPosition
+from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
+
+TEXT = b"hello"
+
+
+def revision(cluster: ToyCluster, label: str) -> Revision:
+    (found,) = (row for row in cluster.view.revisions.values() if row.label == label)
+    return found
+
+
+def age(cluster: ToyCluster) -> None:
+    """Advance the time past the TTL of staged content and trigger garbage collection."""
+    cluster.rounds(12, after_ns=MINUTE)
+    cluster.new_leader()
+
+
+def images(cluster: ToyCluster) -> set[str]:
+    return {row.spec.container.image for row in cluster.view.specs.values()}
+
+
+def test_revision_retains_its_manifest_and_content_after_the_stack_is_removed() -> None:
+    cluster = ToyCluster()
+    cluster.submit(StageContent(blobs=(Blob(digest=blob_digest(TEXT), data=TEXT),)))
+    conf = FileManifest(name="shop_conf", digest=blob_digest(TEXT))
+    cluster.run(a_spec("v1"), label="c1", objects={"configs": (conf,)})
+    cluster.settle()
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
+    cluster.until(lambda: not cluster.view.services)
+    age(cluster)
+    (digest,) = revision(cluster, "c1").manifests
+    kept = cluster.view.manifests.get(digest)
+    assert (kept.stack.name, kept.stack.configs) == ("shop", (conf,))
+    assert images(cluster) == {"v1"}
+    assert blob_digest(TEXT) in cluster.view.blobs
+
+
+def test_only_the_latest_revisions_retain_their_manifests(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 2)
+    cluster = ToyCluster()
+    for number in range(1, 5):
+        cluster.run(a_spec(f"v{number}"), label=f"c{number}")
+        cluster.settle()
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
+    cluster.until(lambda: not cluster.view.services)
+    age(cluster)
+    assert [bool(revision(cluster, f"c{number}").manifests) for number in range(1, 5)] == [False, False, True, True]
+    assert images(cluster) == {"v3", "v4"}
+    assert len(cluster.view.manifests) == 2
+
+
+def test_large_files_from_git_reduce_the_number_of_retained_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Files that two revisions share are counted once."""
+    monkeypatch.setattr(manifest_retention, "KEPT_FILES_BYTES", 25)
+    cluster = ToyCluster()
+    for number, content in enumerate("abcc"):
+        mount = Mount(type=MountType.BIND, source="./html", target="/www", size_bytes=10, content=content)
+        cluster.run(TaskSpec(container=ContainerSpec(image=f"v{number}", mounts=(mount,))), label=f"c{number}")
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
+    cluster.until(lambda: not cluster.view.services)
+    age(cluster)
+    assert [bool(revision(cluster, f"c{number}").manifests) for number in range(4)] == [False, True, True, True]
+    assert images(cluster) == {"v1", "v2", "v3"}
+
+
+def test_large_configs_reduce_the_number_of_retained_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(manifest_retention, "KEPT_BYTES", 60_000)
+    cluster = ToyCluster()
+    for number in range(1, 4):
+        data = bytes([number]) * 25_000
+        cluster.submit(StageContent(blobs=(Blob(digest=blob_digest(data), data=data),)))
+        conf = FileManifest(name="shop_conf", digest=blob_digest(data))
+        cluster.run(a_spec(f"v{number}"), label=f"c{number}", objects={"configs": (conf,)})
+        cluster.settle()
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
+    cluster.until(lambda: not cluster.view.services)
+    age(cluster)
+    assert [bool(revision(cluster, f"c{number}").manifests) for number in range(1, 4)] == [False, True, True]
+    assert len(cluster.view.blobs) == 2
+
+
+def test_identical_manifests_are_stored_once() -> None:
+    cluster = ToyCluster()
+    cluster.run(a_spec("v1"), source="main", label="c1")
+    cluster.run(a_spec("v1"), source="main", label="c2")
+    assert revision(cluster, "c1").manifests == revision(cluster, "c2").manifests
+    assert len(cluster.view.manifests) == 1
+
+
+def test_revision_changes_use_stack_file_keys_and_source_positions() -> None:
+    cluster = ToyCluster()
+    places = (
+        KeyPosition(service="shop_web", key="", file="shop.yaml", line=3),
+        KeyPosition(service="shop_web", key="image", file="shop.yaml", line=4),
+    )
+    cluster.deploy(("web", a_spec("v1"), settings(1)), ("old", a_spec("v1"), settings(1)), label="c1", places=places)
+    created = revision(cluster, "c1").changes
+    assert created == (
+        Change(service="shop_web", action=ChangeAction.CREATE, file="shop.yaml", line=3),
+        Change(service="shop_old", action=ChangeAction.CREATE),
+    )
+    cluster.deploy(("web", a_spec("v2"), settings(3)), label="c2", places=places)
+    update = ChangeAction.UPDATE
+    assert revision(cluster, "c2").changes == (
+        Change(service="shop_web", action=update, key="deploy.replicas", before="1", after="3", file="shop.yaml", line=3),
+        Change(service="shop_web", action=update, key="image", before="v1", after="v2", file="shop.yaml", line=4),
+        Change(service="shop_old", action=ChangeAction.REMOVE),
+    )
+
+
+def test_long_revision_change_list_is_truncated() -> None:
+    cluster = ToyCluster()
+    services = [(f"s{number}", a_spec("v1"), settings(0)) for number in range(CHANGES_KEPT + 5)]
+    cluster.deploy(*services, label="c1")
+    found = revision(cluster, "c1")
+    assert (len(found.changes), found.unlisted) == (CHANGES_KEPT, 5)
+
+
+def test_manifests_and_changes_are_not_stored_at_feature_level_1() -> None:
+    cluster = ToyCluster(level=1)
+    cluster.run(a_spec("v1"), label="c1")
+    cluster.settle()
+    assert (revision(cluster, "c1").manifests, revision(cluster, "c1").changes) == ((), ())
+    assert len(cluster.view.manifests) == 0
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    cluster.run(a_spec("v2"), label="c2")
+    cluster.settle()
+    assert len(revision(cluster, "c2").manifests) == 1

@@ -1,0 +1,32 @@
+"""Tests that each common git failure has its own hint."""
+
+from __future__ import annotations
+
+import pytest
+
+from stackd.gitops.git_hints import hint_for_git_error
+
+
+@pytest.mark.parametrize(
+    ("words", "step"),
+    [
+        (
+            "No ED25519 host key is known for git.example.org and you have requested strict checking",
+            "`ssh-keyscan HOST > FILE`",
+        ),
+        ("git@git.example.org: Permission denied (publickey); Could not read from remote repository", "as a deploy key"),
+        ("Authentication failed for 'https://git.example.org/ops.git/'", "`stackd source update ops --token-file FILE`"),
+        ("could not read Username for 'https://git.example.org': terminal prompts disabled", "--token-file"),
+        ("unable to access 'https://git.example.org/': server certificate verification failed", "--ca FILE"),
+        ("repository 'https://git.example.org/certificates.git/' not found", "check the URL"),
+        ("ssh: connect to host git.example.org port 22: Connection refused", "that the managers can reach the server"),
+        ("unable to access 'https://git.example.org/': Could not resolve host: git.example.org", "`stackd sync ops`"),
+    ],
+)
+def test_git_error_hint_matches_the_cause(words: str, step: str) -> None:
+    assert step in hint_for_git_error("ops", "source.git.failed", f"git ls-remote: {words}")
+
+
+def test_no_hint_for_an_unknown_or_non_git_error() -> None:
+    assert hint_for_git_error("ops", "source.git.failed", "git fetch: early EOF") == ""
+    assert hint_for_git_error("ops", "spec.file.missing", "shop.yaml:3:1: the file does not exist") == ""

@@ -1,0 +1,44 @@
+"""Tests of webhook signature verification, using the examples from the git hosts' documentation."""
+
+from __future__ import annotations
+
+import pytest
+
+from stackd.gitops.webhooks import WebhookSignature
+
+SECRET, BODY = "It's a Secret to Everybody", b"Hello, World!"
+DIGEST = "757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17"
+"""The example signature from GitHub's page on validating webhook deliveries."""
+
+
+def is_valid(headers: dict[str, str], secret: str = SECRET, body: bytes = BODY) -> bool:
+    signature = WebhookSignature(secret, headers)
+    for start in range(0, len(body), 5):
+        signature.update(body[start : start + 5])
+    return signature.is_valid()
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"x-hub-signature-256": f"sha256={DIGEST}"},
+        {"x-gitea-signature": DIGEST},
+        {"x-forgejo-signature": DIGEST, "x-gitea-signature": DIGEST, "x-hub-signature-256": f"sha256={DIGEST}"},
+        {"x-gitlab-token": SECRET},
+    ],
+)
+def test_webhook_signature_is_verified_for_each_git_host_header(headers: dict[str, str]) -> None:
+    assert is_valid(headers)
+    assert not is_valid(headers, secret="another")
+    assert not is_valid(headers, secret="")
+    wrong = {name: value[:-1] + "0" for name, value in headers.items()}
+    assert not is_valid(wrong)
+
+
+def test_webhook_signature_is_invalid_for_a_changed_body_or_a_bad_first_header() -> None:
+    assert not is_valid({"x-hub-signature-256": f"sha256={DIGEST}"}, body=b"Hello, World?")
+    assert not is_valid({"x-hub-signature-256": DIGEST})
+    assert not is_valid({"x-hub-signature-256": "sha256=0", "x-gitlab-token": SECRET})
+    assert not is_valid({"x-gitlab-token": "\xe9"})
+    assert not is_valid({})
+    assert not is_valid({"x-gitlab-token": ""}, secret="")

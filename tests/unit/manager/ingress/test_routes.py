@@ -1,0 +1,163 @@
+"""Tests of the routes and certificates sent to ingress nodes, and of their public views."""
+
+from __future__ import annotations
+
+import msgspec
+
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_FEATURE, OVERLAY_FEATURE
+from stackd.base.ids import BlobDigest, NodeId
+from stackd.base.records import pairs
+from stackd.base.time import DAY, MINUTE, Instant
+from stackd.engine.admit.inputs import PutCertificates, RegisterNode, UpdateCluster, UpdateNode
+from stackd.engine.state.model import ENTRY_LABEL, Blob, Certificate, CertificateOrder, Secret
+from stackd.engine.state.values import Acme
+from stackd.engine.state.view import View
+from stackd.ingress.desired_state import NO_INGRESS, NodeIngress, merge_ingress_update
+from stackd.manager.ingress.routes import ALL, RouteTable
+from stackd.manager.views.ingress import name_problems, name_views
+from stackd.security import internal_ca
+from stackd.spec.stack import Port, Route, ServiceSettings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, settings
+from tests.support.builders.manager import NOW, unseal
+from tests.support.builders.network import FRONT, a_spec_on
+
+NODE1, NODE2 = NodeId("node1"), NodeId("node2")
+
+
+class RouteHarness:
+    """A two-node cluster with multi-host networking, and the routes that its ingress nodes have received."""
+
+    def __init__(self) -> None:
+        self.cluster = ToyCluster(2)
+        for number in (1, 2):
+            described = a_description(number)
+            words = (*described.features, CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, INGRESS_FEATURE)
+            described = msgspec.structs.replace(described, features=words)
+            self.cluster.submit(RegisterNode(id=NodeId(f"node{number}"), description=described, address=f"192.0.2.{number}"))
+        self.sites = RouteTable(self.cluster.view, unseal)
+        self.seen = len(self.cluster.history)
+        self.known: dict[NodeId, NodeIngress] = {NODE1: NO_INGRESS, NODE2: NO_INGRESS}
+
+    @property
+    def view(self) -> View:
+        return self.cluster.view
+
+    def entry(self, node: NodeId, value: str = "on") -> None:
+        self.cluster.submit(UpdateNode(id=node, labels=pairs({ENTRY_LABEL: value}), principal=TEST_USER))
+
+    def deploy(self, image: str = "v1", *routes: Route, **fields: object) -> None:
+        wanted: ServiceSettings = settings(2, routes=routes or (Route(host="app.test", port=80),), **fields)
+        self.cluster.deploy(("web", a_spec_on("shop_front", image=image), wanted), objects={"networks": (FRONT,)})
+
+    def servers(self, node: NodeId, host: str = "app.test") -> set[str]:
+        """Apply all pending updates and return the backend tasks that a node has for a route."""
+        changed: set[str] = set()
+        for changes in self.cluster.history[self.seen :]:
+            changed |= self.sites.notice(changes)
+        self.seen = len(self.cluster.history)
+        for one in self.known:
+            for message in self.sites.messages(one, changed or ()) if changed else ():
+                self.known[one] = merge_ingress_update(self.known[one], message)
+            complete = NO_INGRESS
+            for message in self.sites.messages(one, (ALL,)):
+                complete = merge_ingress_update(complete, message)
+            assert self.known[one] == complete, "news and the whole are the same"
+        return {server.task for site in self.known[node].sites if site.host == host for server in site.servers}
+
+
+def test_ingress_route_has_the_running_tasks_of_all_nodes_and_follows_updates() -> None:
+    harness = RouteHarness()
+    harness.deploy()
+    harness.cluster.settle()
+    assert harness.servers(NODE1) == set()
+    harness.entry(NODE1)
+    assert harness.servers(NODE1) == {task.id for task in harness.cluster.running()}
+    assert len(harness.servers(NODE1)) == 2
+    assert harness.servers(NODE2) == set()
+    harness.deploy("v2")
+    for _ in range(60):
+        harness.cluster.round()
+        live = {task.id for task in harness.cluster.running() if task in harness.cluster.live()}
+        assert harness.servers(NODE1) == live
+    harness.cluster.crash(2)
+    assert harness.servers(NODE1) <= {task.id for task in harness.view.tasks_of_node(NODE1)}
+
+
+def test_certificates_are_sent_only_to_ingress_nodes_for_routed_host_names() -> None:
+    harness = RouteHarness()
+    harness.deploy()
+    harness.entry(NODE1)
+    harness.servers(NODE1)
+    certificate = Certificate(host="app.test", chain=b"chain", sealed_key=b"yek", issued_at=NOW, renew_at=NOW, until=NOW)
+    harness.cluster.submit(PutCertificates(certificates=(certificate,)))
+    harness.servers(NODE1)
+    assert [chain.pem for chain in harness.known[NODE1].chains] == [b"keychain"]
+    assert harness.known[NODE2].chains == ()
+    harness.deploy("v1", Route(host="b.test", port=80))
+    harness.servers(NODE1)
+    assert harness.known[NODE1].chains == ()
+
+
+def test_custom_certificate_comes_from_a_secret_and_an_invalid_one_is_not_sent() -> None:
+    harness = RouteHarness()
+    root, key = internal_ca.new_root("c", NOW)
+    pair = b"".join(internal_ca.issue(root, key, "app.test", NOW))
+    for name, data in (("good", pair), ("bad", b"nothing")):
+        blob = Blob(digest=BlobDigest(name), data=data[::-1], sealed=True)
+        harness.cluster.put(blob, Secret(name=name, id=name, digest=blob.digest, created_at=NOW, updated_at=NOW))
+    harness.entry(NODE1)
+    for name, sent in (("good", [pair]), ("bad", []), ("missing", [])):
+        harness.deploy("v1", Route(host="app.test", port=80, tls=name))
+        harness.servers(NODE1)
+        assert [chain.pem for chain in harness.known[NODE1].chains] == sent
+
+
+def test_route_view_explains_why_a_route_is_not_served() -> None:
+    harness = RouteHarness()
+    harness.deploy("v1", Route(host="app.test", port=80), Route(host="app.example.com", port=80))
+    assert [problem.next for problem in name_problems(harness.view)] != []
+    harness.entry(NODE1)
+    assert list(name_problems(harness.view)) == []
+    assert [one.message for one in name_views(harness.view)] == ["shop_web has no running task"] * 2
+    harness.cluster.settle()
+    public, own = name_views(harness.view)
+    assert public.served
+    assert "HTTP only" in public.message
+    assert (own.name, own.port, own.https) == ("app.test", 80, False)
+
+
+def test_route_view_shows_certificate_errors_and_the_old_certificates_expiry() -> None:
+    harness = RouteHarness()
+    harness.entry(NODE1)
+    harness.deploy("v1", Route(host="*.example.com", port=80), Route(host="app.example.com", port=80))
+    harness.cluster.settle()
+    harness.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com"), principal=TEST_USER))
+    star, app = name_views(harness.view)
+    assert "--acme-hook PROGRAM" in star.message
+    assert app.message == "the certificate is being ordered"
+
+    refused = CertificateOrder(
+        host="app.example.com", trouble='the authority refused: "no"', attempts=1, next_try=Instant(90 * MINUTE)
+    )
+    harness.cluster.submit(PutCertificates(orders=(refused,)))
+    assert name_views(harness.view)[1].message == 'the authority refused: "no". Next try 1970-01-01 01:30 UTC'
+    old = Certificate(host="app.example.com", chain=b"", sealed_key=b"", issued_at=NOW, renew_at=NOW, until=Instant(9 * DAY))
+    harness.cluster.submit(PutCertificates(certificates=(old,)))
+    app = name_views(harness.view)[1]
+    assert app.https
+    assert app.message.startswith('certificate renewal failed: the authority refused: "no".')
+    assert app.message.endswith("The current certificate is valid until 1970-01-10")
+
+    harness.cluster.submit(UpdateCluster(acme=Acme(email="ops@example.com", hook="/bin/dns"), principal=TEST_USER))
+    assert harness.view.name_orders["app.example.com"].next_try == 0, "what was wrong may be right now"
+    assert name_views(harness.view)[0].message == "the certificate is being ordered"
+
+
+def test_service_that_publishes_an_ingress_port_is_reported_as_a_problem() -> None:
+    harness = RouteHarness()
+    harness.entry(NODE1)
+    spec = a_spec_on("shop_front", ports=(Port(target=8000, published=80),))
+    harness.cluster.deploy(("web", spec, settings()), objects={"networks": (FRONT,)})
+    assert [problem.what for problem in name_problems(harness.view)] == ["shop_web publishes port 80"]
+    harness.entry(NODE1, "8080:8443")
+    assert list(name_problems(harness.view)) == []

@@ -1,0 +1,110 @@
+"""Tests of ack tracking for connection draining."""
+
+from __future__ import annotations
+
+import math
+
+import msgspec
+import pytest
+
+from stackd.base.ids import NodeId
+from stackd.base.records import encode
+from stackd.engine.state.store import Store, Transaction
+from stackd.engine.state.task_state import TaskState
+from stackd.manager.networks.acks import AckTracker, NodeAcks, served_by_others
+from stackd.spec.stack import Port
+from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
+
+ONE, TWO = NodeId("n1"), NodeId("n2")
+
+
+def a_node(*, noted: int = 0, confirmed: bool = True) -> NodeAcks:
+    """Return the progress of a node that has acknowledged its snapshot and may have a change at index `noted`."""
+    node = NodeAcks()
+    node.confirm(node.send())
+    if noted:
+        node.note(noted)
+        number = node.send()
+        if confirmed:
+            node.confirm(number)
+    return node
+
+
+def test_node_is_settled_once_it_acknowledges_its_latest_update() -> None:
+    node = NodeAcks()
+    assert node.settled == -1
+    node.confirm(node.send())
+    assert node.settled == math.inf
+    node.note(5)
+    first = node.send()
+    node.note(9)
+    assert node.is_behind
+    node.confirm(first)
+    assert node.settled == 5
+    node.confirm(node.send())
+    assert node.settled == math.inf
+
+
+def test_ack_tracker_waits_for_a_disconnected_node_until_it_catches_up() -> None:
+    tracker, first = AckTracker(), a_node()
+    assert tracker.settled({ONE: first, TWO: a_node()}) == math.inf
+    tracker.disconnected(TWO)
+    assert tracker.settled({ONE: first}) == -1
+    second = NodeAcks()
+    tracker.connected(TWO)
+    assert tracker.settled({ONE: first, TWO: second}) == -1
+    second.confirm(second.send())
+    assert tracker.settled({ONE: first, TWO: second}) == math.inf
+
+
+def test_ack_tracker_does_not_wait_for_a_down_node() -> None:
+    tracker = AckTracker()
+    tracker.disconnected(TWO)
+    tracker.drop(TWO)
+    assert tracker.settled({ONE: a_node()}) == math.inf
+
+
+def test_ack_tracker_skips_a_timed_out_node_until_it_catches_up() -> None:
+    tracker, first, second = AckTracker(), a_node(noted=7), a_node(noted=7, confirmed=False)
+    present = {ONE: first, TWO: second}
+    assert tracker.settled(present) == 0
+    assert tracker.give_up(present, 7) == {TWO}
+    assert tracker.settled(present) == math.inf
+    second.note(8)
+    assert tracker.settled(present) == math.inf
+    assert tracker.give_up(present, 8) == set()
+    second.confirm(second.send())  # caught up, so it is awaited again
+    assert tracker.settled(present) == math.inf
+    second.note(9)
+    assert tracker.settled(present) == 8
+
+
+def test_timed_out_node_is_awaited_again_after_it_restarts_and_catches_up() -> None:
+    tracker, first = AckTracker(), a_node()
+    tracker.disconnected(TWO)
+    assert tracker.give_up({ONE: first}, 3) == {TWO}
+    assert tracker.settled({ONE: first}) == math.inf
+    tracker.connected(TWO)
+    assert tracker.settled({ONE: first, TWO: a_node()}) == math.inf
+    tracker.disconnected(TWO)
+    assert tracker.settled({ONE: first}) == -1
+
+
+@pytest.mark.parametrize(
+    ("other", "published", "waits"),
+    [
+        (TaskState.RUNNING, True, True),
+        (TaskState.STARTING, True, False),  # no other task can take its clients
+        (TaskState.RUNNING, False, False),  # the task has no clients
+    ],
+)
+def test_stopping_task_is_drained_only_if_another_task_can_take_its_clients(
+    other: TaskState, *, published: bool, waits: bool
+) -> None:
+    spec = msgspec.structs.replace(a_spec(), ports=(Port(target=80, published=8080),) if published else ())
+    stopping = a_task("t1", spec=spec, desired=TaskState.SHUTDOWN)
+    statuses = (a_task_status("t1", TaskState.RUNNING), a_task_status("t2", other))
+    store = Store()
+    rows = (a_service(), a_spec_row(spec), stopping, a_task("t2", spec=spec), *statuses)
+    store.apply(1, encode(Transaction(now=NOW, puts=rows, deletes=())))
+    assert served_by_others(store.view, [stopping]) == (["t1"] if waits else [])

@@ -1,0 +1,61 @@
+"""The volume data checker detects lost data, and two tasks that use one volume."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+from stackd.base.ids import TaskId
+from stackd.base.time import Instant
+from stackd.engine.state.model import Cluster
+from stackd.engine.state.store import Changes, Store
+from stackd.simulation.host import FakeHost, ImageBehaviour
+from stackd.simulation.loop import run
+from stackd.simulation.volume_data import VolumeDataChecker
+
+
+def make_hosts_and_checker() -> tuple[FakeHost, FakeHost, VolumeDataChecker]:
+    hosts = [FakeHost(name, random.Random(1)) for name in ("east", "west")]
+    data, view = VolumeDataChecker(hosts), Store().view
+    raised = Cluster(id="c1", created_at=Instant(0), feature_level=2)
+    data.observe(view, view, Changes(1, Instant(0), (raised,)))
+    return hosts[0], hosts[1], data
+
+
+async def run_on(host: FakeHost, task: str, seconds: float = 5.0) -> None:
+    host.start(host.create(TaskId(task), slot="shop_db.1", volumes=("shop_data",)), ImageBehaviour())
+    await asyncio.sleep(seconds)
+
+
+def test_volume_checker_accepts_a_slot_that_restarts_with_its_data() -> None:
+    async def scenario() -> None:
+        east, _, data = make_hosts_and_checker()
+        for task in ("t1", "t2"):
+            await run_on(east, task)
+            east.remove(TaskId(task))
+        assert data.findings == []
+        assert data.found_again == 1
+
+    run(scenario())
+
+
+def test_volume_checker_detects_a_slot_that_starts_on_a_host_without_its_data() -> None:
+    async def scenario() -> None:
+        east, west, data = make_hosts_and_checker()
+        await run_on(east, "t1")
+        east.remove(TaskId("t1"))
+        await run_on(west, "t2")
+        (finding,) = data.findings
+        assert "starts on west with row None of shop_data, where row 1 was committed" in finding
+
+    run(scenario())
+
+
+def test_volume_checker_detects_two_tasks_on_one_volume() -> None:
+    async def scenario() -> None:
+        east, _, data = make_hosts_and_checker()
+        await run_on(east, "t1")
+        await run_on(east, "t2")
+        assert "where t1 still uses shop_data" in data.findings[0]
+
+    run(scenario())
