@@ -6,7 +6,7 @@ STAMP := $(VENV)/.installed
 PIP := -m pip --quiet --disable-pip-version-check
 ARGS ?=
 
-DEPLOY := tests/integration/cli/test_demo.py::test_the_demo_answers_a_request_and_leaves_nothing_behind
+DEPLOY := tests/integration/cli/test_demo.py::test_demo_serves_a_request_and_cleans_up
 RESOLVE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --universal \
   --python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links pyproject.toml
 UPGRADE ?= --upgrade

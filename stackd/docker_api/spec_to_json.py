@@ -142,7 +142,7 @@ def _network(view: View, attachment: NetworkAttachment) -> Body:
 
 def _container(view: View, container: ContainerSpec, *, by_docker: bool, defaults: bool) -> Body:
     """Return the `ContainerSpec` JSON. `by_docker` means that a Docker client created the service; such clients always set
-    `TaskInit`.
+    `Init`.
     """
     body = omit_empty(
         Image=container.image,

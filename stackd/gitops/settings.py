@@ -55,9 +55,9 @@ class StackRules:
 class SourceSettings:
     """The parsed content of `.stackd.yaml`.
 
-    A `prune_limit` of None uses the default limit. `forge` and `token` configure commit statuses, as in `NotificationSettings`. `positions`
-    locates each stack and directory named in the file, for warnings about unknown ones. With `reverts`, a failed commit is
-    rolled back to the last commit that converged.
+    A `prune_limit` of None uses the default limit. `forge` and `token` configure commit statuses, as in `NotificationSettings`.
+    `positions` locates each stack and directory named in the file, for warnings about unknown ones. With `reverts`, a failed
+    commit is rolled back to the last commit that converged.
     """
 
     top: DeployRules = DeployRules()

@@ -68,6 +68,7 @@ def install_signers(home: Path, signers: str) -> tuple[str, ...]:
 def unsigned_problem(commit: str, error: StackdError) -> Problem:
     """Return the problem to report for a commit that failed `git verify-commit` with `error`."""
     has_no_signature = error.message.endswith("exit status 1")  # git prints nothing for an unsigned commit
-    message = f"commit {commit[:12]} is not signed by an allowed signer: {'it has no signature' if has_no_signature else error.message}"
+    cause = "it has no signature" if has_no_signature else error.message
+    message = f"commit {commit[:12]} is not signed by an allowed signer: {cause}"
     hint = "sign the commit (`git commit --amend -S`), or allow its signer: `stackd source update NAME --signers FILE`"
     return Problem(UNSIGNED, message, hint=hint)

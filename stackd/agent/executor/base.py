@@ -175,7 +175,7 @@ class NetworkBackend(Protocol):
         ...
 
     def apply(self, message: NodeNetworks) -> None:
-        """Start applying the manager's desired network state, and return at once. Requires the feature `CLUSTER_NETWORKS_FEATURE`."""
+        """Start applying the manager's desired network state, and return at once. Requires `CLUSTER_NETWORKS_FEATURE`."""
         ...
 
     async def wait_applied(self) -> None:

@@ -80,7 +80,10 @@ class VolumeBackupRunner:
                     async with asyncio.timeout(FINAL_PASS_TIMEOUT_SECONDS):
                         second = await restic.back_up(folder, order.label, (node, CONSISTENT_TAG), first.snapshot)
                 except TimeoutError:
-                    reason = f"the final backup pass took longer than {FINAL_PASS_TIMEOUT_SECONDS:.0f} s, the limit for pausing or stopping tasks"
+                    reason = (
+                        f"the final backup pass took longer than {FINAL_PASS_TIMEOUT_SECONDS:.0f} s, "
+                        "the limit for pausing or stopping tasks"
+                    )
                     raise StackdError("backup.held_too_long", reason, retry=Retry.LATER) from None
             held = time.monotonic() - begun
             try:

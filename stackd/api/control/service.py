@@ -146,7 +146,7 @@ class Stacks(Message, frozen=True, kw_only=True):
 
 
 class Services(Message, frozen=True, kw_only=True):
-    """A list of services. `index` is the version of the state; `ManagerMonitor` sends a new list when it changes."""
+    """A list of services. `index` is the version of the state; `Watch` sends a new list when it changes."""
 
     items: tuple[ServiceView, ...]
     index: int = 0

@@ -114,7 +114,8 @@ def format_host_access_notice(allowed: tuple[str, ...]) -> str:
     """Format a notice about the host access that a new cluster allows to deployers and git sources."""
     return "\n".join(
         (
-            f"Host access for stacks from deployers and git sources: {format_allowlist(allowed)}. Admins have full host access.",
+            f"Host access for stacks from deployers and git sources: {format_allowlist(allowed)}. "
+            "Admins have full host access.",
             "To allow full host access for all stacks, run `stackd cluster update --allow-add host`.",
         )
     )

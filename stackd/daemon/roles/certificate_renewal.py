@@ -38,8 +38,8 @@ any moment. A thousand nodes retrying at this rate cost the managers half a CPU.
 
 
 class CertificateRenewer:
-    """Renews the node's certificate in the background (`run`). `renewed` is called after each renewal. `renew_with_ca_copy` self-signs
-    a replacement for an expired certificate, if this node is able to.
+    """Renews the node's certificate in the background (`run`). `renewed` is called after each renewal. `renew_with_ca_copy`
+    self-signs a replacement for an expired certificate, if this node is able to.
     """
 
     def __init__(

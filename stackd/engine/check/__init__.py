@@ -44,7 +44,8 @@ def _check_levels(view: View) -> Iterator[str]:
     for kind, table in TABLE_OF.items():
         for row in getattr(view, table).values():
             if required_level(row).level > level:
-                yield f"{kind.__name__} {row.key} needs feature level {required_level(row).level}, but the cluster is at level {level}"
+                required = required_level(row).level
+                yield f"{kind.__name__} {row.key} needs feature level {required}, but the cluster is at level {level}"
 
 
 def _check_references(view: View) -> Iterator[str]:

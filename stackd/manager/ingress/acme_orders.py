@@ -283,7 +283,8 @@ class AcmeOrders:
             pause = max(RETRY_DELAYS_NS[min(order.attempts, len(RETRY_DELAYS_NS) - 1)], error.after_seconds * SECOND)
             order = msgspec.structs.replace(order, attempts=order.attempts + 1, url="", sealed_key=b"")
             if acme.directory == LETS_ENCRYPT and error.kind != RATE_LIMITED:
-                trouble += f", {MAX_FAILURES_PER_HOUR - _failures_last_hour(order.attempts)} of {MAX_FAILURES_PER_HOUR} tries left this hour"
+                tries_left = MAX_FAILURES_PER_HOUR - _failures_last_hour(order.attempts)
+                trouble += f", {tries_left} of {MAX_FAILURES_PER_HOUR} tries left this hour"
         else:
             pause = HOOK_RETRY_NS if isinstance(error, dns_hook.HookFailed) else DNS_RETRY_NS
         noted = msgspec.structs.replace(order, trouble=trouble, next_try=Instant(now + pause))

@@ -209,7 +209,8 @@ def describe_drift(operation: Operation, names: Mapping[str, str] = MappingProxy
             return f"{names.get(veth.endpoint, veth.endpoint)} has no interface {veth.interface} on network {veth.network}"
         case ConfigureInterface(veth=veth, addresses=addresses, subnets=subnets):
             missing = ", ".join(addresses) or ", ".join(f"the route to {subnet}" for subnet in subnets)
-            return f"{veth.interface} of {names.get(veth.endpoint, veth.endpoint)} is {f'missing {missing}' if missing else 'down'}"
+            state = f"missing {missing}" if missing else "down"
+            return f"{veth.interface} of {names.get(veth.endpoint, veth.endpoint)} is {state}"
         case unknown:
             assert_never(unknown)
 

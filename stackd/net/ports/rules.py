@@ -112,7 +112,8 @@ def render_port(bridge: str, host_port: HostPort, targets: Sequence[PortTarget],
     return (
         f"add chain {chain}\nflush chain {chain}\n"
         + "".join(f"add rule {chain} ip saddr {subnet} accept\n" for subnet in excluded_subnets)
-        + f"add rule {chain} meta l4proto {host_port.protocol} dnat ip to numgen random mod {len(targets)} map {{ {choices} }}\n"
+        + f"add rule {chain} meta l4proto {host_port.protocol} "
+        f"dnat ip to numgen random mod {len(targets)} map {{ {choices} }}\n"
         f"add rule {chain} meta l4proto {host_port.protocol} dnat ip to {targets[0].address}:{targets[0].port}\n"
         f"add element ip {bridge} {_map(host_port)} {{ {_key(host_port)} : goto {_chain(host_port)} }}\n"
     )

@@ -127,7 +127,8 @@ def check_release(recorder: Recorder, stack: str, detail: Any) -> None:
     expected, release, service = recorder.releases[stack], release_in(detail), detail["service"]
     if release not in expected.possible:
         raise Violation(
-            f"{stack} has release {release}, expected one of {sorted(expected.possible)} (last acknowledged: {expected.acknowledged})"
+            f"{stack} has release {release}, expected one of {sorted(expected.possible)} "
+            f"(last acknowledged: {expected.acknowledged})"
         )
     if (stack, release) in recorder.failing and (service["converged"] or service["updated"]):
         raise Violation(f"release {release} of {stack} can't run, but is reported as running: {service}")

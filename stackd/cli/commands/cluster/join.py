@@ -104,7 +104,8 @@ def init(
         click.echo(document("Node", local_node))
         return
     click.echo(
-        f"Cluster initialized: this node ({local_node.node_id}) is now a manager.\n\n{format_join_instructions('worker', token)}"
+        f"Cluster initialized: this node ({local_node.node_id}) is now a manager.\n\n"
+        f"{format_join_instructions('worker', token)}"
     )
     click.echo("To add a manager, run `stackd cluster join-token manager` and follow the instructions.")
     if git:

@@ -99,7 +99,8 @@ def restore(
     )
     contents = f"{count(restored.stacks, 'stack')}, {count(restored.nodes, 'node')}"
     click.echo(
-        f"Restored the cluster state of {rfc3339(restored.as_of)} with node {restored.identity.node_id} as its manager: {contents}."
+        f"Restored the cluster state of {rfc3339(restored.as_of)} "
+        f"with node {restored.identity.node_id} as its manager: {contents}."
     )
     click.echo(f"Start it with `stackd daemon --data-dir {directory}`; then remove the nodes that are gone (`stackd node ls`).")
 

@@ -149,7 +149,8 @@ def backup(invocation: Invocation, name: str, to: str, node: str, before: str, s
 def _format_backup(result: BackupView) -> str:
     new = f"{format_binary_size(result.added_bytes)} new" if result.added_bytes else "nothing new"
     pause = f"paused for {format_short_duration(result.held_seconds)}" if result.held_seconds else "not paused"
-    return f"{result.volume}: snapshot {result.snapshot} in {result.target} ({format_binary_size(result.size_bytes) or 'empty'}, {new}, {pause})"
+    size = format_binary_size(result.size_bytes) or "empty"
+    return f"{result.volume}: snapshot {result.snapshot} in {result.target} ({size}, {new}, {pause})"
 
 
 def _wait_for_services(invocation: Invocation, daemon: Daemon, name: str, timeout: Duration) -> None:

@@ -16,7 +16,10 @@ from stackd.base.errors import TaskFault
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, TaskSpec
 
 _CAP_NET_ADMIN, _CAP_SYS_ADMIN = 12, 21
-_USERNS_PROBE = "import sys; sys.path.insert(0, sys.argv[1]); from stackd.images.userns import trial; print(trial(sys.argv[2]))"
+_USERNS_PROBE = (
+    "import sys; sys.path.insert(0, sys.argv[1]); "
+    "from stackd.images.userns import probe_rootless_support; print(probe_rootless_support(sys.argv[2]))"
+)
 _USERNS_PROBE_SECONDS = 10.0
 _ROOT = ("", "0", "root")
 
