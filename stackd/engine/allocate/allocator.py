@@ -88,7 +88,10 @@ def _allocate_service(
         spec = spec_of(draft, service.spec)
         endpoint = reconcile_endpoint(draft, service, spec, networks_of(draft, spec), allocator)
     except AllocationError as error:
-        endpoint = Endpoint(service_id=service_id, reason=error.code, error=error.message)
+        # The stored error gets the service retried even if it has no task that waits for an address.
+        present = draft.endpoints.get(service_id) or Endpoint(service_id=service_id)
+        endpoint = msgspec.structs.replace(present, reason=error.code, error=error.message)
+        draft.put(endpoint)
     failed: list[tuple[Task, AllocationError]] = []
     for task in sorted(tasks, key=lambda task: (task.created_at, task.slot, task.id)):
         try:
@@ -155,13 +158,20 @@ def _record_failures(draft: Draft, service: Service, failed: list[tuple[Task, Al
 
 
 def release_unused(draft: Draft) -> None:
-    """Release the subnets of unused removed networks, and retry tasks that wait for an address if this decision freed one."""
-    leaving, waiting = draft.removed_networks(), draft.addressless_tasks()
-    if not leaving and not waiting:
-        return
-    provided = bool(leaving) and release_subnets(draft) and allocate_subnets(draft)
-    if waiting and (provided or _has_freed(draft)):
-        draft.unfilled.update((task.service_id, None) for task in waiting if is_live(task))
+    """Release the subnets of unused removed networks, and retry the allocations that this decision has made possible."""
+    provided = bool(draft.removed_networks()) and release_subnets(draft) and allocate_subnets(draft)
+    tasks, endpoints = draft.addressless_tasks(), draft.unallocated_endpoints()
+    if (tasks or endpoints) and (provided or _has_freed(draft)):
+        draft.unfilled.update((task.service_id, None) for task in tasks if is_live(task))
+        draft.unfilled.update((endpoint.service_id, None) for endpoint in endpoints)
+    elif endpoints and any(_has_new_subnet(draft, key) for key in draft.changed(NetworkStatus)):
+        draft.unfilled.update((endpoint.service_id, None) for endpoint in endpoints)
+
+
+def _has_new_subnet(draft: Draft, network_id: str) -> bool:
+    """Return True if the network became usable in this decision."""
+    before, status = draft.former(NetworkStatus, network_id), draft.network_statuses.get(network_id)
+    return status is not None and not status.reason and (before is None or bool(before.reason))
 
 
 def _has_freed(draft: Draft) -> bool:

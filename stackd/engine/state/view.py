@@ -111,6 +111,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             return f"networks:{row.stack}", f"network-name:{row.name.lower()}"
         case NetworkStatus():
             return ("leaving",) if row.removed else ("subnetless",) if row.reason else ()
+        case Endpoint():
+            return ("unallocated",) if row.reason else ()
         case Config():
             return f"configs:{row.stack}", f"config-name:{row.name.lower()}"
         case Volume():
@@ -255,6 +257,10 @@ class View:
     def addressless_tasks(self) -> list[Task]:
         """Return the tasks for which IP address allocation has failed."""
         return self._tasks("addressless", TaskStatus)
+
+    def unallocated_endpoints(self) -> list[Endpoint]:
+        """Return the service endpoints that wait for a network, a virtual IP or a port."""
+        return self._rows(Endpoint, "unallocated")
 
     def subnetless_networks(self) -> list[NetworkStatus]:
         """Return the networks that have no subnet yet."""

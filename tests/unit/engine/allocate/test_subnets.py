@@ -7,7 +7,7 @@ import pytest
 from stackd.engine.admit.inputs import Applied, CreateNetwork, Rejected, RemoveObject, Reply, UpdateCluster
 from stackd.spec.stack import ExternalKind, NetworkSpec, Pool
 from tests.support.builders.engine import TEST_USER, ToyCluster
-from tests.support.builders.network import a_network, status_of
+from tests.support.builders.network import a_network, address_of, endpoint_of, run_on, status_of
 
 
 def create(cluster: ToyCluster, spec: NetworkSpec) -> Reply:
@@ -75,6 +75,16 @@ def test_network_waits_for_a_subnet_when_the_pools_are_exhausted() -> None:
     assert status_of(cluster.view, "three").reason == "allocate.subnet.exhausted"
     remove(cluster, "one")
     assert subnet_of(cluster, "three") == "10.0.0.0/25"
+
+
+def test_service_without_tasks_gets_its_virtual_ip_when_its_network_gets_a_subnet() -> None:
+    cluster = ToyCluster()
+    create(cluster, a_network("one", subnet="10.9.0.0/16"))
+    run_on(cluster, a_network(subnet="10.9.8.0/24"), replicas=0)
+    cluster.settle()
+    assert endpoint_of(cluster).reason == "allocate.subnet.taken"
+    remove(cluster, "one")
+    assert address_of(endpoint_of(cluster)) == "10.9.8.2"
 
 
 def test_changed_address_pools_apply_only_to_new_networks() -> None:
