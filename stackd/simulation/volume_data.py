@@ -11,9 +11,10 @@ import asyncio
 from collections import defaultdict
 from typing import NamedTuple
 
-from stackd.engine.state.model import Cluster, Event
+from stackd.engine.state.model import Cluster, Event, Task
 from stackd.engine.state.status import Volume
 from stackd.engine.state.store import Changes
+from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import TABLE_OF, View
 from stackd.simulation.host import Container, FakeHost
 
@@ -43,14 +44,17 @@ class VolumeDataChecker:
         self._left_behind: dict[tuple[str, _SlotVolume], frozenset[str]] = {}
         """Tasks that may still start or write to a released volume on an unreachable host, by host and slot volume."""
         self._tracks_volumes = False
+        self._untracked: frozenset[str] = frozenset()
+        """Tasks whose node was already lost when the cluster began to track volumes. No record can pin their slots."""
         for host in hosts:
             host.watchers.append(self._check_start)
 
-    def observe(self, past: View, _present: View, changes: Changes) -> None:
+    def observe(self, past: View, present: View, changes: Changes) -> None:
         """Record released volumes, and whether the cluster's feature level supports volume tracking yet."""
         for row in changes.puts:
-            if isinstance(row, Cluster):
-                self._tracks_volumes = row.feature_level >= Volume.needs_level
+            if isinstance(row, Cluster) and not self._tracks_volumes and row.feature_level >= Volume.needs_level:
+                self._tracks_volumes = True
+                self._untracked = frozenset(task.id for task in past.tasks.values() if _is_on_lost_node(present, task))
         if not any(isinstance(row, Event) and row.kind.startswith("volume.") for row in changes.puts):
             return
         held = {row.key: set(row.holders) for row in changes.puts if isinstance(row, Volume)}
@@ -66,7 +70,9 @@ class VolumeDataChecker:
     def _check_start(self, host: FakeHost, container: Container) -> None:
         for volume in container.volumes:
             slot_volume = _SlotVolume(container.slot, volume)
-            if container.task_id in self._left_behind.get((host.hostname, slot_volume), ()):
+            if container.task_id in self._untracked or container.task_id in self._left_behind.get(
+                (host.hostname, slot_volume), ()
+            ):
                 continue
             present, expected = self._rows_by_host[host].get(slot_volume), self._rows.get(slot_volume)
             at = f"{asyncio.get_running_loop().time():.1f} s: {container.task_id} ({container.slot}) starts on {host.hostname}"
@@ -86,6 +92,11 @@ class VolumeDataChecker:
     def _commit(self, host: FakeHost, container: Container, pid: int, slot_volume: _SlotVolume) -> None:
         if container.running and container.pid == pid and (host.hostname, slot_volume) not in self._left_behind:
             self._rows[slot_volume] = self._rows_by_host[host][slot_volume] = self._rows.get(slot_volume, 0) + 1
+
+
+def _is_on_lost_node(view: View, task: Task) -> bool:
+    status = view.node_statuses.get(task.node_id)
+    return bool(task.node_id) and (status is None or status.state is NodeState.DOWN)
 
 
 def _tasks_of(view: View, service: str, slot: int) -> frozenset[str]:

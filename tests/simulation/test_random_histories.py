@@ -16,7 +16,7 @@ from stackd.simulation.soak import load_required_coverage, run_all, total_covera
 REGRESSION_SEEDS = (
     *(249, 379, 458, 773, 1347, 2016, 2209, 2521, 2663, 3019, 3573, 3586, 3812),
     *(21546, 21975, 24083, 29213, 30208, 50039, 50154, 70254, 71137, 80885, 710487, 710559, 710609),
-    *(900673, 900700, 901453, 901531, 903230, 903632),
+    *(900673, 900700, 901453, 901531, 903230, 903632, 20261337, 20261707),
 )
 """Regression seeds: each once found a bug in the engine or in a checker."""
 

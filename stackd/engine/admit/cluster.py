@@ -12,10 +12,12 @@ from stackd.base.time import DAY, HOUR, Duration, Instant
 from stackd.engine.admit.host_policy import update_allowlist
 from stackd.engine.admit.inputs import AddFileKey, Applied, PutUser, RaiseLevel, RemoveUser, UpdateCluster
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.slots.volumes import track_existing_volumes
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import format_allowlist
 from stackd.engine.state.model import Cluster, User
+from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Acme
 
 HISTORY_MAX = 100
@@ -140,6 +142,8 @@ def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
         return Applied(changed=False)
     draft.put(msgspec.structs.replace(present, feature_level=given.level))
     draft.level = given.level
+    if present.feature_level < Volume.needs_level <= given.level:
+        track_existing_volumes(draft)
     dirty.mark_all(draft)
     return Applied(changed=True, version=draft.next_version)
 

@@ -112,6 +112,24 @@ def hold_volumes(draft: Draft, service: Service, task: Task, volumes: tuple[str,
         draft.put(msgspec.structs.replace(copy, holders=holders, since=copy.since or (draft.now if started else Instant(0))))
 
 
+def track_existing_volumes(draft: Draft) -> None:
+    """Pin each slot whose unfinished tasks are all on one reachable node, when the feature level first allows it.
+
+    `reconcile_volumes` alone would miss a task that is stopping, or whose node is removed later in the same decision.
+    """
+    by_holder: dict[Holder, list[tuple[Service, Task]]] = {}
+    for task in draft.tasks.values():
+        service = draft.services.get(task.service_id)
+        if service is not None and task.node_id and not is_terminal(draft.status_of(task.id).state):
+            by_holder.setdefault(_holder(service, task), []).append((service, task))
+    for holder, entries in by_holder.items():
+        if holder.slot and len({task.node_id for _, task in entries}) > 1:
+            continue  # the slot is moving, and `reconcile_volumes` finds out which copy it uses
+        for service, task in entries:
+            if (row := draft.specs.get(task.spec)) is not None and not _is_node_lost(draft, task.node_id):
+                hold_volumes(draft, service, task, persistent_volumes(row.spec))
+
+
 def reconcile_volumes(slots: SlotSet) -> None:
     """Record which volume copies now contain data, and drop those that were never written to.
 

@@ -169,6 +169,14 @@ def test_volumes_of_existing_tasks_are_recorded_when_the_feature_level_is_raised
     assert copy.since
 
 
+def test_volume_is_recorded_if_its_stack_is_removed_in_the_decision_that_raises_the_feature_level() -> None:
+    cluster = a_running_database(level=1)
+    volume_node = running_on(cluster)
+    cluster.submit(RemoveStack(name="shop", principal=SYSTEM), RaiseLevel(level=FEATURE_LEVEL))
+    cluster.settle()
+    assert [(copy.node_id, len(copy.holders)) for copy in cluster.view.volumes.values()] == [(volume_node, 1)]
+
+
 def test_slot_moving_while_the_feature_level_is_raised_holds_one_volume_copy() -> None:
     cluster = a_running_database(nodes=2, level=1)
     former = running_on(cluster)
