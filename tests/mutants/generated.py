@@ -29,15 +29,15 @@ from queue import SimpleQueue
 ROOT = Path(__file__).resolve().parents[2]
 
 SERVICES = (
-    "slots/update.py",
+    "slots/updater.py",
     "slots/rollout.py",
-    "slots/advance.py",
-    "slots/attempts.py",
+    "slots/lifecycle.py",
+    "slots/restart_attempts.py",
     "slots/restart_policy.py",
-    "slots/tasks.py",
+    "slots/slot_set.py",
 )
 PLACEMENT = (
-    "schedule/assign.py",
+    "schedule/scheduler.py",
     "schedule/filters.py",
     "schedule/placement.py",
     "schedule/spread.py",
@@ -53,30 +53,30 @@ _UNIT, _PROPERTY = "tests/unit/engine", "tests/property/engine"
 
 _SERVICE_TESTS = (
     f"{_UNIT}/test_update.py",
-    f"{_UNIT}/test_progress.py",
+    f"{_UNIT}/test_stalled_updates.py",
     f"{_UNIT}/test_restart.py",
     f"{_UNIT}/test_drain.py",
-    f"{_UNIT}/test_dropped_successors.py",
-    f"{_UNIT}/test_orchestrate.py",
-    f"{_UNIT}/test_containment.py",
+    f"{_UNIT}/test_dropped_replacements.py",
+    f"{_UNIT}/test_orchestrators.py",
+    f"{_UNIT}/test_error_isolation.py",
     f"{_UNIT}/test_jobs.py",
-    f"{_UNIT}/test_order.py",
+    f"{_UNIT}/test_startup_order.py",
     f"{_UNIT}/test_rebalance.py",
     f"{_UNIT}/test_scheduling.py",
     f"{_UNIT}/test_step.py",
-    f"{_UNIT}/test_cost_of_a_step.py",
-    f"{_PROPERTY}/test_mixtures.py",
+    f"{_UNIT}/test_step_cost.py",
+    f"{_PROPERTY}/test_overlapping_updates.py",
     f"{_PROPERTY}/test_decisions.py",
 )
 _PLACEMENT_TESTS = (
     f"{_UNIT}/schedule",
     f"{_UNIT}/test_scheduling.py",
     f"{_UNIT}/test_update.py",
-    f"{_UNIT}/test_explain.py",
-    f"{_UNIT}/test_cost_of_a_step.py",
+    f"{_UNIT}/test_health.py",
+    f"{_UNIT}/test_step_cost.py",
     f"{_PROPERTY}/test_scheduling_properties.py",
     f"{_PROPERTY}/test_placement_properties.py",
-    f"{_PROPERTY}/test_accounts_properties.py",
+    f"{_PROPERTY}/test_node_set_properties.py",
     f"{_PROPERTY}/test_decisions.py",
 )
 SIMULATIONS = 8

@@ -55,6 +55,7 @@ METHODS = (
 )
 
 CALLED: dict[str, str] = {
+    "api.NotificationResultView": "api.ToldView",
     "agent.AdoptedContainer": "agent.Taken",
     "agent.AdoptionRecords": "agent.Pages",
     "agent.ContainerOffer": "agent.Offer",
@@ -149,8 +150,7 @@ class RecordCollector:
     def name(self, kind: inspect.Type) -> str:
         match kind:
             case inspect.StructType() | inspect.EnumType() | inspect.NamedTupleType():
-                name = f"{kind.cls.__module__.split('.')[1]}.{kind.cls.__name__.lstrip('_')}"
-                name = CALLED.get(name, name)
+                name = recorded_name(kind.cls)
                 other = self._found.setdefault(name, kind)
                 assert other.cls is kind.cls, f"two records are named {name}: add one of them to CALLED"
                 return name
@@ -213,6 +213,12 @@ def _is_plain(kind: inspect.Type) -> bool:
     return not (isinstance(kind, inspect.StructType) and kind.tag is not None)
 
 
+def recorded_name(cls: type) -> str:
+    """Return the name of a record or enum in the recorded releases, as `package.Class`."""
+    name = f"{cls.__module__.split('.')[1]}.{cls.__name__.lstrip('_')}"
+    return CALLED.get(name, name)
+
+
 def _format_default(value: Any) -> str:
     """Format a default value. A record shows only its non-default fields, so that a new field doesn't change the text."""
     if isinstance(value, enum.Enum):
@@ -220,5 +226,5 @@ def _format_default(value: Any) -> str:
     if isinstance(value, Struct):
         values = ((field, getattr(value, field.name)) for field in structs.fields(value))
         own = ", ".join(f"{field.name}={_format_default(one)}" for field, one in values if one != field.default)
-        return f"{type(value).__name__}({own})"
+        return f"{recorded_name(type(value)).partition('.')[2]}({own})"
     return repr(value)

@@ -50,7 +50,7 @@ def test_promoted_worker_gets_a_manager_certificate_and_becomes_a_voter() -> Non
         await first.manager.cluster.update_node(UpdateNodeRequest(name="host2", role=Role.MANAGER), ANN)
         await hosts.renew(worker)
         assert worker.role is Role.MANAGER
-        await hosts.enter(worker)
+        await hosts.add_manager(worker)
         await hosts.until(lambda: len(hosts.voters()) == 2)
 
     play(story)

@@ -15,7 +15,7 @@ _NUMBER = re.compile(r"\d+(?:\.\d+)?")
 def cited() -> set[str]:
     found: set[str] = set()
     for path in (ROOT / "stackd").rglob("*.py"):
-        for numbers in _CITATION.findall(path.read_text("utf-8")):
+        for numbers in _CITATION.findall(" ".join(path.read_text("utf-8").split())):
             found.update(_NUMBER.findall(numbers))
     return found
 

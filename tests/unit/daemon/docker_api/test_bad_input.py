@@ -98,7 +98,7 @@ def test_oversized_body_is_rejected_before_it_is_read(path: str) -> None:
         async with a_task(host) as task:
             head = f"POST /v1.41{path.replace('TASK', task)} HTTP/1.1\nContent-Length: {BODY_BYTES + 1}"
             status, body = await host.request(head)
-            assert (status, b"more than" in body) == (413, True)
+            assert (status, b"exceeds" in body) == (413, True)
 
     with_docker(scenario)
 

@@ -118,7 +118,7 @@ def test_docker_api_refuses_changes_to_a_sources_stack_and_names_the_file() -> N
         await live.deploy_from_source(SHOP)
         status, response = await updated(live, "shop_web", Image="a:2")
         assert status == 403
-        assert response["message"].endswith("edit shop.yaml there")
+        assert response["message"].endswith("edit shop.yaml in the source")
         spec = {"Name": "shop_more", "Labels": {"com.docker.stack.namespace": "shop"}}
         for path, payload in (
             ("services/create", {**spec, "TaskTemplate": {"ContainerSpec": {"Image": "a"}}}),

@@ -37,11 +37,11 @@ def test_pushed_image_is_recorded_only_after_its_archive_is_replicated(tmp_path:
         async with LiveManager(threads=True).running() as manager, asyncio.timeout(60):
             await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
 
-            async def secure(digests: Collection[str]) -> None:
+            async def replicate(digests: Collection[str]) -> None:
                 assert not {one.content for one in manager.view.cluster.images} & set(digests)
                 secured.extend(digests)
 
-            contents: Any = SimpleNamespace(store=store, secure=secure)
+            contents: Any = SimpleNamespace(store=store, replicate=replicate)
             desk = ImagePushHandlers(contents, manager.writer)
             session = NodeAssignments(manager.view, NodeId("node9"), unseal)
             session.complete()
