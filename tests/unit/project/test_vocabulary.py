@@ -1,0 +1,58 @@
+"""The source uses the standard terms of docs/glossary.md, and docstrings name their subject."""
+
+import ast
+import re
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[3]
+
+INSTEAD = {
+    "desk": "handlers",
+    "duty": "controller",
+    "heed": "apply",
+    "door": "transport, adapter or port",
+    "doorway": "proxy endpoint",
+    "mend": "repair or fix",
+    "vigil": "watcher",
+    "deed": "action",
+    "hurdle": "blocker",
+    "stranger": "orphan",
+    "workforce": "task set",
+    "whoever": "the user or the caller",
+    "somebody": "the user or the caller",
+}
+"""Words to avoid, and what to write in their place."""
+
+QUESTION = re.compile(r"(What|Whether|Who|Why|Where|How|Which) ")
+DEFINITION = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
+
+
+def findings(source):
+    """Yield a line number and an instruction for each definition or docstring that breaks a rule.
+
+    Fields and quoted names are exempt, because stored and sent names can't change.
+    """
+    for node in ast.walk(ast.parse(source)):
+        match node:
+            case ast.Expr(ast.Constant(str(text))):
+                if QUESTION.match(text):
+                    yield node.lineno, "start with a verb or a noun"
+                text = re.sub(r'`[^`]*`|"[^"]*"', "", text)
+            case _ if isinstance(node, DEFINITION):
+                text = node.name
+            case _:
+                continue
+        words = {word.lower().removesuffix("s") for word in re.findall(r"[A-Z]?[a-z]+", text)}
+        yield from ((node.lineno, f'write "{INSTEAD[word]}" for "{word}"') for word in sorted(words & INSTEAD.keys()))
+
+
+def test_definitions_and_docstrings_of_the_source_use_standard_terms():
+    paths = sorted((ROOT / "stackd").rglob("*.py"))
+    assert [f"{path.relative_to(ROOT)}:{line}: {text}" for path in paths for line, text in findings(path.read_text())] == []
+
+
+@pytest.mark.parametrize("source", ["class BackupDesk: ...", "def heed_networks(): ...", '"""Whether it runs."""'])
+def test_vocabulary_check_reports_a_private_word_or_a_docstring_without_a_subject(source):
+    assert len(list(findings(source))) == 1
