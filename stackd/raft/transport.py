@@ -50,7 +50,7 @@ class TransportLimits:
     max_retry_seconds: float = 1.0
     """Maximum redial delay, which bounds how long a restarted member waits to be dialled by peers with a lower ID."""
     higher_id_delay_seconds: float = 1.0
-    """How long the member with the higher node ID waits to be dialled before it dials the peer itself."""
+    """Time that the member with the higher node ID waits for a connection before it dials the peer itself."""
     stable_seconds: float = 5.0
     """A connection that lasted this long resets the redial backoff."""
     max_inbound_handshakes: int = 32

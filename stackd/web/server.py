@@ -74,7 +74,7 @@ class DashboardApp:
             Route("GET", "/{home}/watch", self._watch),
             Route("GET", "/{home}/logs", self._logs),
             Route("GET", "/{home}/why", self._why),
-            Route("POST", "/{home}/do/{deed}", self._run_action),
+            Route("POST", "/{home}/do/{action}", self._run_action),
             Route("GET", "/{home}/{name}", self._file),
             Route("GET", "/{home}/{folder}/{name}", self._file),
         )
@@ -129,15 +129,15 @@ class DashboardApp:
         session = self._signin.authenticate(request.head, home)
         return await _call_as_json(session, WHY, WhyRequest(name=request.head.parameters.get("name", "")))
 
-    async def _run_action(self, request: Request, home: str, deed: str) -> Response:
+    async def _run_action(self, request: Request, home: str, action: str) -> Response:
         session = self._signin.authenticate_change(request.head, home)
-        if deed not in ACTIONS:
+        if action not in ACTIONS:
             raise HttpError(404, "unknown action")
         try:
             params = msgspec.json.decode(await request.body(BODY_BYTES), type=ActionParams)
         except msgspec.MsgspecError as exc:
             raise HttpError(400, f"invalid request body: {exc}") from None
-        return await _call_as_json(session, *ACTIONS[deed](params))
+        return await _call_as_json(session, *ACTIONS[action](params))
 
 
 async def _current_user(session: BrowserSession) -> dict[str, str]:

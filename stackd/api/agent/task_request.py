@@ -63,9 +63,11 @@ class TaskRequest:
         return f"{self.method} {self.target}"
 
     @property
-    def deed(self) -> str:
+    def audit_text(self) -> str:
         """Return the audit event text for the request, or "" if the request isn't audited."""
         return _AUDIT_TEXTS[self.method, self.step].format_map({**_DEFAULT_PARAMETERS, **self.query})
+
+    deed = audit_text  # the name in earlier releases
 
     def says(self, name: str, *, usual: bool = False) -> bool:
         """Return True if the query parameter is true by Docker's rules, or `usual` if it is absent."""

@@ -42,7 +42,7 @@ class ExecHandlers:
     async def run(self, request: ExecRequest, caller: Caller) -> AsyncIterator[ExecPiece]:
         if not request.request and not (request.command and request.command[0]):
             raise Refused("exec.command", "no command was given")
-        action = read_request(request.request).deed if request.request else f"exec of {request.command[0]}"
+        action = read_request(request.request).audit_text if request.request else f"exec of {request.command[0]}"
         task = self._task(request.name)
         name = views.task_view(self._view, task).name
         status = self._view.node_statuses.get(task.node_id)

@@ -190,7 +190,9 @@ class AcmeOrders:
         challenge = await self._off_loop(client.challenge, placed, kind)
         key = self._sealer.seal_blob(await self._off_loop(new_key), sealing_label(order.host))
         token = challenge.token if kind != DNS_01 else ""
-        begun = msgspec.structs.replace(order, url=placed.url, sealed_key=key, token=token, answer=challenge.answer, trouble="")
+        begun = msgspec.structs.replace(
+            order, url=placed.url, sealed_key=key, token=token, answer=challenge.key_authorization, trouble=""
+        )
         await self._publish_challenge(begun)
         return begun
 
@@ -242,7 +244,7 @@ class AcmeOrders:
             placed = await self._poll_order(client, placed, ("ready", "processing"))
         if placed.status != "valid":
             challenge = await self._off_loop(client.challenge, placed, kind)
-            raise AcmeError(challenge.trouble or f"the ACME order is {placed.status}", placed.status)
+            raise AcmeError(challenge.error or f"the ACME order is {placed.status}", placed.status)
         chain: bytes = await self._off_loop(client.download_certificate, placed)
         begin, end = validity_period(chain)
         return Certificate(

@@ -11,7 +11,7 @@ from stackd.base.errors import Refused
 def test_task_request_round_trips_with_special_characters() -> None:
     sent = TaskRequest("GET", "archive", {"path": "/a b?c=d&e"})
     assert read_request(sent.text) == sent
-    assert sent.deed == "copying /a b?c=d&e from the task"
+    assert sent.audit_text == "copying /a b?c=d&e from the task"
 
 
 @pytest.mark.parametrize("text", ["GET json", "POST stop", "DELETE archive", "GET ../../images/json", "GET", ""])
