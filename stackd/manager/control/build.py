@@ -22,9 +22,9 @@ from stackd.manager.control.stacks import StackHandlers
 from stackd.manager.control.status import StatusHandlers
 from stackd.manager.control.swarm_migration import SwarmMigrationHandlers
 from stackd.manager.control.why import WhyHandlers
-from stackd.manager.core.interfaces import BlobSealer
+from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.apply import DeployHandlers, OffLoop
+from stackd.manager.deploy.apply import DeployHandlers
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.revisions import HaveContents, RevisionHandlers
 from stackd.manager.deploy.sops_keys import SopsKeyHandlers

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Protocol
+from typing import ParamSpec, Protocol, TypeVar
 
 from stackd.base.ids import BlobDigest
 from stackd.engine.admit.inputs import Input, Reply
 from stackd.raft.sealing import Sealer
 from stackd.security.keys import Purpose
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 Submit = Callable[[Input], Awaitable[Reply]]
 
@@ -35,3 +38,9 @@ class BlobSealer(SecretSealer, Protocol):
     def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
 
     def sealer(self, purpose: Purpose) -> Sealer: ...
+
+
+class OffLoop(Protocol):
+    """Runs a blocking function in a thread, as `asyncio.to_thread` does. The simulator calls it directly instead."""
+
+    def __call__(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]: ...

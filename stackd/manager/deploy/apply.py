@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import threading
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
@@ -18,7 +18,7 @@ from stackd.base.records import encode
 from stackd.engine.admit.inputs import Applied, DeployRevision
 from stackd.engine.state.values import Owner
 from stackd.engine.state.view import View
-from stackd.manager.core.interfaces import BlobSealer
+from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy import plan
@@ -27,8 +27,6 @@ from stackd.manager.deploy.sops import SopsDecryptor
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
 from stackd.spec.mounts import contents_of
 from stackd.spec.stack import StackSpec
-
-OffLoop = Callable[..., Awaitable[PlanView]]
 
 
 class DeployHandlers:

@@ -11,10 +11,9 @@ import logging
 import secrets
 import zlib
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any
 
 import msgspec
 
@@ -29,7 +28,7 @@ from stackd.ingress import dns_check, dns_hook, reachability
 from stackd.ingress.acme import LETS_ENCRYPT, RATE_LIMITED, AcmeClient, AcmeError, Order, new_key, validity_period
 from stackd.ingress.acme_challenges import DNS_01, challenge_for, dns_record_name, dns_record_value
 from stackd.manager.core.controller import Controller
-from stackd.manager.core.interfaces import BlobSealer, Submit
+from stackd.manager.core.interfaces import BlobSealer, OffLoop, Submit
 from stackd.manager.ingress.key_labels import ACCOUNT, sealing_label
 from stackd.manager.networks.endpoints import address_of
 from stackd.security.internal_ca import is_private_name
@@ -60,8 +59,6 @@ DNS_PROPAGATION_SECONDS = 180.0
 
 _ORDER_POLL_SECONDS = 0.5
 _DNS_POLL_SECONDS = 2.0
-
-OffLoop = Callable[..., Awaitable[Any]]
 
 
 class AcmeOrders:
@@ -261,7 +258,7 @@ class AcmeOrders:
         async with asyncio.timeout(ORDER_TIMEOUT_SECONDS):
             while (found := await self._off_loop(client.fetch_order, placed.url)).status in passing:
                 await asyncio.sleep(_ORDER_POLL_SECONDS)
-        return found  # type: ignore[no-any-return]  # `_off_loop` returns Any
+        return found
 
     async def _publish_challenge(self, order: CertificateOrder) -> None:
         """Store an order and wait until the ingress nodes serve its challenge, because the CA may validate through any of them.

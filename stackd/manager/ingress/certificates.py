@@ -6,8 +6,7 @@ Progress is stored immediately, so a new leader continues where the previous one
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Iterator, Sequence
 
 from stackd.base.errors import StackdError
 from stackd.base.time import Clock, Instant
@@ -15,7 +14,7 @@ from stackd.engine.admit.inputs import PutCertificates
 from stackd.engine.state.model import Certificate, CertificateOrder
 from stackd.engine.state.routes import has_ingress_node, routes_of
 from stackd.engine.state.view import View
-from stackd.manager.core.interfaces import BlobSealer, Submit
+from stackd.manager.core.interfaces import BlobSealer, OffLoop, Submit
 from stackd.manager.ingress.acme_orders import AcmeOrders
 from stackd.manager.ingress.custom_certificates import custom_certificate
 from stackd.manager.ingress.key_labels import sealing_label
@@ -29,8 +28,6 @@ CERTIFICATES_PER_ENTRY = 50
 
 ROOT = ""
 """Host name key under which the root certificate of the cluster's own ingress CA is stored."""
-
-OffLoop = Callable[..., Awaitable[Any]]
 
 
 def wanted_hosts(view: View) -> set[str]:

@@ -11,6 +11,7 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, StackdError
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.state.view import View
+from stackd.manager.core.interfaces import OffLoop
 from stackd.manager.notify.sender import Keys, guard_delivery, read_secret
 from stackd.notify.message import Notification
 from stackd.notify.targets import deliver
@@ -24,7 +25,7 @@ class NotificationHandlers:
         view: Callable[[], View],
         execute: Callable[..., Awaitable[None]],
         keys: Keys,
-        off_loop: Callable[..., Awaitable[object]],
+        off_loop: OffLoop,
     ) -> None:
         self._view = view
         self._execute = execute

@@ -19,6 +19,7 @@ from stackd.engine.state.model import Revision, Service, Source
 from stackd.engine.state.status import Rollout, SourceStatus, TaskStatus
 from stackd.engine.state.values import NotificationSettings, SentNotification
 from stackd.engine.state.view import View
+from stackd.manager.core.interfaces import OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.manager.notify.pending import (
     DueNotifications,
@@ -97,7 +98,7 @@ class NotificationSender:
         *,
         deliver: Callable[[str, str, tuple[Notification, ...]], None] = deliver,
         send: Callable[[PostRequest, str], None] = send,
-        off_loop: Callable[..., Awaitable[None]] = asyncio.to_thread,
+        off_loop: OffLoop = asyncio.to_thread,
     ) -> None:
         self._writer = writer
         self._keys = keys
