@@ -161,6 +161,7 @@ def test_container_on_docker_networks_keeps_running_and_is_added_to_the_overlay(
             executor._host.ports.engine_network = None
             before = await serving(executor, old)
             container, pid = bench.containers()[0], await before.pid()
+            assert "-front " in bench.dockerd.docker("network", "ls")
         async with bench.executor() as executor:
             executor.networks.apply(intent(old, new))
             found = executor.controller(old)
@@ -176,7 +177,7 @@ def test_container_on_docker_networks_keeps_running_and_is_added_to_the_overlay(
             assert "Address: 10.9.0.2" in output
             await found.stop()
             await found.remove()
-            assert "front" not in bench.dockerd.docker("network", "ls")
+            assert "-front " not in bench.dockerd.docker("network", "ls")  # other tests leave `shop_front` on this engine
 
     run(scenario)
 
