@@ -1,8 +1,8 @@
 """Node and user identities in X.509 certificates: private keys, signing requests, verification and renewal times.
 
 Subjects follow Swarm (semantics 20): CN is the node ID, OU is the role, and O is the cluster ID. A user certificate has the
-user's name and role instead. A certificate only limits what a caller may do; the replicated state decides whether a node is
-still a member and which role it has now.
+user's name and role instead, and the generation of the user's record as serialNumber. A certificate only limits what a caller
+may do; the replicated state decides whether a node is still a member and which role it has now.
 """
 
 from __future__ import annotations
@@ -52,11 +52,15 @@ class NodeIdentity:
 
 @dataclass(frozen=True, slots=True)
 class UserIdentity:
-    """The user name, role and cluster in a client certificate. User certificates have no server names."""
+    """The user name, role and cluster in a client certificate. User certificates have no server names.
+
+    `generation` is that of the user record for which the certificate was issued, or 0 if the certificate doesn't name one.
+    """
 
     name: str
     role: UserRole
     cluster: str
+    generation: int = 0
 
     @property
     def server_names(self) -> tuple[str, ...]:
@@ -141,9 +145,9 @@ class NodeKey:
 def subject_of(identity: Identity) -> x509.Name:
     match identity:
         case NodeIdentity():
-            unit, name = _UNITS[identity.role], str(identity.node_id)
+            unit, name, generation = _UNITS[identity.role], str(identity.node_id), 0
         case UserIdentity():
-            unit, name = _USER_UNITS[identity.role], identity.name
+            unit, name, generation = _USER_UNITS[identity.role], identity.name, identity.generation
         case other:
             assert_never(other)
     return x509.Name(
@@ -151,6 +155,7 @@ def subject_of(identity: Identity) -> x509.Name:
             x509.NameAttribute(NameOID.ORGANIZATION_NAME, identity.cluster),
             x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, unit),
             x509.NameAttribute(NameOID.COMMON_NAME, name),
+            *([x509.NameAttribute(NameOID.SERIAL_NUMBER, str(generation))] if generation else []),
         ]
     )
 
@@ -279,8 +284,10 @@ def _parse_first_certificate(pem: bytes) -> x509.Certificate:
         raise StackdError("security.certificate.bad", f"cannot parse the certificate: {exc}") from exc
 
 
-def identity_of(clusters: Sequence[str], units: Sequence[str], names: Sequence[str]) -> Identity:
-    """Return the identity for a certificate subject's O, OU and CN values.
+def identity_of(
+    clusters: Sequence[str], units: Sequence[str], names: Sequence[str], generations: Sequence[str] = ()
+) -> Identity:
+    """Return the identity for a certificate subject's O, OU, CN and optional serialNumber values.
 
     Raises StackdError("security.certificate.bad") unless there is exactly one of each and the OU is a stackd role.
     """
@@ -289,7 +296,8 @@ def identity_of(clusters: Sequence[str], units: Sequence[str], names: Sequence[s
         if unit in _ROLES:
             return NodeIdentity(NodeId(name), _ROLES[unit], cluster)
         if unit in _USER_ROLES:
-            return UserIdentity(name, _USER_ROLES[unit], cluster)
+            generation = next((int(text) for text in generations if text.isdecimal()), 0)
+            return UserIdentity(name, _USER_ROLES[unit], cluster, generation)
     raise StackdError(
         "security.certificate.bad", "the certificate's subject must contain a node ID or user name, a role and a cluster"
     )
@@ -299,7 +307,8 @@ def _identity(subject: x509.Name) -> Identity:
     def values(oid: x509.ObjectIdentifier) -> list[str]:
         return [str(attribute.value) for attribute in subject.get_attributes_for_oid(oid)]
 
-    return identity_of(values(NameOID.ORGANIZATION_NAME), values(NameOID.ORGANIZATIONAL_UNIT_NAME), values(NameOID.COMMON_NAME))
+    parts = (NameOID.ORGANIZATION_NAME, NameOID.ORGANIZATIONAL_UNIT_NAME, NameOID.COMMON_NAME, NameOID.SERIAL_NUMBER)
+    return identity_of(*map(values, parts))
 
 
 def _issuer_key(certificate: x509.Certificate) -> str:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.api.rpc.method import Message, Streaming, Unary, methods_in
+from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.engine.state.values import UserRole
 
 
@@ -41,6 +41,14 @@ class DockerResponse(Message, frozen=True, kw_only=True):
     body: bytes = b""
 
 
+class EngineRequestRecord(Message, frozen=True, kw_only=True):
+    """Request to audit a request that `node` passes to its Docker Engine. `request` is its HTTP method and path."""
+
+    node: str
+    request: str
+
+
+RECORD_ENGINE_REQUEST = Unary("Control.RecordEngineRequest", EngineRequestRecord, Empty)
 READ_DOCKER = Unary("Control.ReadDocker", DockerRequest, DockerResponse, needs=UserRole.VIEWER)
 WRITE_DOCKER = Unary("Control.WriteDocker", DockerRequest, DockerResponse, needs=UserRole.DEPLOYER)
 FOLLOW_DOCKER = Streaming("Control.FollowDocker", DockerRequest, DockerResponse, needs=UserRole.VIEWER, local=True)

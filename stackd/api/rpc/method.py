@@ -41,6 +41,8 @@ class Caller(Record):
     """The caller's network address, or "" for a local call."""
     carried: bool = False
     """True if another manager forwarded the call. That manager has already verified the certificate."""
+    generation: int = 0
+    """The generation of the user record that a remote user's credential belongs to, or 0 if an older manager forwarded it."""
 
     @property
     def sees_values(self) -> bool:

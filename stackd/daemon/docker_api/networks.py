@@ -28,6 +28,7 @@ from stackd.docker_api.request import DockerApiRequest, Filters
 from stackd.docker_api.spec_from_json import decode_json_object
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.spec import shorthand
+from stackd.spec.redact import HIDDEN
 
 HandlerResult = Response | Hijack
 
@@ -51,7 +52,7 @@ class SendToLeader(Protocol):
 class NetworkHandlers:
     """Handlers of Docker's network endpoints. `own` is the router of the local Node service, or None for remote clients.
     `engine` returns the proxy to the local Docker Engine, or None if there is none. `pass_on` forwards a request to the Docker
-    Engine, along with its body if that was already read.
+    Engine, along with its body if that was already read. `prune_engine` prunes its networks with a query, if the caller may.
     """
 
     def __init__(
@@ -60,17 +61,19 @@ class NetworkHandlers:
         engine: Callable[[], EngineProxy | None],
         ask: SendToLeader,
         pass_on: Callable[[Request, bytes | None], Awaitable[Hijack]],
+        prune_engine: Callable[[Request, str], Awaitable[list[str]]],
     ) -> None:
         self._local_router = own
         self._engine = engine
         self._send_to_leader = ask
         self._proxy = pass_on
+        self._prune_engine = prune_engine
 
     async def handle(self, request: Request, path: tuple[str, ...], caller: Caller) -> HandlerResult:
         """Handle a network request on a manager. Raises StackdError or HttpError."""
         match request.head.method, path:
             case "GET" | "HEAD", ("networks",):
-                return await self._list(request, path)
+                return await self._list(request, path, caller)
             case "GET" | "HEAD", ("networks", _) if request.head.parameters.get("scope") not in (None, "", SWARM):
                 return await self._proxy(request, None)
             case "GET" | "HEAD" | "DELETE", ("networks", _):
@@ -88,11 +91,12 @@ class NetworkHandlers:
             case _:
                 return await self._proxy(request, None)
 
-    async def _list(self, request: Request, path: tuple[str, ...]) -> Response:
+    async def _list(self, request: Request, path: tuple[str, ...], caller: Caller) -> Response:
         ours: list[Any] = msgspec.json.decode((await self._send_to_leader(request, path)).body)
         engine = self._engine()
         data = await engine.get(f"/networks?{request.head.query}") if engine is not None else []
-        return json_response([*ours, *(one for one in data if _STACKD_LABEL not in (one["Labels"] or {}))])
+        local = [one for one in data if _STACKD_LABEL not in (one["Labels"] or {})]
+        return json_response([*ours, *(local if caller.sees_values else map(_redact_options, local))])
 
     async def _inspect_or_remove(self, request: Request, path: tuple[str, ...]) -> HandlerResult:
         try:
@@ -103,18 +107,17 @@ class NetworkHandlers:
         return await self._proxy(request, None)
 
     async def _prune(self, request: Request, path: tuple[str, ...]) -> Response:
-        """Remove unused networks from the cluster and the Docker Engine. Skip the Docker networks that stackd created, which it
-        removes itself.
+        """Remove unused networks from the cluster and, for admins, from the Docker Engine. Skip the Docker networks that
+        stackd created, which it removes itself.
         """
         api_request = DockerApiRequest(path=path, query=request.head.parameters)
         filters = Filters(api_request, "label", "label!", "until")
         labels = {name: list(filters.values(name)) for name in ("label", "label!")}
         ours = {"filters": json.dumps(labels), "until": _until(filters)}
         data = msgspec.json.decode((await self._send_to_leader(request, path, query=ours)).body)
-        if (engine := self._engine()) is not None:
-            labels = {**labels, "label!": [*labels["label!"], _STACKD_LABEL], "until": list(filters.values("until"))}
-            query = urlencode({"filters": json.dumps({name: values for name, values in labels.items() if values})})
-            data += (await engine.get(f"/networks/prune?{query}", method="POST"))["NetworksDeleted"] or []
+        labels = {**labels, "label!": [*labels["label!"], _STACKD_LABEL], "until": list(filters.values("until"))}
+        query = urlencode({"filters": json.dumps({name: values for name, values in labels.items() if values})})
+        data += await self._prune_engine(request, query)
         return json_response({"NetworksDeleted": data or None})
 
     async def _connect(self, request: Request, reference: str, action: str, caller: Caller) -> HandlerResult:
@@ -183,6 +186,15 @@ class NetworkHandlers:
         return HttpError(
             403, f"network {missing[1]} is local to this node: services can only use networks with the overlay driver"
         )
+
+
+def _redact_options(network: dict[str, Any]) -> dict[str, Any]:
+    """Return a Docker Engine network's JSON without the values of its driver's and its IPAM driver's options."""
+
+    def redact(part: dict[str, Any]) -> dict[str, Any]:
+        return {**part, "Options": dict.fromkeys(part["Options"], HIDDEN)} if part.get("Options") else part
+
+    return redact({**network, "IPAM": redact(network["IPAM"])} if network.get("IPAM") else network)
 
 
 def _until(filters: Filters) -> str:

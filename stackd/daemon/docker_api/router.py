@@ -26,6 +26,8 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import SECOND
+from stackd.daemon.docker_api.access import DockerAccess
+from stackd.daemon.docker_api.audit import EngineAudit, is_audited
 from stackd.daemon.docker_api.containers import forward_to_task
 from stackd.daemon.docker_api.events import merge_streams
 from stackd.daemon.docker_api.exec import ExecInstances
@@ -44,6 +46,7 @@ from stackd.docker_api.request import DockerApiRequest, Filters
 from stackd.docker_api.swarm import ignored_settings_warnings
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.http.server import Limits
+from stackd.manager.auth.authorization import Authorizer
 
 HandlerResult = Response | Hijack
 
@@ -82,13 +85,14 @@ class DockerApi:
         node_id: Callable[[], str],
         engine_address: Callable[[], str],
         caller: Callable[[Request], Caller],
-        check_admin: Callable[[Caller], None] = lambda _: None,
+        authorizer: Callable[[], Authorizer] | None = None,
         own: RpcRouter | None = None,
     ) -> None:
-        """Create the API. `caller` authenticates a request, and `check_admin` rejects callers who may not use the Docker
-        Engine; both raise Refused. `own` is the router of the local Node service, if clients may use it.
+        """Create the API. `caller` authenticates a request or raises Refused. `authorizer` is None if every caller is an
+        admin. `own` is the router of the local Node service, if clients may use it.
         """
-        self._check_admin = check_admin
+        self._access = DockerAccess(authorizer)
+        self._audit = EngineAudit(lambda: self._role().calls, node_id)
         self._role = role
         self._node_id = node_id
         self._engine_address = engine_address
@@ -96,7 +100,9 @@ class DockerApi:
         self._engine_proxy: EngineProxy | None = None
         self._execs = ExecInstances()
         self._swarm_handlers = SwarmHandlers(own, lambda: self._role().calls)
-        self._network_handlers = NetworkHandlers(own, self._engine_if_any, self._send_to_leader, self._proxy)
+        self._network_handlers = NetworkHandlers(
+            own, self._engine_if_any, self._send_to_leader, self._proxy, self._prune_engine_networks
+        )
 
     async def handle(self, request: Request) -> HandlerResult:
         """Handle a request, converting errors to Docker's error format."""
@@ -123,7 +129,9 @@ class DockerApi:
             raise HttpError(404, "page not found")
         if found[1]:
             await self._check_version(int(found[1]), int(found[2]))
-        path, method = tuple(unquote(part) for part in found[3].rstrip("/").split("/")), request.head.method
+        path, method = _segments(request), request.head.method
+        if path != ("_ping",):  # clients negotiate the version with it, and report only the error of their next request
+            self._access.check_user(self._caller(request))
         match path:
             case ("_ping",):
                 return await self._ping()
@@ -168,11 +176,27 @@ class DockerApi:
         return self._engine_proxy
 
     async def _proxy(self, request: Request, body: bytes | None = None) -> Hijack:
-        """Proxy a request to the Docker Engine. Raises Refused for non-admins, because Docker access equals root on this
-        host.
-        """
-        self._check_admin(self._caller(request))
-        return await self._engine().forward(request.head, body)
+        """Proxy a request to the Docker Engine. Raises Refused for non-admins."""
+        caller = self._caller(request)
+        async with self._access.while_admin(caller):
+            engine = self._engine()
+            await self._record(request, caller)
+            return self._access.guard_connection(caller, await engine.forward(request.head, body))
+
+    async def _prune_engine_networks(self, request: Request, query: str) -> list[str]:
+        """Remove the Docker Engine's unused networks if the caller may access it, and return their names."""
+        caller = self._caller(request)
+        if not self._has_engine(caller):
+            return []
+        async with self._access.while_admin(caller):
+            await self._record(request, caller)
+            return (await self._engine().get(f"/networks/prune?{query}", method="POST"))["NetworksDeleted"] or []
+
+    async def _record(self, request: Request, caller: Caller) -> None:
+        """Audit a request to the Docker Engine. Only managers can write events."""
+        path = _segments(request)
+        if self._state() == MANAGER_STATE and is_audited(request.head, path):
+            await self._audit.record(caller, request.head.method, quote("/".join(("", *path)), safe="/:@"))
 
     async def _engine_version(self) -> dict[str, Any]:
         """Return the Docker Engine's version info, or {} if it is unavailable, so that cluster requests still work."""
@@ -299,7 +323,7 @@ class DockerApi:
 
         engine = [self._engine().lines(f"/events?{request.head.query}")] if self._has_engine(caller) else []
         body = merge_streams(ours(), *engine, endless=seconds is None)
-        return Response(200, body, {"Content-Type": "application/json"})
+        return Response(200, self._access.guard_events(caller, body), {"Content-Type": "application/json"})
 
     async def _container(self, request: Request, path: tuple[str, ...], word: str) -> HandlerResult:
         """Handle a container request, either through the local Docker Engine or for a task that Docker doesn't have."""
@@ -312,6 +336,7 @@ class DockerApi:
             case "logs":
                 return await self._logs(request, ("tasks", data["Config"]["Labels"][TASK_LABEL], "logs"))
             case "exec":
+                self._access.check_admin(self._caller(request))
                 made = self._execs.create(data, await request.body(BODY_BYTES))
                 return Response(201, msgspec.json.encode(made) + b"\n", {"Content-Type": "application/json"})
             case step:
@@ -342,6 +367,7 @@ class DockerApi:
             self._caller(request),
             DockerApiRequest(path=(), query=request.head.parameters),
         )
+        self._access.check_admin(caller)
         match step:
             case "start":
                 return await self._execs.start(calls, caller, exec_id, request)
@@ -356,7 +382,7 @@ class DockerApi:
     def _has_engine(self, caller: Caller) -> bool:
         """Return True if the node has a Docker Engine and the caller may access it."""
         try:
-            self._check_admin(caller)
+            self._access.check_admin(caller)
         except Refused:
             return False
         return bool(self._engine_address())
@@ -386,6 +412,12 @@ class DockerApi:
             case _:
                 raise HttpError(404, "page not found")
         return Response(200)
+
+
+def _segments(request: Request) -> tuple[str, ...]:
+    """Return the decoded segments of a request's path, without the API version."""
+    found = _PATH.match(request.head.path)
+    return tuple(unquote(part) for part in found[3].rstrip("/").split("/")) if found else ()
 
 
 def _has_login(request: Request) -> bool:

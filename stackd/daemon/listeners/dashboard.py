@@ -25,10 +25,12 @@ from stackd.daemon.listeners.server_certificate import ServerCertificate
 from stackd.daemon.roles.base import NOT_A_MANAGER
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.daemon.roles.supervisor import Supervisor
+from stackd.engine.state.model import User
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.http.server import Limits, serve_tcp
 from stackd.manager.auth.issuer import Issuer
+from stackd.manager.auth.revocation import generation_of
 from stackd.security.tls import server_context
 from stackd.web.server import DashboardApp
 from stackd.web.sessions import DashboardAddress, SessionStore
@@ -61,16 +63,18 @@ class DashboardDeps:
 class UserClient:
     """A client that calls the cluster through this manager as a given user. Implements `web.cluster_client.Cluster`."""
 
-    def __init__(self, node: DashboardDeps, name: str) -> None:
+    def __init__(self, node: DashboardDeps, user: User) -> None:
         self._node = node
-        self._name = name
+        self._name = user.name
+        self._generation = generation_of(user)
 
     @property
     def _caller(self) -> Caller:
-        """Return the user as a caller. Authorization later rejects a user who has been removed."""
+        """Return the user as a caller. Authorization later rejects a user who has been removed since the invitation."""
         user = self._node.view().users.get(self._name)
         principal = Principal(kind=PrincipalKind.CERTIFICATE, name=self._name)
-        return Caller(principal=principal, role=user.role if user is not None else UserRole.VIEWER, address="page")
+        role = user.role if user is not None else UserRole.VIEWER
+        return Caller(principal=principal, role=role, address="page", generation=self._generation)
 
     async def call(self, method: Unary[Q, A], request: Q) -> A:
         return await self._node.calls().call(method, request, self._caller)
@@ -103,7 +107,7 @@ class DashboardListener:
         if user is None:
             hint = f"create the user with `stackd cluster ca user {request.user}`"
             raise NotFound("cluster.user.unknown", f'user "{request.user}" not found', hint=hint)
-        link = self._signin.invite(UserClient(self._node, user.name), request.stay_seconds, CODE_SECONDS)
+        link = self._signin.invite(UserClient(self._node, user), request.stay_seconds, CODE_SECONDS)
         return Invitation(url=link, role=user.role.value)
 
     def origins(self) -> tuple[str, ...]:

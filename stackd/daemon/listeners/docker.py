@@ -57,6 +57,6 @@ async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Call
             return tuple(dict.fromkeys(name for name in names if name not in _WILDCARD_HOSTS))
 
         port = DockerPort(lambda: manager().issuer, lambda: manager().access, node_id, host_names, supervisor.clock)
-        remote_api = DockerApi(lambda: supervisor.role, node_id, engine_address, port.caller, port.check_admin)
+        remote_api = DockerApi(lambda: supervisor.role, node_id, engine_address, port.caller, lambda: manager().access)
         async with serve_tcp(listen_address.host, listen_address.port, remote_api.handle, tls=port.context, limits=LIMITS):
             yield

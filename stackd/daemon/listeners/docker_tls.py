@@ -8,7 +8,6 @@ from __future__ import annotations
 import ssl
 from collections.abc import Callable
 
-from stackd.api.control.exec import EXEC
 from stackd.api.rpc.method import Caller
 from stackd.api.transport.mtls import Peer
 from stackd.base.ids import NodeId
@@ -45,9 +44,3 @@ class DockerPort:
         """Identify the caller by the request's client certificate. Raises Refused("api.access.denied")."""
         certificate = ssl.DER_cert_to_PEM_cert(request.certificate).encode()
         return self._access().identify(Peer(read_certificate(certificate), request.address))
-
-    def check_admin(self, caller: Caller) -> None:
-        """Raise Refused("api.access.denied") unless the caller is an admin. Docker Engine access needs the same role as
-        exec.
-        """
-        self._access().check(caller, EXEC)

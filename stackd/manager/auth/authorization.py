@@ -2,8 +2,8 @@
 
 A certificate identifies the caller and can only narrow its permissions. A node must be a cluster member, and both its stored
 role and its certificate's role must match the method. A user must have a user record, and both the record's role and the
-certificate's role must be sufficient. When a manager forwards a call, the original caller is checked. Revoking a permission
-ends the open streams that depend on it immediately.
+certificate's role must be sufficient. When a manager forwards a call, the original caller is checked. Removing a user or
+lowering a user's role ends all of that user's open streams immediately.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from stackd.engine.state.model import Node, User
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
 from stackd.engine.state.view import View
+from stackd.manager.auth.revocation import certificate_generation, generation_of
 from stackd.security.identity import NodeIdentity, UserIdentity
 
 log = logging.getLogger(__name__)
@@ -37,7 +38,9 @@ class Authorizer:
 
     def __init__(self, view: Callable[[], View]) -> None:
         self._view = view
-        self._open: dict[asyncio.Timeout, tuple[Caller, AnyMethod]] = {}
+        self._streams: list[Principal] = []
+        """The caller of each open RPC stream."""
+        self._guarded: dict[asyncio.Timeout, tuple[Caller, AnyMethod]] = {}
 
     def identify(self, peer: Peer, claimed: Caller | None = None) -> Caller:
         """Identify the caller from its certificate. `claimed` is the original caller of a call that a manager forwards.
@@ -56,7 +59,9 @@ class Authorizer:
                 return Caller(principal=node, node_role=identity.role, address=peer.address)
             case UserIdentity():
                 user = Principal(kind=PrincipalKind.CERTIFICATE, name=identity.name)
-                return Caller(principal=user, role=self._effective_role(user, identity.role), address=peer.address)
+                role = self._effective_role(user, identity.role)
+                generation = certificate_generation(peer.presented, self._view().users.get(identity.name))
+                return Caller(principal=user, role=role, address=peer.address, generation=generation)
             case other:
                 assert_never(other)
 
@@ -82,29 +87,52 @@ class Authorizer:
         """
         with _log_refusals(caller, method):
             self._check_streams(caller.principal)
+        self._streams.append(caller.principal)
+        try:
+            async with self.guard(caller, method):
+                yield
+        finally:
+            self._streams.remove(caller.principal)
+
+    @asynccontextmanager
+    async def guard(self, caller: Caller, method: AnyMethod) -> AsyncIterator[None]:
+        """Run the block for as long as the caller keeps its role and may call the method. No stream limit applies.
+
+        Raises Refused("api.access.denied"), on entry or by interrupting the block.
+        """
+        self.check(caller, method)
+        caller = msgspec.structs.replace(caller, role=self._effective_role(caller.principal, caller.role))
         try:
             async with asyncio.timeout(None) as limit:
-                self._open[limit] = (caller, method)
+                self._guarded[limit] = (caller, method)
                 try:
                     yield
                 finally:
-                    del self._open[limit]
+                    del self._guarded[limit]
         except TimeoutError:
             if not limit.expired():
                 raise
-            raise _denied(f"{caller.principal.name} is no longer allowed to call {method.name}") from None
+            raise _denied(
+                f"{method.name} was ended, because the access of {caller.principal.name} was revoked or reduced"
+            ) from None
 
     def notice(self, changes: Changes) -> None:
         """End the open streams whose caller lost permission in an applied entry."""
         touched = any(isinstance(row, Node | User) for row in changes.puts)
         if not touched and not any(table in ("nodes", "users") for table, _ in changes.deletes):
             return
-        for limit, (caller, method) in tuple(self._open.items()):
-            try:
-                self._check(caller, method)
-            except Refused:
+        for limit, (caller, method) in tuple(self._guarded.items()):
+            if not limit.expired() and not self._has_kept_access(caller, method):
                 log.warning("permission revoked, closing stream: who=%s method=%s", caller.principal, method.name)
                 limit.reschedule(asyncio.get_running_loop().time())
+
+    def _has_kept_access(self, caller: Caller, method: AnyMethod) -> bool:
+        """Return True if an open stream may continue. Its handler chose what to send by the role at its start."""
+        try:
+            self._check(caller, method)
+        except Refused:
+            return False
+        return self._effective_role(caller.principal, caller.role) is caller.role
 
     def _effective_role(self, principal: Principal, role: UserRole) -> UserRole:
         """Return the lesser of the certificate's `role` and the role in the user's record."""
@@ -118,8 +146,11 @@ class Authorizer:
             case PrincipalKind.LOCAL_USER:
                 return
             case PrincipalKind.CERTIFICATE:
-                if principal.name not in self._view().users:
+                if (user := self._view().users.get(principal.name)) is None:
                     raise _denied(f"user {principal.name} does not exist", "run `stackd cluster ca user` to add the user")
+                if caller.generation not in (0, generation_of(user)):
+                    message = f"this certificate or session was revoked when user {principal.name} was removed"
+                    raise _denied(message, "ask a cluster admin for a new one")
                 if method.nodes is not None:
                     raise _denied(f"only nodes may call {method.name}, and {principal.name} is not a node")
                 if not (role := self._effective_role(principal, caller.role)).allows(method.needs):
@@ -139,7 +170,7 @@ class Authorizer:
 
     def _check_streams(self, principal: Principal) -> None:
         """Raise Refused if a user has too many streams, so that a script cannot use up the capacity that nodes need."""
-        users = [caller.principal for caller, _ in self._open.values() if caller.principal.kind is not PrincipalKind.NODE]
+        users = [one for one in self._streams if one.kind is not PrincipalKind.NODE]
         if principal.kind is PrincipalKind.CERTIFICATE and users.count(principal) >= MAX_STREAMS_PER_USER:
             raise _too_many_streams(f"{principal.name} has reached the limit of {MAX_STREAMS_PER_USER} open streams per user")
         if principal.kind is not PrincipalKind.NODE and len(users) >= USER_STREAMS_LIMIT:

@@ -90,10 +90,11 @@ class Issuer:
         identity = NodeIdentity(node_id, Role.MANAGER, row.cluster)
         return self._current_signer(row).issue(request, identity, self._clock.now(), life_ns, hosts)
 
-    def issue_user(self, request: bytes, name: str, role: UserRole, life_ns: Duration) -> bytes:
-        """Issue a client certificate for a user. Raises as `issue_node`."""
+    def issue_user(self, request: bytes, name: str, role: UserRole, life_ns: Duration, generation: int = 0) -> bytes:
+        """Issue a client certificate for the user record of this `generation`. Raises as `issue_node`."""
         row = self.row
-        return self._current_signer(row).issue(request, UserIdentity(name, role, row.cluster), self._clock.now(), life_ns)
+        identity = UserIdentity(name, role, row.cluster, generation)
+        return self._current_signer(row).issue(request, identity, self._clock.now(), life_ns)
 
     # New values for the CA record.
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from typing import Protocol
 
 from stackd.api import cluster
@@ -36,6 +37,7 @@ from stackd.engine.state.values import PrincipalKind, Role, SourceKind
 from stackd.engine.state.view import View
 from stackd.manager import views
 from stackd.manager.auth.issuer import Issuer, effective_role
+from stackd.manager.auth.revocation import generation_of
 from stackd.manager.cluster.role_manager import check_demotion
 from stackd.manager.cluster.state_backup import StateBackupReader
 from stackd.manager.core.lookup import find_node, node_name
@@ -167,9 +169,14 @@ class ClusterHandlers:
 
     @handles(cluster.ISSUE_USER)
     async def issue_user(self, request: cluster.IssueUserRequest, caller: Caller) -> cluster.IssuedUser:
+        """Add or update a user, and issue a certificate that is valid until that user is removed."""
         life = Duration(request.life_seconds * SECOND) or USER_CERTIFICATE_LIFETIME
-        certificate = self._issuer.issue_user(request.request, request.name, request.role, life)
+        sign = partial(self._issuer.issue_user, request.request, request.name, request.role, life)
+        sign()  # a request that can't be signed must fail before the user changes
         await self._execute(PutUser(name=request.name, role=request.role, principal=caller.principal))
+        if (user := self._view.users.get(request.name)) is None:
+            raise Refused("cluster.user.unknown", f'cannot issue a certificate: user "{request.name}" has just been removed')
+        certificate = sign(generation_of(user))
         return cluster.IssuedUser(certificate=certificate, roots=self._issuer.roots, managers=self._addresses())
 
     @handles(cluster.USERS)

@@ -7,8 +7,16 @@ from collections.abc import AsyncIterator
 
 import msgspec
 
-from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerRequest, DockerResponse
-from stackd.api.rpc.method import Caller
+from stackd.api.control.docker_api import (
+    FOLLOW_DOCKER,
+    READ_DOCKER,
+    RECORD_ENGINE_REQUEST,
+    WRITE_DOCKER,
+    DockerRequest,
+    DockerResponse,
+    EngineRequestRecord,
+)
+from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.ids import NodeId
 from stackd.docker_api.errors import error_body
@@ -16,12 +24,14 @@ from stackd.docker_api.events import FILTERS, DockerEventLog, matches_filters
 from stackd.docker_api.get_routes import read
 from stackd.docker_api.request import DockerApiRequest, Filters
 from stackd.docker_api.service_cache import ServiceListCache
+from stackd.engine.admit.inputs import RecordEngineRequest
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.manager.control.docker_api_writes import DockerWrites
 from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.core.interfaces import Execute
+from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.spec.docker.body import Body
@@ -34,6 +44,7 @@ class DockerApiHandlers:
         """`command` submits inputs, `objects` creates configs and secrets, and `tags` resolves image tags."""
         self._writer = writer
         self._node_id = node_id
+        self._command = command
         self._tags = tags
         self._writes = DockerWrites(self._view, command, objects, tags)
         self._events = DockerEventLog(self._view)
@@ -69,6 +80,12 @@ class DockerApiHandlers:
             return await self._writes.handle(request, caller)
         except HttpError as error:
             return DockerResponse(status=error.status, body=error_body(error))
+
+    @handles(RECORD_ENGINE_REQUEST)
+    async def record_engine_request(self, request: EngineRequestRecord, caller: Caller) -> Empty:
+        node = node_name(self._view(), NodeId(request.node))
+        await self._command(RecordEngineRequest(node=node, request=request.request, principal=caller.principal))
+        return Empty()
 
     @handles(FOLLOW_DOCKER)
     async def follow(self, request: DockerRequest, caller: Caller) -> AsyncIterator[DockerResponse]:

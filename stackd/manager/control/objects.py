@@ -31,6 +31,7 @@ from stackd.manager.networks.attached_containers import attachments_to
 from stackd.manager.views import service_view
 from stackd.spec.digest import blob_digest
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
+from stackd.spec.redact import redact_options
 from stackd.spec.stack import ExternalKind
 
 T = TypeVar("T", Network, Config, Secret)
@@ -52,7 +53,7 @@ class ObjectHandlers:
     async def networks(self, request: Empty, caller: Caller) -> control.Networks:
         users = ObjectUsage(self._view, ExternalKind.NETWORK)
         return control.Networks(
-            items=tuple(network_view(self._view, row, users) for row in _by_name(self._view.networks.values()))
+            items=tuple(network_view(self._view, row, users, caller) for row in _by_name(self._view.networks.values()))
         )
 
     @handles(control.CONFIGS)
@@ -82,7 +83,7 @@ class ObjectHandlers:
         await self._command(CreateNetwork(spec=request.spec, principal=caller.principal))
         row = self._view.networks.get(request.spec.name)
         assert row is not None
-        return network_view(self._view, row, ObjectUsage(self._view, ExternalKind.NETWORK))
+        return network_view(self._view, row, ObjectUsage(self._view, ExternalKind.NETWORK), caller)
 
     @handles(control.NETWORK_KEYS)
     async def network_keys(self, request: Empty, caller: Caller) -> NetworkKeysView:
@@ -168,7 +169,7 @@ class ObjectUsage:
         return tuple(sorted(self._services.get(name, ())))
 
 
-def network_view(view: View, network: Network, users: ObjectUsage) -> NetworkView:
+def network_view(view: View, network: Network, users: ObjectUsage, caller: Caller) -> NetworkView:
     status = view.network_statuses.get(network.id) or NetworkStatus(id=network.id, name=network.name)
     spec = network.spec
     return NetworkView(
@@ -187,7 +188,7 @@ def network_view(view: View, network: Network, users: ObjectUsage) -> NetworkVie
         capacity=sum(address_space(pool).capacity for pool in status.pools),
         services=users.of(network.name),
         labels=dict(spec.labels),
-        driver_options=dict(spec.driver_options),
+        driver_options=dict(spec.driver_options if caller.sees_values else redact_options(spec.driver_options)),
         created_at=rfc3339(network.created_at),
         containers=attachments_to(view, network),
     )

@@ -20,6 +20,7 @@ from stackd.engine.state.values import SYSTEM, UserRole
 from stackd.http.server import serve_tcp
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.auth.issuer import Issuer, new_authority
+from stackd.manager.auth.revocation import generation_of
 from stackd.security.identity import NodeKey
 from stackd.security.keys import Purpose
 from tests.support.builders.live_manager import NODE
@@ -35,7 +36,8 @@ async def certified(host: DockerHost, issuer: Issuer, name: str, role: UserRole,
     await host.manager.submit(PutUser(name=name, role=role, principal=SYSTEM))
     place.mkdir()
     (place / "ca.pem").write_bytes(issuer.roots)
-    (place / "cert.pem").write_bytes(issuer.issue_user(key.request(), name, role, DAY))
+    generation = generation_of(host.manager.view.users[name])
+    (place / "cert.pem").write_bytes(issuer.issue_user(key.request(), name, role, DAY, generation))
     (place / "key.pem").write_bytes(key.pem())
     return place
 
@@ -64,7 +66,7 @@ def test_docker_tls_port_enforces_user_roles(tmp_path: Path) -> None:
             port = DockerPort(lambda: issuer, lambda: access, lambda: NODE, lambda: ("127.0.0.1",), clock)
             role: Any = SimpleNamespace(state=MANAGER, calls=manager.calls)
             address = f"unix://{host.socket.parent}/engine.sock"
-            api = DockerApi(lambda: role, lambda: NODE, lambda: address, port.caller, port.check_admin)
+            api = DockerApi(lambda: role, lambda: NODE, lambda: address, port.caller, lambda: access)
             async with serve_tcp("127.0.0.1", 0, api.handle, tls=port.context) as bound:
                 viewer = await certified(host, issuer, "ann", UserRole.VIEWER, tmp_path)
                 deployer = await certified(host, issuer, "ben", UserRole.DEPLOYER, tmp_path)

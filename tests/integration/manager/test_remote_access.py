@@ -144,3 +144,18 @@ def test_removing_a_user_ends_their_open_stream() -> None:
             assert _error(caught.value).code == "api.access.denied"
 
     run_with_server(story)
+
+
+def test_certificates_survive_a_reissue_but_stay_revoked_when_a_removed_user_is_added_again() -> None:
+    async def story(hosts: ManagerCluster, host: Host, address: str) -> None:
+        async def info(key: NodeKey, issued: IssuedUser) -> Any:
+            async with secure_channel(address, TlsMaterial(issued.certificate, key.pem(), issued.roots)) as channel:
+                return await call(channel, "Info", Empty())
+
+        earlier = [await add_user(host, "bob", role) for role in (UserRole.VIEWER, UserRole.ADMIN)]
+        assert [(await info(*one)).nodes for one in earlier] == [1, 1]
+        await host.manager.cluster.remove_user(UserRequest(name="bob"), ANN)
+        assert (await info(*await add_user(host, "bob", UserRole.ADMIN))).nodes == 1
+        assert [await refusal(info(*one)) for one in earlier] == ["api.access.denied"] * 2
+
+    run_with_server(story)

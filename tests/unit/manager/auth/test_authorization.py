@@ -99,7 +99,7 @@ DEPLOYER = f"""{VIEWER}
 """
 ADMIN = f"""{DEPLOYER}
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput
-    Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm
+    Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest
     Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users
     Cluster: RemoveUser Backup
 """
