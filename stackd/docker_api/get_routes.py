@@ -52,7 +52,7 @@ def read(view: View, request: DockerApiRequest, listed: ServiceListCache) -> Bod
                     "Labels": {},
                 }  # a service may join it
             network = network_named(view, reference)
-            return {**network_body(view, network), **network_members(view, network, request)}
+            return {**network_body(view, network, request), **network_members(view, network, request)}
         case ("configs" | "secrets" as table,):
             return files(view, ExternalKind(table[:-1]), request)
         case ("configs" | "secrets" as table, reference):

@@ -11,6 +11,7 @@ from stackd.engine.state.model import Config, Network, Secret
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.spec.docker.body import Body, omit_empty
+from stackd.spec.redact import redact_options
 from stackd.spec.stack import ExternalKind
 
 VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
@@ -38,7 +39,7 @@ def networks(view: View, request: DockerApiRequest) -> list[Body]:
                 raise HttpError(400, f"invalid filter '{name}={value}'")
     used = {one.network for task in view.tasks.values() if is_live(task) for one in task.attachments}
     return [
-        network_body(view, network)
+        network_body(view, network, request)
         for network in sorted(view.networks.values(), key=lambda one: one.name)
         if not network.removing
         and filters.matches("id", network.id.__contains__)
@@ -61,13 +62,14 @@ def _ipam(view: View, network: Network) -> list[Body]:
     return [omit_empty(Subnet=pool.subnet, Gateway=pool.gateway, IPRange=pool.ip_range) for pool in pools]
 
 
-def _options(view: View, network: Network) -> dict[str, str]:
+def _options(view: View, network: Network, request: DockerApiRequest) -> dict[str, str]:
     status = view.network_statuses.get(network.id)
     number = {VXLAN_OPTION: str(status.vni)} if status is not None and status.vni else {}
-    return {**dict(network.spec.driver_options), **number}
+    options = network.spec.driver_options
+    return {**dict(options if request.sees_values else redact_options(options)), **number}
 
 
-def network_body(view: View, network: Network) -> Body:
+def network_body(view: View, network: Network, request: DockerApiRequest) -> Body:
     """Return a network's JSON for `docker network inspect`."""
     spec = network.spec
     return {
@@ -85,12 +87,12 @@ def network_body(view: View, network: Network) -> Body:
         "ConfigFrom": {"Network": ""},
         "ConfigOnly": False,
         "Containers": None,
-        "Options": _options(view, network),
+        "Options": _options(view, network, request),
         "Labels": with_stack(spec.labels, network.stack),
     }
 
 
-def network_object(view: View, network: Network) -> Body:
+def network_object(view: View, network: Network, request: DockerApiRequest) -> Body:
     """Return a network's JSON as embedded in a task's attachment."""
     spec, driver = network.spec, {"Name": network.spec.driver}
     addresses = {"Driver": {"Name": spec.ipam_driver or "default"}, "Configs": _ipam(view, network)}
@@ -104,7 +106,7 @@ def network_object(view: View, network: Network) -> Body:
             "IPAMOptions": addresses,
             "Scope": SWARM,
         },
-        "DriverState": {**driver, "Options": _options(view, network)},
+        "DriverState": {**driver, "Options": _options(view, network, request)},
         "IPAMOptions": addresses,
     }
 

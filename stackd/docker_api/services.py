@@ -231,5 +231,5 @@ class TaskRenderer:
         for one in task.attachments:
             if (network := self._networks.get(one.network)) is not None:
                 addresses = [address for address in (one.v4, one.v6) if address]
-                found.append({"Network": network_object(self._view, network), "Addresses": addresses})
+                found.append({"Network": network_object(self._view, network, self._request), "Addresses": addresses})
         return found

@@ -73,8 +73,10 @@ def _format_summary_item(field: str, before: str, after: str) -> str:
 
 
 def summarize_change(field: str, before: str, after: str) -> tuple[str, str, str]:
-    """Return the stack file key and the old and new value of a change. Lists and long values are returned as ""."""
-    if any(isinstance(_value(text), list | dict) for text in (before, after)):
+    """Return the stack file key and the old and new value of a change. Lists, logging options and long values are
+    returned as "".
+    """
+    if field.startswith("log.options.") or any(isinstance(_value(text), list | dict) for text in (before, after)):
         return file_key(field), "", ""
     old_text, new_text = format_change(field, before, after)
     return (

@@ -1,21 +1,25 @@
 """Redacts task specs for users who may see what runs but not its passwords.
 
-Many stack files have passwords under `environment`, and network volumes take them as driver options.
+Many stack files have passwords under `environment`, and volume, network and logging drivers take them as options.
 """
 
 from __future__ import annotations
 
 from collections.abc import Container
+from typing import TypeVar
 
 import msgspec
 
-from stackd.spec.stack import Mount, TaskSpec
+from stackd.base.records import Pairs
+from stackd.spec.stack import Mount, NetworkAttachment, TaskSpec
 
 HIDDEN = "(hidden)"
 
+R = TypeVar("R", Mount, NetworkAttachment)
+
 
 def redact_values(spec: TaskSpec, known: TaskSpec | None = None) -> TaskSpec:
-    """Return `spec` with the values of environment variables and volume driver options redacted.
+    """Return `spec` with the values of environment variables, driver options and logging options redacted.
 
     Values that also appear in `known` are kept, because the caller already has that spec.
     """
@@ -24,7 +28,18 @@ def redact_values(spec: TaskSpec, known: TaskSpec | None = None) -> TaskSpec:
     known_mounts: Container[Mount] = known.container.mounts if known is not None else ()
     env = tuple(one if one in known_env else _redact_variable(one) for one in container.env)
     mounts = tuple(one if one in known_mounts else _redact_driver_options(one) for one in container.mounts)
-    return msgspec.structs.replace(spec, container=msgspec.structs.replace(container, env=env, mounts=mounts))
+    known_networks: Container[NetworkAttachment] = known.networks if known is not None else ()
+    networks = tuple(one if one in known_networks else _redact_driver_options(one) for one in spec.networks)
+    log = spec.log
+    if log is not None and (known is None or known.log != log):
+        log = msgspec.structs.replace(log, options=redact_options(log.options))
+    container = msgspec.structs.replace(container, env=env, mounts=mounts)
+    return msgspec.structs.replace(spec, container=container, networks=networks, log=log)
+
+
+def redact_options(options: Pairs) -> Pairs:
+    """Return a driver's options with their values redacted."""
+    return tuple((name, HIDDEN) for name, _ in options)
 
 
 def _redact_variable(variable: str) -> str:
@@ -32,5 +47,5 @@ def _redact_variable(variable: str) -> str:
     return f"{name}={HIDDEN}" if sign else name
 
 
-def _redact_driver_options(mount: Mount) -> Mount:
-    return msgspec.structs.replace(mount, driver_options=tuple((name, HIDDEN) for name, _ in mount.driver_options))
+def _redact_driver_options(record: R) -> R:
+    return msgspec.structs.replace(record, driver_options=redact_options(record.driver_options))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 
 from stackd.api.control.service import LOGS, LogsRequest
 from stackd.api.views import LogLineView
@@ -21,24 +21,31 @@ LogBatch = Sequence[LogLineView]
 
 
 async def follow_logs(cluster: ClusterClient, services: Sequence[str]) -> AsyncGenerator[LogBatch]:
-    """Yield batches of log lines from the given services, and an empty batch as a keepalive when they are idle."""
-    queue: asyncio.Queue[LogBatch] = asyncio.Queue(1)
+    """Yield batches of log lines from the given services, and an empty batch as a keepalive when they are idle. Stop when
+    the user loses access.
+    """
+    queue: asyncio.Queue[LogBatch | None] = asyncio.Queue(1)
 
     async def read(name: str) -> None:
         """Queue the log lines of one service until its stream ends. Reopening the log view retries."""
-        with suppress(StackdError):
+        try:
             async with aclosing(cluster.stream(LOGS, LogsRequest(name=name, follow=True, tail=TAIL, blocks=True))) as blocks:
                 async for lines in blocks:
                     await queue.put(lines if isinstance(lines, tuple) else (lines,))
+        except StackdError as error:
+            if error.code == "api.access.denied":
+                await queue.put(None)
 
     readers = [asyncio.create_task(read(name), name=f"logs of {name}") for name in services]
     try:
-        while True:
+        while not any(reader.cancelled() for reader in readers):  # a revocation cancels a reader that waits for the queue
             try:
                 async with asyncio.timeout(KEEPALIVE_SECONDS):
                     block = await queue.get()
             except TimeoutError:
                 block = ()
+            if block is None:
+                return
             yield block
     finally:
         for reader in readers:

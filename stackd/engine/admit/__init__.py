@@ -16,6 +16,7 @@ from stackd.engine.admit.certificates import put_certificates
 from stackd.engine.admit.cluster import add_file_key, put_user, raise_level, remove_user, update_cluster
 from stackd.engine.admit.content_updates import update_file
 from stackd.engine.admit.deploy import deploy_revision, stage_content
+from stackd.engine.admit.engine_requests import record_engine_request
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,
     AddFileKey,
@@ -40,6 +41,7 @@ from stackd.engine.admit.inputs import (
     PutSource,
     PutUser,
     RaiseLevel,
+    RecordEngineRequest,
     RecordRestore,
     RecordTaskAction,
     RegisterNode,
@@ -209,6 +211,8 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return set_images(draft, given)
         case PutCertificates():
             return put_certificates(draft, given)
+        case RecordEngineRequest():
+            return record_engine_request(draft, given)
         case PutUser():
             return put_user(draft, given)
         case RemoveUser():

@@ -172,8 +172,9 @@ def put_user(draft: Draft, given: PutUser) -> Applied:
     present = draft.users.get(given.name)
     if present is not None and present.role is given.role:
         return Applied(changed=False, version=present.version)
-    created_at = present.created_at if present is not None else draft.now
-    draft.put(User(name=given.name, role=given.role, created_at=created_at, version=draft.next_version))
+    # The version makes the generation unique if the time hasn't advanced, and the time does so after a restore.
+    user = present or User(name=given.name, role=given.role, created_at=draft.now, generation=draft.now + draft.next_version)
+    draft.put(msgspec.structs.replace(user, role=given.role, version=draft.next_version))
     draft.event("cluster.user", given.name, f"granted the role {given.role}", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 

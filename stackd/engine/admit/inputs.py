@@ -141,6 +141,14 @@ class RollbackService(Record):
     override: bool = False
 
 
+class RecordEngineRequest(Record):
+    """Command to record an audit event for a request to the Docker Engine of the node with the name `node`."""
+
+    node: str
+    request: str
+    principal: Principal
+
+
 class PauseService(Record):
     """Command to pause or `resume` the rollout of a service."""
 
@@ -629,6 +637,7 @@ Input = (
     | AddFileKey
     | SetLogin
     | SetImages
+    | RecordEngineRequest
     | PutUser
     | RemoveUser
     | ReportTasks

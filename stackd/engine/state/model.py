@@ -445,6 +445,8 @@ class User(Record, tag="user"):
     role: UserRole
     created_at: Instant
     version: int = 0
+    generation: Annotated[int, since(6)] = 0
+    """A number that differs from that of every earlier user with this name. Certificates are valid for one generation."""
 
     @property
     def key(self) -> str:
