@@ -135,6 +135,8 @@ def unpack(
             _remove_existing(member, file_path, keeps_kinds=keeps_kinds)
             if member.islnk():
                 linked = _split_entry_path(member.linkname, renamed)
+                if not linked:
+                    raise InvalidArchive(f"archive entry {member.name} is a hard link without a target")
                 os.link(
                     os.path.join(_make_parent_directories(folder, linked[:-1]), linked[-1]), file_path, follow_symlinks=False
                 )

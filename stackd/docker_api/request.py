@@ -10,6 +10,7 @@ from typing import TypeVar
 import msgspec
 
 from stackd.base.ids import NodeId
+from stackd.base.numbers import UINT64_MAX, whole_number
 from stackd.base.time import SECOND, Instant
 from stackd.http.messages import HttpError
 
@@ -47,14 +48,14 @@ class DockerApiRequest:
     def number(self, name: str) -> int:
         """Return a query parameter as a non-negative integer. Raises HttpError(400)."""
         text = self.query.get(name, "")
-        if not text.isdigit():
+        if (number := whole_number(text, most=UINT64_MAX)) is None:
             raise HttpError(400, f'invalid {name} "{text}": must be a number')
-        return int(text)
+        return number
 
     def timestamp(self, name: str) -> Instant:
         """Parse a query parameter as Unix time with up to nine decimals, or return 0 if it is absent. Raises HttpError(400)."""
         text = self.query.get(name) or "0"
-        if (found := _MOMENT.fullmatch(text)) is None:
+        if (found := _MOMENT.fullmatch(text)) is None or whole_number(found[1]) is None:
             raise HttpError(400, f'invalid {name} "{text}": must be a Unix timestamp in seconds')
         return Instant(int(found[1]) * SECOND + int((found[2] or "").ljust(_FRACTION, "0")))
 
@@ -85,7 +86,7 @@ def _decode_filters(text: str) -> dict[str, Sequence[str]]:
     """Decode the `filters` parameter. The Docker CLI encodes values as {"web": true}, and Docker's libraries as lists."""
     try:
         decoded = msgspec.json.decode(text, type=dict[str, dict[str, bool] | list[str]])
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeError) as error:
         raise HttpError(400, f"invalid filters: {error}") from error
     return {
         name: [key for key, on in values.items() if on] if isinstance(values, dict) else values

@@ -16,6 +16,7 @@ from typing import Any, TypeVar, get_args
 import msgspec
 
 from stackd.base.ids import BlobDigest
+from stackd.base.numbers import INT64_MAX, UINT64_MAX
 from stackd.base.records import pairs
 from stackd.base.time import Duration
 from stackd.docker_api.privileges import options_of
@@ -61,9 +62,11 @@ from stackd.takeover import swarm_types
 T = TypeVar("T")
 W = TypeVar("W", EndpointMode, FailureAction, MountType, PublishMode, RestartCondition, UpdateOrder)
 
-_NAME = re.compile(r"[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*")
+_NAME = re.compile(r"[a-zA-Z0-9](?:[-_A-Za-z0-9]*[A-Za-z0-9])?")
 NAME_LENGTH = 63
 PORT_MAX = 65535
+JSON_DEPTH_MAX = 64
+"""Maximum nesting of a request body. A service spec has fewer than ten levels, and the conversions are recursive."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,9 +87,21 @@ def decode_json_object(body: bytes) -> dict[str, Any]:
     """Decode a request body as a JSON object. Raises HttpError(400)."""
     try:
         found: dict[str, Any] = msgspec.json.decode(body or b"{}", type=dict[str, Any])
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise bad_request(f"the request body is not a JSON object: {error}") from error
+    _check_limits(found, JSON_DEPTH_MAX)
     return found
+
+
+def _check_limits(value: object, levels: int) -> None:
+    """Raise HttpError(400) if decoded JSON has more than `levels` of nesting, or an integer that no record can store."""
+    if isinstance(value, dict | list):
+        if not levels:
+            raise bad_request(f"the request body is nested more than {JSON_DEPTH_MAX} levels deep")
+        for item in value.values() if isinstance(value, dict) else value:
+            _check_limits(item, levels - 1)
+    elif isinstance(value, int) and not -INT64_MAX - 1 <= value <= UINT64_MAX:
+        raise bad_request("the request body has a number that does not fit in 64 bits")
 
 
 def convert_json(data: dict[str, Any], form: type[T]) -> T:
@@ -152,7 +167,7 @@ def _has_networks(data: dict[str, Any]) -> bool:
     """Return True if the spec sets `TaskTemplate.Networks`, even to an empty list, which overrides the older top-level
     field.
     """
-    lower = {name.lower(): value for name, value in data.items()}
+    lower = {name.lower(): value for name, value in data.items() if value is not None}
     return any(name.lower() == "networks" and value is not None for name, value in lower["tasktemplate"].items())
 
 
@@ -370,7 +385,10 @@ def _files(
 def parse_network_spec(data: dict[str, Any]) -> tuple[NetworkSpec, str]:
     """Parse Docker's JSON network spec, and return it with the name of its stack. Raises HttpError."""
     given = convert_json({"Id": "", **data}, swarm_types.Network)
-    if data.get("Ingress") or data.get("ConfigOnly") or (data.get("ConfigFrom") or {}).get("Network"):
+    config_from = data.get("ConfigFrom") or {}
+    if not isinstance(config_from, dict):
+        raise bad_request("invalid request: ConfigFrom must be a JSON object")
+    if data.get("Ingress") or data.get("ConfigOnly") or config_from.get("Network"):
         raise bad_request("ingress and config-only networks are not supported: every node already serves published ports")
     labels = dict(given.labels)
     spec = NetworkSpec(

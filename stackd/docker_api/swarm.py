@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from stackd.base.numbers import UINT64_MAX, whole_number
 from stackd.base.time import DAY, SECOND
 from stackd.docker_api.errors import OUT_OF_SEQUENCE
 from stackd.docker_api.fields import common_fields
@@ -160,6 +161,8 @@ def swarm_change(shown: Body, sent: Any) -> SwarmChange:
         if name == "Name":
             raise HttpError(400, f'swarm spec must be named "{NAME}"')
         if section in _STORED_SECTIONS:
+            if not field and section != "Labels":
+                raise HttpError(400, f"{name} must be a JSON object")
             kept = {**kept, section: {**kept[section], field: _amount(name, value)} if field else _labels(value)}
             changes["kept"] = msgspec.json.encode(kept).decode()
             continue
@@ -210,9 +213,9 @@ def _differences(shown: Body, sent: Body, above: str = "") -> Iterator[tuple[str
 
 def check_version(shown: Body, version: str) -> None:
     """Raise HttpError if the swarm's settings have changed since the client read them."""
-    if not version.isdigit():
+    if (number := whole_number(version, most=UINT64_MAX)) is None:
         raise HttpError(400, f'invalid swarm version "{version}": must be a number')
-    if int(version) != shown["Version"]["Index"]:
+    if number != shown["Version"]["Index"]:
         raise HttpError(500, OUT_OF_SEQUENCE)
 
 

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from stackd.base.formatting import format_binary_size, format_short_duration
+from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs
 
 _SECTIONS = {
@@ -121,9 +122,9 @@ def _element(value: Any) -> str:
 def _format_value(field: str, text: str) -> str:
     if not text:
         return "(unset)"
-    if not text.isdecimal():
+    number = whole_number(text)
+    if number is None:
         return text
-    number = int(text)
     if field.endswith("_ns"):
         return format_short_duration(number / 1e9)
     if field.endswith("nano_cpus"):

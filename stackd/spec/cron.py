@@ -14,6 +14,7 @@ from functools import lru_cache
 from zoneinfo import ZoneInfo, available_timezones
 
 from stackd.base.errors import StackdError
+from stackd.base.numbers import whole_number
 from stackd.base.time import SECOND, Instant
 from stackd.spec.nodes import nearest, shortened
 
@@ -113,15 +114,18 @@ def _numbers(word: str, name: str, lowest: int, highest: int, words: tuple[str, 
         else:
             begin = _number(first, name, lowest, highest, words)
             end = _number(last, name, lowest, highest, words) if last else (highest if step else begin)
-        if end < begin or step == "0" or (first == "*" and last):
+        stride = whole_number(step or "1", 1)
+        if stride is None:
+            raise _bad(f'"{shortened(part)}" has an invalid step', f"use a step from 1 to {highest}")
+        if end < begin or (first == "*" and last):
             raise _bad(f'"{shortened(part)}" is not a valid range of {name}s', "put the lower value first")
-        found.update(range(begin, end + 1, int(step or 1)))
+        found.update(range(begin, end + 1, stride))
     return frozenset(found)
 
 
 def _number(text: str, name: str, lowest: int, highest: int, words: tuple[str, ...]) -> int:
-    number = words.index(text) + (1 if words is _MONTHS else 0) if text in words else int(text) if text.isdecimal() else -1
-    if not lowest <= number <= highest:
+    number = words.index(text) + (1 if words is _MONTHS else 0) if text in words else whole_number(text)
+    if number is None or not lowest <= number <= highest:
         raise _bad(f'"{shortened(text)}" is not a valid {name}', f"use a value from {lowest} to {highest}")
     return number
 

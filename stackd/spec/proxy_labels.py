@@ -7,19 +7,27 @@ middleware might require authentication. The unsupported label is reported.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+import msgspec
+
 from stackd.base.errors import StackdError
+from stackd.base.numbers import whole_number
+from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.read.routes import host_name, path_prefix
 from stackd.spec.stack import Route
 
 
 class LabelRoutes(NamedTuple):
-    """The routes defined by a service's labels, and the unsupported labels that prevent other routes."""
+    """The routes defined by a service's labels, and the unsupported labels that prevent other routes.
+
+    `bad_ports` are those of the `unread` labels that prevent a route only because their port is above 65535.
+    """
 
     routes: tuple[Route, ...] = ()
     unread: tuple[str, ...] = ()
+    bad_ports: tuple[str, ...] = ()
 
 
 _PREFIXES = ("traefik.", "caddy")
@@ -45,18 +53,30 @@ def routes_in(labels: Mapping[str, str]) -> LabelRoutes:
     found = [*_of_traefik(ours), *_of_caddy(ours)]
     routes = {(route.host, route.path): route for one in found for route in one.routes}
     return LabelRoutes(
-        tuple(routes[key] for key in sorted(routes)), tuple(sorted({name for one in found for name in one.unread}))
+        tuple(routes[key] for key in sorted(routes)),
+        tuple(sorted({name for one in found for name in one.unread})),
+        tuple(sorted({name for one in found for name in one.bad_ports})),
     )
+
+
+def _with_port(routes: Iterable[Route], label: str, digits: str) -> LabelRoutes:
+    """Return `routes` with the port that `label` gives as `digits`, or report the label if there is no such port."""
+    port = whole_number(digits, most=LARGEST_PORT)
+    if not port:  # 0 is a common placeholder for a service that takes no requests
+        return LabelRoutes(unread=(label,), bad_ports=(label,) if port is None else ())
+    return LabelRoutes(tuple(msgspec.structs.replace(route, port=port) for route in routes))
 
 
 def _of_traefik(labels: Mapping[str, str]) -> Iterator[LabelRoutes]:
     routers: dict[str, dict[str, str]] = {}
     ports: dict[str, dict[str, str]] = {}
+    spellings: dict[tuple[str, str], str] = {}
     for name, value in labels.items():
         if match := _ROUTER.fullmatch(name):
             routers.setdefault(match[1], {})[match[2].lower()] = value
         elif match := _SERVICE.fullmatch(name):
             ports.setdefault(match[1], {})[match[2].lower()] = value
+            spellings[match[1], match[2].lower()] = name
         elif name.startswith("traefik.") and not _HARMLESS.fullmatch(name.lower()):
             yield LabelRoutes(unread=(name,))
     for router, options in routers.items():
@@ -76,11 +96,17 @@ def _of_traefik(labels: Mapping[str, str]) -> Iterator[LabelRoutes]:
         if not server.get("server.port", "").isdecimal():
             unread.append(f"{prefix}.rule")
         routes = _by_rule(options.get("rule", ""), server) if not unread else ()
-        yield LabelRoutes(routes, tuple(unread) if unread or routes else (f"{prefix}.rule",))
+        if routes:
+            yield _with_port(routes, spellings[target, "server.port"], server["server.port"])
+        else:
+            yield LabelRoutes(unread=tuple(unread) or (f"{prefix}.rule",))
 
 
 def _by_rule(rule: str, server: Mapping[str, str]) -> tuple[Route, ...]:
-    """Parse a Traefik rule made of host names, each with at most one path prefix. Return () for any other rule."""
+    """Parse a Traefik rule made of host names, each with at most one path prefix, to routes without a port.
+
+    Return () for any other rule.
+    """
     routes: list[Route] = []
     try:
         for part in rule.split("||"):
@@ -89,10 +115,8 @@ def _by_rule(rule: str, server: Mapping[str, str]) -> tuple[Route, ...]:
             if hosts is None or rest.strip(" ()") != ("&&" if prefix else ""):
                 return ()
             path = path_prefix(prefix[1]) if prefix else "/"
-            http2, port = server.get("server.scheme") == "h2c", int(server["server.port"])
-            routes += [
-                Route(host=host_name(name.strip(" `")), path=path, port=port, http2=http2) for name in hosts[1].split(",")
-            ]
+            http2 = server.get("server.scheme") == "h2c"
+            routes += [Route(host=host_name(name.strip(" `")), path=path, port=0, http2=http2) for name in hosts[1].split(",")]
     except StackdError:
         return ()
     return tuple(routes)
@@ -111,10 +135,10 @@ def _of_caddy(labels: Mapping[str, str]) -> Iterator[LabelRoutes]:
         if unread or upstreams is None:
             yield LabelRoutes(unread=tuple(unread))
             continue
-        port, http2 = int(upstreams[2] or 80), upstreams[1] == "h2c"
         try:
             names = [host_name(name) for name in re.split(r"[\s,]+", options[""].strip())]
         except StackdError:
             yield LabelRoutes(unread=(site,))
             continue
-        yield LabelRoutes(tuple(Route(host=name, port=port, http2=http2) for name in names))
+        routes = (Route(host=name, port=0, http2=upstreams[1] == "h2c") for name in names)
+        yield _with_port(routes, f"{site}.reverse_proxy", upstreams[2] or "80")

@@ -98,6 +98,7 @@ from stackd.engine.admit.sources import (
     report_source,
     suspend_source,
 )
+from stackd.engine.admit.validation import validate
 from stackd.engine.admit.volumes import release_volume, remove_volume, report_volumes
 from stackd.engine.slots.rollout import reset_progress_deadlines
 from stackd.engine.state.dirty import UNFILLED, Dirty
@@ -114,8 +115,10 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
     """
     savepoint = draft.savepoint()
     try:
-        if draft.level < FEATURE_LEVEL and not isinstance(given, OBSERVATIONS):
-            _check_feature_level(draft, given)
+        if not isinstance(given, OBSERVATIONS):
+            if draft.level < FEATURE_LEVEL:
+                _check_feature_level(draft, given)
+            validate(draft, given)
         return _dispatch(draft, dirty, given)
     except Refusal as refusal:
         draft.rollback(savepoint)

@@ -10,6 +10,7 @@ import hashlib
 
 import msgspec
 
+from stackd.base.numbers import whole_number
 from stackd.engine.allocate.ip_ranges import AddressRange, UsedRanges, address_number, address_space, subnet_range
 from stackd.engine.state.addresses import addresses_of, proxy_attachments
 from stackd.engine.state.draft import Draft
@@ -17,13 +18,12 @@ from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Cluster, Network
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.view import View
 from stackd.spec.stack import NetworkSpec, Pool
+from stackd.spec.validation import VXLAN_LAST, invalid_in_network, requested_vxlan_id
 
 PREDEFINED = frozenset({"bridge", "host", "none"})
 """Names of the predefined networks that exist on every node."""
 
 VXLAN_FIRST = 4096
-VXLAN_LAST = (1 << 24) - 1
-_VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
 V6_PREFIX = 64
 
@@ -156,11 +156,12 @@ def _free_v6(view: View, taken: UsedRanges) -> str:
 
 def _vni(spec: NetworkSpec, used: set[int]) -> int:
     """Return the VXLAN ID that the network requests, or else the next ID after the highest one in use."""
-    requested = dict(spec.driver_options).get(_VXLAN_OPTION, "").partition(",")[0].strip()
-    if requested:
-        if not requested.isdecimal() or int(requested) in used:
+    for invalid in invalid_in_network(spec):  # only a network that an earlier release stored
+        raise _Unavailable(TAKEN, invalid.message)
+    if (requested := whole_number(requested_vxlan_id(spec))) is not None:
+        if requested in used:
             raise _Unavailable(TAKEN, f"VXLAN ID {requested} is in use by another network")
-        return int(requested)
+        return requested
     following = max(used, default=VXLAN_FIRST - 1) + 1
     if following <= VXLAN_LAST:
         return following

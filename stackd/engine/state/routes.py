@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from functools import lru_cache
 
+from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs
 from stackd.engine.state.model import ENTRY_LABEL, Node, Service
 from stackd.engine.state.view import View
+from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.proxy_labels import LabelRoutes, routes_in
 from stackd.spec.stack import Route
 
@@ -20,8 +22,9 @@ def ingress_ports(node: Node | None) -> tuple[int, int] | None:
     value = next((value for name, value in node.labels if name == ENTRY_LABEL), "") if node is not None else ""
     if value.lower() in _OFF:
         return None
-    http, colon, https = value.partition(":")
-    return (int(http), int(https)) if colon and http.isdecimal() and https.isdecimal() else DEFAULT_INGRESS_PORTS
+    first, _, second = value.partition(":")
+    http, https = whole_number(first, 1, LARGEST_PORT), whole_number(second, 1, LARGEST_PORT)
+    return (http, https) if http and https else DEFAULT_INGRESS_PORTS
 
 
 def has_ingress_node(view: View) -> bool:

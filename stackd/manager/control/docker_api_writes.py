@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -14,7 +14,7 @@ import msgspec
 from stackd.api.control.docker_api import DockerRequest, DockerResponse
 from stackd.api.control.service import FileRequest
 from stackd.api.rpc.method import Caller
-from stackd.base.errors import StackdError
+from stackd.base.errors import Refused, StackdError
 from stackd.base.records import pairs
 from stackd.docker_api.errors import OUT_OF_SEQUENCE
 from stackd.docker_api.fields import has_label
@@ -44,6 +44,8 @@ from stackd.engine.admit.inputs import (
     SetSpec,
     StageContent,
 )
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.validation import check_service, check_stack_name
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
@@ -105,6 +107,9 @@ class DockerWrites:
         wanted = parse_service_spec(self._view, decode_json_object(request.body))
         _validate(wanted)
         name = wanted.name or f"service_{hashlib.sha256(b'%d' % self._view.version + request.body).hexdigest()[:8]}"
+        with _as_bad_request():
+            check_stack_name(self._view, wanted.stack)
+            check_service(self._view, name, wanted.spec, wanted.settings, None)
         spec = await self._tags.pin_spec(wanted.spec)
         command = CreateService(
             name=name,
@@ -164,6 +169,8 @@ class DockerWrites:
             raise HttpError(400, f"{kind} drivers are not supported: provide the content instead")
         labels = dict(body.labels)
         stack = labels.pop(NAMESPACE_LABEL, "")
+        with _as_bad_request():
+            check_stack_name(self._view, stack)
         file = FileRequest(name=body.name, data=body.data, labels=labels, template=body.templating.name, stack=stack)
         create = self._objects.create_config if kind is ExternalKind.CONFIG else self._objects.create_secret
         await create(file, caller)
@@ -237,6 +244,8 @@ def _changes(view: View, service: Service, sent: ParsedService, caller: Caller, 
             return [ScaleService(**common, replicas=settings.replicas, override=override)]
     elif settings == current.settings and spec == msgspec.structs.replace(row.spec, force=row.spec.force + 1):
         return [ForceUpdate(**common)]
+    with _as_bad_request():
+        check_service(view, service.name, spec, settings, service)
     digest = spec_digest(spec)
     return [_staged(spec), SetSpec(**common, spec=digest, settings=settings, role=caller.role, override=override)]
 
@@ -247,6 +256,15 @@ def _validate(sent: ParsedService, shown: ParsedService | None = None) -> None:
     for message in validation_errors(sent.spec):
         if message not in known:
             raise HttpError(400, message)
+
+
+@contextmanager
+def _as_bad_request() -> Iterator[None]:
+    """Convert a Refusal to Refused. Running admission's checks first keeps the content of a bad request from being staged."""
+    try:
+        yield
+    except Refusal as refusal:
+        raise Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint or None) from None
 
 
 def _unscaled(settings: ServiceSettings) -> ServiceSettings:

@@ -121,8 +121,8 @@ def _parse_value(data: bytes, kind: str) -> Value:
             return int(text)
         case "float":
             return float(text)
-        case "bool":
-            return {"true": True, "false": False}[text.lower()]
+        case "bool" if text.lower() in ("true", "false"):
+            return text.lower() == "true"
         case "time":
             return Timestamp(text)
         case "str" | "bytes" | "comment":

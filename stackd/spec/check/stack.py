@@ -11,6 +11,7 @@ from stackd.spec.check.ports import check_ports
 from stackd.spec.check.routes import check_routes
 from stackd.spec.check.service import check_service
 from stackd.spec.check.template import check_template
+from stackd.spec.check.text_numbers import check_text_numbers
 from stackd.spec.check.volumes import check_volumes
 from stackd.spec.document import FileObjectDocument, PoolDocument, StackDocument, VolumeDocument
 from stackd.spec.names import Named, name_of, scoped
@@ -27,6 +28,7 @@ def check(document: StackDocument, stack: str, problems: PathProblems) -> None:
     check_ports(document.services.values(), problems)
     check_routes(document.services.values(), problems)
     check_volumes(document, problems)
+    check_text_numbers(document, problems)
     check_dependencies(document, problems)
     sections: tuple[tuple[str, Mapping[str, Named]], ...] = (
         ("networks", document.networks),

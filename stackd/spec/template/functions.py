@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from urllib.parse import quote_plus
 
+from stackd.base.numbers import whole_number
 from stackd.spec.template.lex import TemplateError
 
 Value = str | int | float | bool | None | Sequence["Value"] | Mapping[str, "Value"]
@@ -136,7 +137,7 @@ def _println(*values: Value) -> str:
     return " ".join(map(format_value, values)) + "\n"
 
 
-_VERB = re.compile(r"%(?P<flags>[-+0 #]*)(?P<width>\d*)(?P<precision>\.\d+)?(?P<verb>.)", re.DOTALL)
+_VERB = re.compile(r"%(?P<flags>[-+0 #]*)(?P<width>[0-9]*)(?P<precision>\.[0-9]+)?(?P<verb>.)", re.DOTALL)
 
 WIDTH_MAX = 1000
 """Maximum field width and precision in `printf`."""
@@ -162,7 +163,8 @@ def _printf(form: Value, *values: Value) -> str:
 
 def _one_verb(found: re.Match[str], value: Value) -> str:
     """Format one value for a `printf` verb, using Python's formatting where it matches Go's."""
-    if int(found["width"] or 0) > WIDTH_MAX or int((found["precision"] or ".0")[1:]) > WIDTH_MAX:
+    sizes = found["width"] or "0", (found["precision"] or ".0")[1:]
+    if any(whole_number(size, most=WIDTH_MAX) is None for size in sizes):
         raise TemplateError(f"printf: {found[0]} is too wide")
     form = f"%{found['flags']}{found['width']}{found['precision'] or ''}"
     number = isinstance(value, int | float) and not isinstance(value, bool)

@@ -9,6 +9,7 @@ import json
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
+from stackd.base.numbers import UINT64_MAX, whole_number
 from stackd.spec.template.functions import FUNCTIONS
 from stackd.spec.template.lex import Action, TemplateError, Text, Token, pieces
 
@@ -216,7 +217,7 @@ class _PipelineParser:
             case "string":
                 return Constant(_unquoted(token.text))
             case "number":
-                return Constant(float(token.text) if "." in token.text else int(token.text))
+                return Constant(_number(token.text))
             case "dot":
                 return Reference("", ())
             case "field":
@@ -267,6 +268,15 @@ class _PipelineParser:
 
     def _unexpected(self) -> TemplateError:
         return TemplateError(f"unexpected {self._tokens[self._position].text} in {{{{{self._text}}}}}")
+
+
+def _number(text: str) -> int | float:
+    if "." in text:
+        return float(text)
+    number = whole_number(text.lstrip("+-"), most=UINT64_MAX)
+    if number is None:
+        raise TemplateError("a number in the template does not fit in 64 bits")
+    return -number if text.startswith("-") else number
 
 
 def _unquoted(text: str) -> str:

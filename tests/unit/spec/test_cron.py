@@ -49,7 +49,7 @@ def test_cron_neither_skips_nor_repeats_a_run_on_daylight_saving_changes(after: 
 
 
 @pytest.mark.parametrize(
-    "text", ["", "3", "0 25 * * *", "0 3 * * lun", "*/0 * * * *", "5-1 * * * *", "0 0 31 feb *", "a b c d e"]
+    "text", ["", "3", "0 25 * * *", "0 3 * * lun", "*/0 * * * *", "*/00 * * * *", "5-1 * * * *", "0 0 31 feb *", "a b c d e"]
 )
 def test_invalid_cron_expression_is_rejected(text: str) -> None:
     with pytest.raises(StackdError) as refused:

@@ -1,0 +1,143 @@
+"""The validation that every command passes before it writes anything, whichever entry point it came from.
+
+An invalid value that the object already has is accepted. An object that an earlier release stored can therefore still be
+deployed, scaled and repaired, and all code that parses stored text must tolerate such values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from stackd.base.errors import StackdError
+from stackd.base.ids import SpecDigest
+from stackd.base.numbers import whole_number
+from stackd.base.records import Pairs, encode
+from stackd.engine.admit.inputs import (
+    CreateFile,
+    CreateNetwork,
+    CreateService,
+    DeployRevision,
+    Input,
+    PutSource,
+    SetSpec,
+    SuspendSource,
+    UpdateCluster,
+    UpdateNode,
+)
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.model import ENTRY_LABEL, Service
+from stackd.engine.state.view import View
+from stackd.spec import shorthand
+from stackd.spec.nodes import shortened
+from stackd.spec.ports import LARGEST_PORT
+from stackd.spec.stack import NetworkSpec, ServiceSettings, TaskSpec
+from stackd.spec.validation import (
+    RANGE,
+    InvalidValue,
+    invalid_in_network,
+    invalid_in_service,
+    invalid_numbers,
+    invalid_schedule,
+)
+
+
+def validate(view: View, given: Input) -> None:
+    """Raise Refusal if a command has a name, number or text that must not be stored."""
+    _check_storable(given)
+    match given:
+        case DeployRevision() if not given.back_from:  # a revert restores what was accepted before
+            for stack in given.stacks:
+                _check_stack(view, stack)
+        case CreateService():
+            check_stack_name(view, given.stack)
+            _check_name("service", given.name)
+            _check_staged(view, given.name, given.spec, given.settings, None)
+        case SetSpec():
+            _check_staged(view, given.name, given.spec, given.settings, view.service_named(given.name))
+        case CreateNetwork():
+            check_stack_name(view, given.stack)
+            _check_network(view, given.spec)
+        case CreateFile():
+            check_stack_name(view, given.stack)
+        case UpdateNode():
+            _refuse("the node", _invalid_ingress_ports(given.labels))
+        case UpdateCluster() if given.backup is not None:
+            _refuse("the cluster's backup", (*invalid_numbers(given.backup), *invalid_schedule(given.backup)))
+        case PutSource():
+            _refuse(f"source {given.source.name}", invalid_numbers(given.source))
+        case SuspendSource():
+            _refuse(f"source {given.name}", invalid_numbers(given))
+
+
+def check_stack_name(view: View, name: str) -> None:
+    """Raise Refusal if a new stack's name is invalid. Docker clients may use upper case and dots, unlike stack files."""
+    if name and name not in view.stacks:
+        _check_name("stack", name)
+
+
+def check_service(view: View, name: str, spec: TaskSpec, settings: ServiceSettings, present: Service | None) -> None:
+    """Raise Refusal if a service's spec or settings have an invalid value that the `present` service does not have."""
+    if found := list(invalid_in_service(spec, settings)):
+        known = set(_invalid_in_stored(view, present)) if present is not None else ()
+        _refuse(f"service {name}", (one for one in found if one not in known))
+
+
+def _invalid_in_stored(view: View, service: Service) -> Iterator[InvalidValue]:
+    for version in (service, service.submitted):
+        if (row := view.specs.get(version.spec)) is not None:
+            yield from invalid_in_service(row.spec, version.settings)
+
+
+def _check_storable(given: Input) -> None:
+    try:
+        encode(given)
+    except OverflowError:
+        raise Refusal(RANGE, "the request has a number that does not fit in 64 bits") from None
+    except UnicodeError:
+        raise Refusal("spec.value.form", "the request has text that is not valid Unicode") from None
+
+
+def _check_stack(view: View, stack: StackManifest) -> None:
+    if stack.name not in view.stacks:
+        _check_name("stack", stack.name)
+    for network in stack.networks:
+        _check_network(view, network)
+    for one in stack.services:
+        name = view.full_service_name(stack.name, one.name)
+        present = view.service_named(name)
+        if present is None:
+            _check_name("service", one.name)
+        _check_staged(view, name, one.spec, one.settings, present)
+
+
+def _check_staged(view: View, name: str, digest: SpecDigest, settings: ServiceSettings, present: Service | None) -> None:
+    """Check a service whose spec is staged. The command itself reports a spec that is missing."""
+    is_unchanged = present is not None and (present.spec, present.settings) == (digest, settings)
+    if not is_unchanged and (row := view.specs.get(digest)) is not None:
+        check_service(view, name, row.spec, settings, present)
+
+
+def _check_network(view: View, spec: NetworkSpec) -> None:
+    present = view.networks.get(spec.name)
+    if present is None or (present.spec.driver, present.spec.driver_options) != (spec.driver, spec.driver_options):
+        _refuse(f'network "{shortened(spec.name)}"', invalid_in_network(spec))
+
+
+def _check_name(kind: str, name: str) -> None:
+    try:
+        shorthand.object_name(name)
+    except StackdError as error:
+        raise Refusal(error.code, f"invalid {kind} name {shortened(name)!r}", error.hint or "") from None
+
+
+def _invalid_ingress_ports(labels: Pairs) -> Iterator[InvalidValue]:
+    text = dict(labels).get(ENTRY_LABEL, "")
+    http, _, https = text.partition(":")
+    if http.isdecimal() and https.isdecimal() and not all(whole_number(port, 1, LARGEST_PORT) for port in (http, https)):
+        yield InvalidValue(RANGE, f'the ports in {ENTRY_LABEL} must be between 1 and {LARGEST_PORT}, not "{shortened(text)}"')
+
+
+def _refuse(subject: str, found: Iterable[InvalidValue]) -> None:
+    for one in found:
+        raise Refusal(one.code, f"{subject}: {one.message}")

@@ -1,0 +1,131 @@
+"""Validation of resolved specs, which is the same for stack files, the CLI, gRPC and the Docker API.
+
+Each function is pure and total, and yields the invalid values that it finds. Admission rejects a value unless the object
+already has it (`engine/admit/validation.py`). The ranges include everything that the stack file reader accepts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
+
+from stackd.base.errors import StackdError
+from stackd.base.numbers import INT64_MAX, whole_number
+from stackd.base.records import Record
+from stackd.spec import constraints
+from stackd.spec.cron import parse_schedule
+from stackd.spec.nodes import shortened
+from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
+from stackd.spec.proxy_labels import routes_in
+from stackd.spec.read.routes import host_name, path_prefix
+from stackd.spec.stack import (
+    REPLICAS_MAX,
+    BackupSettings,
+    ContainerSpec,
+    FileRef,
+    Mount,
+    NetworkSpec,
+    Port,
+    Route,
+    ServiceSettings,
+    TaskSpec,
+    Ulimit,
+    UpdateConfig,
+)
+
+VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
+VXLAN_LAST = (1 << 24) - 1
+"""The largest VXLAN ID. The smallest is 1, because the routing mesh uses 0."""
+
+RANGE = "spec.value.range"
+
+_MODE_MAX = 2**32 - 1
+"""The largest file mode in the Docker API."""
+
+_RANGES: Mapping[tuple[type, str], tuple[int, int]] = {
+    (ContainerSpec, "oom_score_adj"): (-1000, 1000),
+    (FileRef, "mode"): (0, _MODE_MAX),
+    (Mount, "tmpfs_mode"): (0, _MODE_MAX),
+    (Port, "published"): (0, LARGEST_PORT),
+    (Port, "target"): (1, LARGEST_PORT),
+    (Route, "port"): (1, LARGEST_PORT),
+    (ServiceSettings, "replicas"): (0, REPLICAS_MAX),
+    (Ulimit, "hard"): (-1, INT64_MAX),
+    (Ulimit, "soft"): (-1, INT64_MAX),
+    (UpdateConfig, "max_failure_ratio"): (0, 1),
+}
+"""The ranges of numeric fields. Any other number is from 0 to INT64_MAX, so that a new field has a range too."""
+
+
+class InvalidValue(NamedTuple):
+    """An invalid value, with an error code. `key` is the label or option that holds it, or "" for a field."""
+
+    code: str
+    message: str
+    key: str = ""
+
+
+def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[InvalidValue]:
+    """Yield the invalid values in a service's spec and settings."""
+    yield from invalid_numbers(spec)
+    yield from invalid_numbers(settings)
+    for labels in (settings.labels, spec.container.labels):
+        yield from invalid_labels(dict(labels))
+    for port in spec.ports:
+        if port.protocol not in PROTOCOLS:
+            yield InvalidValue("spec.port.bad", f'unknown protocol "{shortened(port.protocol)}"')
+    for text in spec.placement.constraints:
+        yield from _parse_errors(constraints.parse, text)
+    for route in settings.routes:
+        yield from _parse_errors(host_name, route.host)
+        yield from _parse_errors(path_prefix, route.path)
+    if settings.backup is not None:
+        yield from invalid_schedule(settings.backup)
+
+
+def invalid_schedule(backup: BackupSettings) -> Iterator[InvalidValue]:
+    """Yield the error in a backup's cron expression, if it has one."""
+    return _parse_errors(parse_schedule, backup.schedule)
+
+
+def invalid_numbers(record: Record, above: str = "") -> Iterator[InvalidValue]:
+    """Yield the numbers in a record and its nested records that are out of range. `above` is the record's field path."""
+    for name in record.__struct_fields__:
+        value = getattr(record, name)
+        if not value and value != 0:
+            continue
+        if isinstance(value, int | float):
+            least, most = _RANGES.get((type(record), name), (0, INT64_MAX))
+            if not least <= value <= most:
+                yield InvalidValue(RANGE, f"{above}{name} must be between {least} and {most}, not {shortened(str(value))}")
+        elif isinstance(value, Record):
+            yield from invalid_numbers(value, f"{above}{name}.")
+        elif isinstance(value, tuple) and isinstance(value[0], Record):
+            for item in value:
+                yield from invalid_numbers(item, f"{above}{name}.")
+
+
+def invalid_labels(labels: Mapping[str, str]) -> Iterator[InvalidValue]:
+    """Yield the Traefik and Caddy labels that would define a route to a port above 65535."""
+    for name in routes_in(labels).bad_ports:
+        message = f'the port in the label {name} must be between 1 and {LARGEST_PORT}: "{shortened(labels[name])}"'
+        yield InvalidValue(RANGE, message, name)
+
+
+def invalid_in_network(spec: NetworkSpec) -> Iterator[InvalidValue]:
+    """Yield the invalid driver options of a network."""
+    text = requested_vxlan_id(spec)
+    if text and whole_number(text, 1, VXLAN_LAST) is None:
+        yield InvalidValue(RANGE, f'the VXLAN ID must be between 1 and {VXLAN_LAST}, not "{shortened(text)}"', VXLAN_OPTION)
+
+
+def requested_vxlan_id(spec: NetworkSpec) -> str:
+    """Return the VXLAN ID in the driver options of an overlay network, as written, or "" if there is none."""
+    return dict(spec.driver_options).get(VXLAN_OPTION, "").partition(",")[0].strip() if spec.driver == "overlay" else ""
+
+
+def _parse_errors(parse: Callable[[str], object], text: str) -> Iterator[InvalidValue]:
+    try:
+        parse(text)
+    except StackdError as error:
+        yield InvalidValue(error.code, error.message)
