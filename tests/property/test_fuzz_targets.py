@@ -1,0 +1,21 @@
+"""Short seeded runs of the fuzzers in `tests/fuzz`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+import pytest
+
+from tests.fuzz import entry_points, parsers
+
+
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_manager_survives_odd_values_at_its_entry_points(seed: int) -> None:
+    assert 0 < entry_points.play_round(seed) < entry_points.CASES
+
+
+@pytest.mark.parametrize("target", parsers.TARGETS)
+def test_parser_raises_only_its_documented_error_for_damaged_input(target: Callable[[Random], None]) -> None:
+    for seed in range(150):
+        target(Random(seed))
