@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+import msgspec
+
 from stackd.base.errors import StackdError
 from stackd.base.ids import SpecDigest
 from stackd.base.numbers import whole_number
@@ -62,8 +64,8 @@ def validate(view: View, given: Input) -> None:
             check_stack_name(view, given.stack)
         case UpdateNode():
             _refuse("the node", _invalid_ingress_ports(given.labels))
-        case UpdateCluster() if given.backup is not None:
-            _refuse("the cluster's backup", (*invalid_numbers(given.backup), *invalid_schedule(given.backup)))
+        case UpdateCluster():
+            _refuse("the cluster's settings", _invalid_in_cluster(given))
         case PutSource():
             _refuse(f"source {given.source.name}", invalid_numbers(given.source))
         case SuspendSource():
@@ -136,6 +138,17 @@ def _invalid_ingress_ports(labels: Pairs) -> Iterator[InvalidValue]:
     http, _, https = text.partition(":")
     if http.isdecimal() and https.isdecimal() and not all(whole_number(port, 1, LARGEST_PORT) for port in (http, https)):
         yield InvalidValue(RANGE, f'the ports in {ENTRY_LABEL} must be between 1 and {LARGEST_PORT}, not "{shortened(text)}"')
+
+
+def _invalid_in_cluster(given: UpdateCluster) -> Iterator[InvalidValue]:
+    """Yield the invalid settings that `update_cluster` stores without reading them."""
+    if given.backup is not None:
+        yield from invalid_numbers(given.backup, "backup.")
+        yield from invalid_schedule(given.backup)
+    try:
+        msgspec.json.decode(given.docker_settings or "{}", type=dict[str, dict[str, int | str]])
+    except msgspec.MsgspecError as error:
+        yield InvalidValue("spec.value.form", f"invalid settings for Docker clients: {error}")
 
 
 def _refuse(subject: str, found: Iterable[InvalidValue]) -> None:

@@ -13,7 +13,7 @@ from stackd.api.rpc import codec
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused
 from stackd.base.records import pairs
-from stackd.engine.admit.inputs import Rejected, UpdateNode
+from stackd.engine.admit.inputs import Rejected, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.spec.stack import ContainerSpec, NetworkSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 from stackd.spec.validation import VXLAN_OPTION
@@ -124,6 +124,12 @@ def test_rpc_with_a_number_out_of_range_is_refused() -> None:
         assert isinstance(reply, Rejected)
 
     play(story)
+
+
+def test_cluster_update_with_docker_settings_that_are_not_json_is_refused() -> None:
+    (reply,) = play(lambda live: live.submit(UpdateCluster(principal=ANN.principal, docker_settings="{")))
+    assert isinstance(reply, Rejected)
+    assert reply.code == "spec.value.form"
 
 
 def test_stack_file_reports_a_label_port_out_of_range_at_its_line() -> None:
