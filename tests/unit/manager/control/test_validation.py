@@ -12,8 +12,9 @@ from stackd.api.control.service import STATUS, UPDATE, UpdateRequest
 from stackd.api.rpc import codec
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import pairs
-from stackd.engine.admit.inputs import Rejected, UpdateCluster, UpdateNode
+from stackd.engine.admit.inputs import RaiseLevel, Rejected, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.spec.stack import ContainerSpec, NetworkSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 from stackd.spec.validation import VXLAN_OPTION
@@ -127,7 +128,8 @@ def test_rpc_with_a_number_out_of_range_is_refused() -> None:
 
 
 def test_cluster_update_with_docker_settings_that_are_not_json_is_refused() -> None:
-    (reply,) = play(lambda live: live.submit(UpdateCluster(principal=ANN.principal, docker_settings="{")))
+    update = UpdateCluster(principal=ANN.principal, docker_settings="{")
+    _, reply = play(lambda live: live.submit(RaiseLevel(level=FEATURE_LEVEL), update))
     assert isinstance(reply, Rejected)
     assert reply.code == "spec.value.form"
 
