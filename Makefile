@@ -89,8 +89,10 @@ bench: $(STAMP)  ## NAME=single-node: run a benchmark and print its figures as J
 corpus: $(STAMP) ## CORPUS=FOLDER: compare how stackd and `docker stack deploy` read real stack files
 	CORPUS=$(abspath $(or $(CORPUS),../shared/corpus/dev)) $(BIN)/pytest -q -s tests/corpus $(ARGS)
 
-fuzz: $(STAMP)   ## N=200000 SEED=1: load mutated stack files; each must load or fail with a source position
+fuzz: $(STAMP)   ## N=200000 SEED=1: send odd input to the stack file loader, the manager's entry points and the parsers
 	$(BIN)/python -m tests.fuzz.stack_files --count $(or $(N),20000) --seed $(or $(SEED),1)
+	$(BIN)/python -m tests.fuzz.parsers --count $(or $(N),20000) --seed $(or $(SEED),1)
+	$(BIN)/python -m tests.fuzz.entry_points --count $(or $(N),20000) --seed $(or $(SEED),1)
 
 soak-raft: $(STAMP)  ## SEED=1 COUNT=1000 JOBS=1: run seeded simulations of Raft
 	$(BIN)/python -m tests.simulation.raft.soak --seed $(or $(SEED),1) --count $(or $(COUNT),1000) --jobs $(or $(JOBS),1)

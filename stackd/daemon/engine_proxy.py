@@ -30,7 +30,7 @@ RESPONSE_TIMEOUT_SECONDS = 30.0
 OLDEST_API_VERSION = (1, 24)
 """The oldest Docker API version that clients still use, from 2016."""
 
-_VERSION = re.compile(rb"^(\S+ (?:[a-z]+://[^/]*)?)/v(\d+)\.(\d+)/")
+_VERSION = re.compile(rb"^(\S+ (?:[a-z]+://[^/]*)?)/v(\d{1,9})\.(\d{1,9})/")
 _LENGTH = (b"content-length:", b"transfer-encoding:", b"expect:")
 
 Version = dict[str, Any]

@@ -127,6 +127,8 @@ class Client(FirstReleaseMethods):
         seconds = self._timeout_seconds or method.timeout_seconds
         try:
             payload = call(codec.encode(request), timeout=seconds)
+        except OverflowError:
+            raise StackdError("spec.value.range", "the request has a number that does not fit in 64 bits") from None
         except grpc.RpcError as exc:
             if exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 raise Unavailable("api.timeout", f"the daemon did not respond within {seconds:g} s") from None

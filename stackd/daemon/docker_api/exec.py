@@ -67,7 +67,7 @@ class _Exec:
 def _decode_body(body: bytes, kind: type[Any]) -> Any:
     try:
         return msgspec.json.decode(body or b"{}", type=kind)
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise HttpError(400, f"invalid request: {error}") from error
 
 

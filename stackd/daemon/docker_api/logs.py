@@ -12,6 +12,7 @@ from urllib.parse import quote
 from stackd.api.control.service import LogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.errors import StackdError
+from stackd.base.numbers import whole_number
 from stackd.docker_api.request import DockerApiRequest
 from stackd.http.messages import HttpError
 
@@ -58,7 +59,7 @@ def encode_frame(stream: str, data: bytes) -> bytes:
 def logs_request(name: str, request: DockerApiRequest) -> LogsRequest:
     """Build a `LogsRequest` from Docker's query parameters. Raises HttpError."""
     tail = request.query.get("tail") or "all"
-    if tail != "all" and not tail.isdigit():
+    if tail != "all" and whole_number(tail) is None:
         raise HttpError(400, f'invalid tail "{tail}": must be a number or "all"')
     lines = -1 if tail == "all" else int(tail)
     return LogsRequest(

@@ -27,7 +27,7 @@ def node_change(current: Any, version: str, body: bytes) -> UpdateNodeRequest:
     """Return the request that updates a node from `current` (its inspect JSON) to the spec in `body`. Raises HttpError."""
     try:
         desired = msgspec.json.decode(body, type=NodeSpec)
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         raise HttpError(400, f"invalid node spec: {error}") from error
     if version != str(current["Version"]["Index"]):
         raise HttpError(500, OUT_OF_SEQUENCE)

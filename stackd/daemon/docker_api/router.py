@@ -53,7 +53,7 @@ HandlerResult = Response | Hijack
 MAX_API_VERSION = "1.47"
 """API version reported on a node without a Docker Engine. Other nodes report their Docker Engine's version."""
 
-_PATH = re.compile(r"^(?:/v(\d+)\.(\d+))?/(.*)$")
+_PATH = re.compile(r"^(?:/v(\d{1,9})\.(\d{1,9}))?/(.*)$")
 _CLUSTER_ENDPOINTS = ("swarm", "nodes", "services", "tasks", "configs", "secrets")
 _CONTAINER_ENDPOINTS = ("json", "exec", "logs")
 """Container endpoints handled here, in addition to those that are sent to the task (`api.agent.task_request`)."""

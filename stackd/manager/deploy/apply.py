@@ -27,6 +27,7 @@ from stackd.manager.deploy.sops import SopsDecryptor
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
 from stackd.spec.mounts import contents_of
 from stackd.spec.stack import StackSpec
+from stackd.spec.time_zones import check_time_zones
 
 
 class DeployHandlers:
@@ -78,6 +79,7 @@ class DeployHandlers:
         return 0 if is_another else service.submitted.spec_version
 
     def _prepare(self, stacks: tuple[StackSpec, ...], owners: Sequence[Owner]) -> PreparedStacks:
+        check_time_zones(stacks)
         return prepare(zip(self._files.decrypt(stacks), owners, strict=True), self._sealer)
 
     def _deployment(self, prepared: PreparedStacks, caller: Caller, *, adopt: bool) -> DeployRevision:

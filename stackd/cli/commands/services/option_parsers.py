@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from stackd.base.errors import StackdError
+from stackd.base.numbers import whole_number
 from stackd.spec import shorthand
 from stackd.spec.ports import LARGEST_PORT, PROTOCOLS, ports
 
@@ -119,7 +120,7 @@ def parse_publish(text: str) -> list[Body]:
     fields = _fields(text, "published target protocol mode")
     numbers = [_last_value(fields, "published") or "0", _last_value(fields, "target")]
     protocol, mode = _last_value(fields, "protocol") or "tcp", _last_value(fields, "mode") or "ingress"
-    if not all(number.isdecimal() and int(number) <= LARGEST_PORT for number in numbers) or not int(numbers[1]):
+    if not all(whole_number(number, most=LARGEST_PORT) is not None for number in numbers) or not int(numbers[1]):
         raise _option_error(
             f'"{text}": target= is required, and ports must be numbers up to {LARGEST_PORT}', "published=8080,target=80"
         )
@@ -175,7 +176,7 @@ def parse_ulimit(text: str) -> list[Body]:
     """Parse a `--ulimit` value such as `nofile=1024:2048`."""
     name, _, limits = text.partition("=")
     soft, _, hard = limits.partition(":")
-    if name not in shorthand.ULIMITS or not all(one.lstrip("-").isdecimal() for one in (soft, hard or soft)):
+    if name not in shorthand.ULIMITS or any(whole_number(one.removeprefix("-")) is None for one in (soft, hard or soft)):
         raise _option_error(f'"{text}" is not a valid ulimit', "nofile=1024:2048")
     return [{"Name": name, "Soft": int(soft), "Hard": int(hard or soft)}]
 
@@ -183,7 +184,7 @@ def parse_ulimit(text: str) -> list[Body]:
 def parse_generic_resource(text: str) -> list[Body]:
     """Parse a `--generic-resource` value such as `gpu=2`."""
     kind, _, amount = text.partition("=")
-    if not kind or not amount.isdecimal():
+    if not kind or whole_number(amount) is None:
         raise _option_error(f'"{text}" is not a valid generic resource', "gpu=2")
     return [{"DiscreteResourceSpec": {"Kind": kind, "Value": int(amount)}}]
 
@@ -219,13 +220,13 @@ def parse_ratio(text: str) -> float:
 
 
 def parse_count(text: str) -> int:
-    if not text.isdecimal():
+    if whole_number(text) is None:
         raise _option_error(f'"{text}" is not a non-negative integer')
     return int(text)
 
 
 def parse_oom_score(text: str) -> int:
-    if not text.lstrip("-").isdecimal() or not -1000 <= int(text) <= 1000:
+    if whole_number(text.removeprefix("-"), most=1000) is None:
         raise _option_error(f'"{text}" is not an integer between -1000 and 1000')
     return int(text)
 
