@@ -12,12 +12,12 @@ import msgspec
 
 from stackd.base.ids import ManifestDigest, RevisionId, ServiceId, SpecDigest
 from stackd.base.time import after
-from stackd.engine.admit.certificates import check_routes
 from stackd.engine.admit.changes import ChangeCollector
 from stackd.engine.admit.content_updates import update_content_users
 from stackd.engine.admit.dependency_checks import check_dependencies
 from stackd.engine.admit.host_policy import HostAccessChecker
 from stackd.engine.admit.inputs import Applied, DeployRevision, StageContent
+from stackd.engine.admit.isolation import checked_isolation
 from stackd.engine.admit.ports import check_ports
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.removal import drop_stack
@@ -70,21 +70,21 @@ def deploy_revision(draft: Draft, dirty: Dirty, given: DeployRevision) -> Applie
         _check_new(draft, given)
     _check_manifest(draft, given)
     deployment = _Deployment(draft, dirty, given)
-    for stack in given.stacks:
-        deployment.put_objects(stack)
-    for stack in given.stacks:
-        check_externals(draft, stack)
-        deployment.put_stack(stack)
-    deployment.rights.check()
-    record_volume_locations(draft, given.homes)
-    for name in given.prune:
-        deployment.prune_stack(name)
+    with checked_isolation(draft, given):
+        for stack in given.stacks:
+            deployment.put_objects(stack)
+        for stack in given.stacks:
+            check_externals(draft, stack)
+            deployment.put_stack(stack)
+        deployment.rights.check()
+        record_volume_locations(draft, given.homes)
+        for name in given.prune:
+            deployment.prune_stack(name)
     deployment.update_content_users()
     hold_source(draft, given)
     if not deployment.touched and (present := _existing_revision(draft, given)) is not None:
         return Applied(changed=False, revision=present)
     check_ports(draft, deployment.written)
-    check_routes(draft, deployment.written)
     draft.put(deployment.revision(keep_manifests(draft, given.stacks)))
     dirty.mark(deployment.services)
     return Applied(changed=True, version=draft.next_version, revision=deployment.revision_id)

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 import msgspec
 
 from stackd.engine.admit.inputs import DeployRevision
+from stackd.engine.admit.isolation import may_share
 from stackd.engine.admit.objects import check_file, check_name, find_object, format_names, put_file, put_network
 from stackd.engine.admit.references import NamedObject, delete_object, services_using, tasks_using
 from stackd.engine.admit.refusal import Refusal
@@ -19,6 +20,7 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Network, Secret
+from stackd.engine.state.ownership import source_of
 from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind, FileRef, NetworkSpec, TaskSpec
 
@@ -94,7 +96,9 @@ class StackObjects:
         """Return the existing object with this name, or None. Raises Refusal if the stack may not take it over."""
         check_name(self._draft, kind, name)
         present = find_object(self._draft, kind, name)
-        if present is None or present.stack == stack.name or present.removing or self._given.adopt:
+        if present is None or present.stack == stack.name or self._given.adopt:
+            return present
+        if present.removing and self._may_revive(stack, kind, present):
             return present
         if present.stack and self._is_released_by(present.stack, kind, name):
             return present
@@ -104,6 +108,17 @@ class StackObjects:
             f'{kind} "{name}" belongs to {owner}',
             "rename it, reference it with `external: true`, or take it over with --adopt",
         )
+
+    def _may_revive(self, stack: StackManifest, kind: ExternalKind, present: NamedObject) -> bool:
+        """Return True if a stack may take over an object that is marked for removal: not from under another source."""
+        draft, given, source = self._draft, self._given, stack.owner.source
+        if may_share(draft, given.principal, given.role, source=source):
+            return True
+        if present.stack in draft.stacks and source_of(draft, present.stack) == source:
+            return True
+        deployed = {one.name for one in given.stacks}
+        users = filter(None, map(draft.service_named, services_using(draft, kind, present.name)))
+        return all(user.stack in deployed or source_of(draft, user.stack) == source for user in users)
 
     def _is_released_by(self, owner: str, kind: ExternalKind, name: str) -> bool:
         """Return True if the same revision removes the object from the stack that owns it."""

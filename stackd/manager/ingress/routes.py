@@ -1,7 +1,7 @@
 """The route table sent to ingress nodes, which maps host names and paths to backend tasks. No I/O.
 
-A task is a backend while it is running, is not being stopped, and its node is not down. If two services claim the same host
-name and path, the older service wins.
+A task is a backend while it is running, is not being stopped, and its node is not down. Admission keeps a host name and path
+with the service that claimed it first (`engine.admit.isolation`). If two services have it nevertheless, the older one wins.
 """
 
 from __future__ import annotations

@@ -56,7 +56,8 @@ class NotificationHandlers:
 
     async def _send_to(self, name: str, source: str, notification: Notification) -> sources.NotificationResultView:
         try:
-            await guard_delivery(self._off_loop(deliver, read_secret(self._view(), self._keys, name), source, (notification,)))
+            address = read_secret(self._view(), self._keys, source, name)
+            await guard_delivery(self._off_loop(deliver, address, source, (notification,)))
         except StackdError as error:
             return sources.NotificationResultView(name=name, error=error.message, error_code=error.code, hint=error.hint or "")
         return sources.NotificationResultView(name=name)

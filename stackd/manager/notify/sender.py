@@ -15,7 +15,9 @@ from stackd.base.errors import Retry, StackdError
 from stackd.base.ids import BlobDigest
 from stackd.base.time import HOUR, MINUTE, Clock, Instant, after
 from stackd.engine.admit.inputs import ReportNotifications
+from stackd.engine.admit.isolation import may_share
 from stackd.engine.state.model import Revision, Service, Source
+from stackd.engine.state.ownership import is_foreign_secret
 from stackd.engine.state.status import Rollout, SourceStatus, TaskStatus
 from stackd.engine.state.values import NotificationSettings, SentNotification
 from stackd.engine.state.view import View
@@ -171,14 +173,15 @@ class NotificationSender:
 
     async def _notify_target(self, target: str, source: str, news: tuple[Notification, ...]) -> StackdError | None:
         try:
-            await guard_delivery(self._off_loop(self._deliver, read_secret(self._view, self._keys, target), source, news))
+            address = read_secret(self._view, self._keys, source, target)
+            await guard_delivery(self._off_loop(self._deliver, address, source, news))
         except StackdError as error:
             return StackdError(error.code, f"{target}: {error.message}", hint=error.hint, retry=error.retry)
         return None
 
     async def _post_commit_status(self, source: Source, outlets: NotificationSettings, status: CommitStatus) -> None:
         credentials = unseal_credentials(source, self._keys)
-        token = read_secret(self._view, self._keys, outlets.token) if outlets.token else credentials.token
+        token = read_secret(self._view, self._keys, source.name, outlets.token) if outlets.token else credentials.token
         if not token:
             hint = "store a token in a secret and set commit_status: {token: NAME}"
             raise StackdError(
@@ -220,9 +223,16 @@ async def guard_delivery(sending: Awaitable[object]) -> None:
         raise StackdError("news.failed", f"delivery failed with {type(error).__name__}") from None
 
 
-def read_secret(view: View, keys: Keys, name: str) -> str:
-    """Return the address or token stored in a secret. Raises StackdError("news.secret") if the secret does not exist."""
+def read_secret(view: View, keys: Keys, source: str, name: str) -> str:
+    """Return the address or token in a secret that the settings of `source` name.
+
+    Raises StackdError if the secret does not exist or the source may not use it. This is checked at each use, because another
+    source can create the secret after the settings were read.
+    """
     row = view.secrets.get(name)
+    if row is not None and is_foreign_secret(view, source, row) and not may_share(view, source=source):
+        message = f'source "{source}" may not use the secret "{name}": it belongs to the stack "{row.stack}"'
+        raise StackdError("policy.secret", message, hint="create a shared secret with `stackd secret create` and name that one")
     blob = view.blobs.get(row.digest) if row is not None else None
     if blob is None:
         hint = f"run `stackd secret create {name} FILE` with the address or token in FILE"

@@ -13,9 +13,11 @@ from stackd.api.control.sources import SEND_TEST_NOTIFICATION, NotificationTestR
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Problem, Retry, StackdError
 from stackd.base.time import HOUR, MINUTE, Instant
-from stackd.engine.admit.inputs import PutSource, ReportNotifications
+from stackd.engine.admit.inputs import DeployRevision, PutSource, ReportNotifications, UpdateCluster
+from stackd.engine.state.host_policy import EVERYTHING
+from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Source
-from stackd.engine.state.values import SYSTEM, SentNotification, SourceKind
+from stackd.engine.state.values import SYSTEM, Owner, SentNotification, SourceKind
 from stackd.gitops.settings import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.notify.pending import SourceProblems, Topic, due_notifications
@@ -238,5 +240,27 @@ def test_notification_of_a_reverted_commit_includes_its_tasks_last_log_lines() -
         await repository.push("cccc3333", shop="v2")
         await targets.telling(manager).reconcile()
         assert targets.received[1:] == [("chat", "source main has recovered")]
+
+    play_with_targets(story)
+
+
+@pytest.mark.parametrize(("owner", "has_host", "is_sent"), [("other", False, False), ("", False, False), ("other", True, True)])
+def test_secret_of_another_source_in_the_settings_is_used_only_with_host(owner: str, has_host: bool, is_sent: bool) -> None:
+    async def story(manager: LiveManager, repository: Repository, targets: Targets) -> None:
+        source = Source(name="main", kind=SourceKind.GIT, location="https://git.test/ops/infra.git")
+        await manager.submit(PutSource(source=source, principal=SYSTEM))
+        await manager.submit(UpdateCluster(principal=SYSTEM, disallow=() if has_host else EVERYTHING))
+        secret = FileManifest(name="db_pw", digest=manager.view.secrets.get("chat").digest)
+        stack = StackManifest(name="db", owner=Owner(source=owner), services=(), secrets=(secret,))
+        await manager.submit(DeployRevision(label="db", source=owner, stacks=(stack,), principal=SYSTEM))
+        repository.settings = read_settings(b"{notify: [db_pw], commit_status: {forge: github, token: db_pw}}")
+        await repository.push("aaaa1111", shop="bad", settle=False)
+        await asyncio.sleep(60)
+        await targets.telling(manager).reconcile()
+        assert repository.images() == {"shop_web": "bad"}
+        assert (bool(targets.received), bool(targets.posts)) == (is_sent, is_sent)
+        (shown,) = (await manager.calls.call(STATUS, Empty(), ANN)).sources
+        assert ('may not use the secret "db_pw"' in shown.untold) != is_sent
+        assert shown.warnings == ('.stackd.yaml names the secret "db_pw" of the stack "db", which is not from this source',)
 
     play_with_targets(story)

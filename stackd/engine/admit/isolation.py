@@ -1,0 +1,164 @@
+"""Admission check that a command takes no volume or host name from its owner (`state.ownership`).
+
+The check compares the claims before and after the command, so it covers routes and labels from every entry point, and what a
+source uses already keeps deploying. `host` in the allowlist permits sharing between sources. It does not permit two services on
+the same host name and path.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+
+from stackd.engine.admit.host_policy import HostAccessChecker
+from stackd.engine.admit.inputs import CreateService, DeployRevision, RollbackService, SetSpec, Violation
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.host_policy import HOST
+from stackd.engine.state.model import Service
+from stackd.engine.state.ownership import (
+    Claims,
+    RouteClaim,
+    VolumeClaim,
+    describe_source,
+    namesake_stack,
+    route_claims,
+    source_of,
+    versions_of,
+    volume_claims,
+)
+from stackd.engine.state.routes import has_ingress_node
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
+from stackd.engine.state.view import View
+
+ServiceCommand = DeployRevision | CreateService | SetSpec | RollbackService
+
+_SHARE_HINT = "use another {what}; to share it on purpose, an admin must deploy the stack or add `host` to its allowlist"
+
+
+@contextmanager
+def checked_isolation(view: View, given: ServiceCommand) -> Iterator[None]:
+    """Raise Refusal after the block if the services that it wrote for `given` claim what belongs to others."""
+    stacks = _stacks_of(view, given)
+    before = _services_of(view, stacks)
+    yield
+    changed = [row.submitted for name, row in _services_of(view, stacks).items() if row != before.get(name)]
+    routes: list[RouteClaim] = []
+    volumes: list[VolumeClaim] = []
+    for service in changed:
+        old = before.get(service.name)
+        known = [] if old is None else [old, old.submitted]
+        known_routes = {claim.key for version in known for claim in route_claims(view, version)}
+        known_volumes = {claim.name for version in known for claim in volume_claims(view, version)}
+        routes += (claim for claim in route_claims(view, service) if claim.key not in known_routes)
+        volumes += (claim for claim in volume_claims(view, service) if claim.name not in known_volumes)
+    if routes or volumes:
+        _check_duplicates(view, routes)
+        _check_owners(_Owners(view, stacks, before.values()), view, given, [*routes, *volumes])
+
+
+def may_share(view: View, principal: Principal = SYSTEM, role: UserRole = UserRole.ADMIN, *, source: str = "") -> bool:
+    """Return True if `source`, or else the principal, may use what belongs to other sources."""
+    who = Principal(kind=PrincipalKind.SOURCE, name=source) if source else principal
+    return HOST in HostAccessChecker(view, who, role).allowlist()
+
+
+def _stacks_of(view: View, given: ServiceCommand) -> set[str]:
+    """Return the stacks whose services a command may change."""
+    if isinstance(given, DeployRevision):
+        pruned = (name for name in given.prune if source_of(view, name) == given.source)
+        return {*(stack.name for stack in given.stacks), *pruned}
+    if isinstance(given, CreateService):
+        return {given.stack}
+    service = view.service_named(given.name)
+    return {service.stack} if service is not None else set()
+
+
+def _services_of(view: View, stacks: Iterable[str]) -> dict[str, Service]:
+    return {row.name: row for stack in sorted(stacks) for row in view.services_of_stack(stack) if not row.removing}
+
+
+def _check_duplicates(view: View, new: list[RouteClaim]) -> None:
+    """Raise Refusal if a new claim is for the host name and path of another service.
+
+    Labels within one stack may repeat them, because another proxy can tell such services apart by their entry points. But they
+    cannot take a name that an ingress node serves already.
+    """
+    if not new:
+        return
+    claims = Claims(view, (row.submitted for row in view.services.values() if not row.removing))
+    pending = Claims(view, (row for row in view.services.values() if row.next is not None and not row.removing))
+    keys, is_served = {claim.key for claim in new}, has_ingress_node(view)
+    for claim in new:
+        for holder in (*claims.on_route(claim.route), *pending.on_route(claim.route)):
+            are_siblings = claim.by_label and holder.by_label and claim.stack == holder.stack != ""
+            if holder.service != claim.service and not (are_siblings and (holder.key in keys or not is_served)):
+                how = " in its labels" if claim.by_label else ""
+                raise Refusal(
+                    "deploy.route.conflict",
+                    f"{claim.service} requests the route {claim.route}{how}, which is already used by {holder.service}",
+                    "use another host name or path, or remove the other service first",
+                )
+
+
+class _Owners:
+    """The owners of volumes and host names before a command. `before` has the former services of the changed `stacks`."""
+
+    def __init__(self, view: View, stacks: set[str], before: Iterable[Service]) -> None:
+        self._view = view
+        others = [row for row in view.services.values() if row.stack not in stacks]
+        self._claims = Claims(view, (one for row in (*before, *others) if not row.removing for one in versions_of(view, row)))
+        self._leaving = Claims(view, (row for row in others if row.removing and row.stack in view.stacks))
+        self._pruned = {stack for stack in stacks if stack and stack not in view.stacks}
+
+    def foreign_holder(self, claim: RouteClaim | VolumeClaim) -> str | None:
+        """Return the stack of another source that owns what `claim` asks for, or None. A service without a stack has ""."""
+        view, source = self._view, source_of(self._view, claim.stack)
+        if isinstance(claim, RouteClaim):
+            holders = [one.stack for one in self._claims.serving(claim.route) or self._claims.on_host(claim.route.host)]
+            own = holders
+        else:
+            users = [*self._claims.on_volume(claim.name), *self._leaving.on_volume(claim.name)]
+            holders = [one.stack for one in users] or list(filter(None, [namesake_stack(view, claim)]))
+            own = [one.stack for one in users if one.name == claim.name]
+        if any(self._is_of(source, stack) for stack in own):
+            return None
+        return next((stack for stack in holders if not self._is_of(source, stack)), None)
+
+    def _is_of(self, source: str, stack: str) -> bool:
+        return stack in self._pruned or source_of(self._view, stack) == source
+
+
+def _check_owners(owners: _Owners, view: View, given: ServiceCommand, new: list[RouteClaim | VolumeClaim]) -> None:
+    violations = tuple(
+        _violation(view, claim, holder)
+        for claim in new
+        if not _may_share(view, given, claim.stack) and (holder := owners.foreign_holder(claim)) is not None
+    )
+    if violations:
+        first, more = violations[0], len(violations) - 1
+        raise Refusal(first.code, f"{first.message} (and {more} more)" if more else first.message, first.hint, violations)
+
+
+def _may_share(view: View, given: ServiceCommand, stack: str) -> bool:
+    """Return True if the command may share. A rollback has the permissions of the version that it restores."""
+    if isinstance(given, RollbackService):
+        service = view.service_named(given.name)
+        return service is not None and HOST in service.allowed
+    source = source_of(view, stack) if isinstance(given, DeployRevision) else ""
+    return may_share(view, given.principal, given.role, source=source)
+
+
+def _violation(view: View, claim: RouteClaim | VolumeClaim, holder: str) -> Violation:
+    if isinstance(claim, RouteClaim):
+        code, what, name = "policy.route", "host name", claim.route.host
+        key = "deploy.labels" if claim.by_label else "x-stackd.route"
+    else:
+        code, what, name, key = "policy.volume", "volume", claim.name, f"volumes.{claim.target}"
+    owner = describe_source(source_of(view, holder)) + (f' (stack "{holder}")' if holder else "")
+    return Violation(
+        code=code,
+        message=f'{claim.service} uses the {what} "{name}", which belongs to {owner}',
+        hint=_SHARE_HINT.format(what=what),
+        stack=claim.stack,
+        key=f"services.{claim.service.removeprefix(f'{claim.stack}_')}.{key}",
+    )

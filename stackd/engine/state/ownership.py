@@ -1,0 +1,176 @@
+"""Ownership of secrets, volumes and host names by sources. It is derived from the state and never stored.
+
+All manually deployed stacks and services count as one source, named "", because any deployer may change all of them.
+
+- A secret belongs to the source of the stack that defines it. Manually created secrets are shared.
+- A volume belongs to the sources whose services mount it. An unused name `STACK_...` belongs to the source of that stack.
+- A host name, with all its paths, belongs to the sources whose services route it. A wildcard covers the names right below it.
+- A network is shared: only one stack can define it (`admit.stack_objects`), and others join it with `external: true`.
+
+Admission (`admit.isolation`) refuses new claims on what another source owns, so the first claim stays.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from stackd.engine.state.model import Secret, Service
+from stackd.engine.state.routes import routes_of
+from stackd.engine.state.values import ACTIVE
+from stackd.engine.state.view import View
+from stackd.spec.stack import MountType, Route
+
+_SERVICE_FIELD = re.compile(r"\{\{\s*\.(Service\.Name|Service\.ID|Task\.Name)\s*\}\}")
+_SLOT = re.compile(r"\{\{\s*\.Task\.Slot\s*\}\}")
+_TASK_ID = re.compile(r"\{\{\s*\.Task\.ID\s*\}\}")
+
+
+class VolumeClaim(NamedTuple):
+    """The use of a named volume by a service. `name` may contain template actions that only a node can expand."""
+
+    name: str
+    target: str
+    service: str
+    stack: str
+
+
+class RouteClaim(NamedTuple):
+    """The use of a host name and path by a service, by `x-stackd.route` or by labels for another proxy."""
+
+    route: Route
+    by_label: bool
+    service: str
+    stack: str
+
+    @property
+    def key(self) -> tuple[str, str, str]:
+        return self.service, self.route.host, self.route.path
+
+
+def source_of(view: View, stack: str) -> str:
+    """Return the source that owns a stack, or "" if none does."""
+    row = view.stacks.get(stack)
+    return row.owner.source if row is not None else ""
+
+
+def describe_source(source: str) -> str:
+    """Return a source's name as a phrase for messages."""
+    return f'source "{source}"' if source else "a manual deployment"
+
+
+def is_foreign_secret(view: View, source: str, secret: Secret) -> bool:
+    """Return True if a stack of a source other than `source` defined the secret."""
+    return bool(secret.stack) and source_of(view, secret.stack) != source
+
+
+def namesake_stack(view: View, claim: VolumeClaim) -> str:
+    """Return the stack whose name is the prefix of a volume's name, preferring the claimant's own. Return "" if none is."""
+    if claim.stack and claim.name.startswith(f"{claim.stack}_"):
+        return claim.stack
+    prefixes = (claim.name[:at] for at in reversed(range(len(claim.name))) if claim.name[at] == "_")
+    return next((prefix for prefix in prefixes if prefix in view.stacks), "")
+
+
+def versions_of(view: View, service: Service) -> list[Service]:
+    """Return the versions that a service runs or may change to without a command: current, pending and rollback target."""
+    versions = [service] if service.next is None else [service, service.submitted]
+    rollout, previous = view.rollouts.get(service.id), service.previous
+    if previous is not None and rollout is not None and rollout.state in ACTIVE:
+        versions.append(msgspec.structs.replace(service, spec=previous.spec, settings=previous.settings))
+    return versions
+
+
+def route_claims(view: View, service: Service) -> list[RouteClaim]:
+    """Return the host names and paths that one version of a service claims."""
+    return [RouteClaim(route, not service.settings.routes, service.name, service.stack) for route in routes_of(view, service)]
+
+
+def volume_claims(view: View, service: Service) -> list[VolumeClaim]:
+    """Return the named volumes that one version of a service mounts, except those that are new for each task."""
+    row = view.specs.get(service.spec)
+    fields = {"Service.Name": service.name, "Service.ID": service.id, "Task.Name": f"{service.name}.{{{{.Task.ID}}}}"}
+    claims = []
+    for mount in row.spec.container.mounts if row is not None else ():
+        name = _SERVICE_FIELD.sub(lambda match: fields[match[1]], mount.source)
+        is_per_task = _TASK_ID.search(name) and "{{" not in _SLOT.sub("", _TASK_ID.sub("", name))
+        if mount.type in (MountType.VOLUME, MountType.CLUSTER) and name and not is_per_task:
+            claims.append(VolumeClaim(name, mount.target, service.name, service.stack))
+    return claims
+
+
+class Claims:
+    """An index of the volumes and host names that the given service versions claim."""
+
+    def __init__(self, view: View, services: Iterable[Service]) -> None:
+        self._volumes: defaultdict[str, list[VolumeClaim]] = defaultdict(list)
+        self._hosts: defaultdict[str, list[RouteClaim]] = defaultdict(list)
+        self._below: defaultdict[str, list[RouteClaim]] = defaultdict(list)
+        """Claims by the wildcard that covers their host name."""
+        for service in services:
+            for volume in volume_claims(view, service):
+                self._volumes[volume.name].append(volume)
+            for claim in route_claims(view, service):
+                self._hosts[claim.route.host].append(claim)
+                self._below[_wildcard(claim.route.host)].append(claim)
+        # A template without a fixed beginning could be any name, and would block the volumes of all other sources.
+        self._templates = [name for name in self._volumes if name.find("{{") > 0]
+
+    def on_volume(self, name: str) -> Iterator[VolumeClaim]:
+        """Yield the claims on volumes that may be the volume `name`."""
+        for other in self._volumes if "{{" in name else (name, *self._templates):
+            if _may_be_equal(name, other):
+                yield from self._volumes.get(other, ())
+
+    def on_route(self, route: Route) -> list[RouteClaim]:
+        """Return the claims on exactly the host name and path of `route`."""
+        return [claim for claim in self._hosts.get(route.host, ()) if claim.route.path == route.path]
+
+    def on_host(self, host: str) -> list[RouteClaim]:
+        """Return the claims on any path of a host name, of the wildcard that covers it, or of the names that it covers."""
+        wildcard = _wildcard(host)
+        if host == wildcard:
+            return list(self._below.get(host, ()))
+        return [*self._hosts.get(host, ()), *self._hosts.get(wildcard, ())]
+
+    def serving(self, route: Route) -> list[RouteClaim]:
+        """Return the claims that receive the requests for `route`: the most specific ones that cover it."""
+        for host in (route.host, _wildcard(route.host)):
+            covering = [claim for claim in self._hosts.get(host, ()) if _is_below(route.path, claim.route.path)]
+            if covering:
+                longest = max(len(claim.route.path) for claim in covering)
+                return [claim for claim in covering if len(claim.route.path) == longest]
+        return []
+
+
+def _wildcard(host: str) -> str:
+    return f"*.{host.partition('.')[2]}"
+
+
+def _is_below(path: str, prefix: str) -> bool:
+    return f"{path}/".startswith(f"{prefix.rstrip('/')}/")
+
+
+def _may_be_equal(one: str, other: str) -> bool:
+    """Return True unless the fixed beginnings or ends of two volume names or templates tell them apart."""
+    if "{{" not in one:
+        one, other = other, one
+    if "{{" not in one:
+        return one == other
+    head, tail = _fixed_ends(one)
+    if "{{" not in other:
+        lacks_slot = _SLOT.match(one, len(head)) and not other[len(head) :][:1].isdecimal()
+        return other.startswith(head) and other.endswith(tail) and not lacks_slot
+    other_head, other_tail = _fixed_ends(other)
+    return (head.startswith(other_head) or other_head.startswith(head)) and (
+        tail.endswith(other_tail) or other_tail.endswith(tail)
+    )
+
+
+def _fixed_ends(template: str) -> tuple[str, str]:
+    """Return the text before a template's first action and after its last one, without the blanks that actions can trim."""
+    return template.partition("{{")[0].strip(), template.rpartition("}}")[2].strip()

@@ -1,0 +1,54 @@
+"""Warnings about volumes, host names and secrets that are shared between sources (`engine.state.ownership`). Read-only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from weakref import WeakKeyDictionary
+
+from stackd.api.views import WarningView
+from stackd.engine.state.ownership import Claims, describe_source, is_foreign_secret, route_claims, source_of, volume_claims
+from stackd.engine.state.status import SourceStatus
+from stackd.engine.state.view import View
+
+_HINT = "if that is not intended, give each source its own"
+
+_claims: WeakKeyDictionary[View, tuple[int, Claims]] = WeakKeyDictionary()
+"""The claims of each view at its version, so that listing all stacks scans the services only once."""
+
+
+def sharing_warnings(view: View, stack: str) -> Iterator[WarningView]:
+    """Yield a warning for each volume and host name that a service of the stack shares with another source."""
+    source = source_of(view, stack)
+    for service in view.services_of_stack(stack) if view.sources else ():
+        if service.removing:
+            continue
+        volumes = {one.name: None for one in volume_claims(view, service)}
+        hosts = {one.route.host: None for one in route_claims(view, service)}
+        shared = [
+            *((f'volume "{name}"', [(one.service, one.stack) for one in _index(view).on_volume(name)]) for name in volumes),
+            *((f'host name "{host}"', [(one.service, one.stack) for one in _index(view).on_host(host)]) for host in hosts),
+        ]
+        for what, users in shared:
+            if others := [(name, owner) for name, its in users if (owner := source_of(view, its)) != source]:
+                name, owner = min(others)
+                yield WarningView(
+                    message=f"{service.name} shares the {what} with {name} of {describe_source(owner)}", hint=_HINT
+                )
+
+
+def source_warnings(view: View, status: SourceStatus) -> tuple[str, ...]:
+    """Return the warnings of a source's last poll, and one for each secret of another source that its settings name."""
+    names = {status.outlets.token, *(name for one in status.outlets.recipients for name in one.secrets)}
+    secrets = (secret for name in sorted(names) if (secret := view.secrets.get(name)) is not None)
+    return status.warnings + tuple(
+        f'.stackd.yaml names the secret "{secret.name}" of the stack "{secret.stack}", which is not from this source'
+        for secret in secrets
+        if is_foreign_secret(view, status.name, secret)
+    )
+
+
+def _index(view: View) -> Claims:
+    known = _claims.get(view)
+    if known is None or known[0] != view.version:
+        known = _claims[view] = view.version, Claims(view, (row for row in view.services.values() if not row.removing))
+    return known[1]
