@@ -150,10 +150,12 @@ def _may_share(view: View, given: ServiceCommand, stack: str) -> bool:
 
 def _violation(view: View, claim: RouteClaim | VolumeClaim, holder: str) -> Violation:
     if isinstance(claim, RouteClaim):
-        code, what, name = "policy.route", "host name", claim.route.host
+        code = "policy.route"
+        what, name = "host name", claim.route.host
         key = "deploy.labels" if claim.by_label else "x-stackd.route"
     else:
-        code, what, name, key = "policy.volume", "volume", claim.name, f"volumes.{claim.target}"
+        code = "policy.volume"
+        what, name, key = "volume", claim.name, f"volumes.{claim.target}"
     owner = describe_source(source_of(view, holder)) + (f' (stack "{holder}")' if holder else "")
     return Violation(
         code=code,
