@@ -80,6 +80,7 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
     Wake,
 )
+from stackd.engine.admit.isolation import checked_isolation
 from stackd.engine.admit.manual_commands import create_service, record_task_action
 from stackd.engine.admit.membership import admit_node, leave_cluster, report_managers, update_node
 from stackd.engine.admit.network_keys import renew_network_keys
@@ -173,13 +174,16 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
         case ForceUpdate():
             return force_update(draft, dirty, given)
         case SetSpec():
-            return set_spec(draft, dirty, given)
+            with checked_isolation(draft, given):
+                return set_spec(draft, dirty, given)
         case CreateService():
-            return create_service(draft, dirty, given)
+            with checked_isolation(draft, given):
+                return create_service(draft, dirty, given)
         case RecordTaskAction():
             return record_task_action(draft, given)
         case RollbackService():
-            return rollback_service(draft, dirty, given)
+            with checked_isolation(draft, given):
+                return rollback_service(draft, dirty, given)
         case PauseService():
             return pause_service(draft, dirty, given)
         case RemoveService():

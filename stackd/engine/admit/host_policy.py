@@ -63,6 +63,10 @@ class HostAccessChecker:
         self._violations += [self._violation(principal, stack, name, access) for access in denied]
         return allowed
 
+    def allowlist(self) -> tuple[str, ...]:
+        """Return the host access allowlist of the checker's principal."""
+        return self._allowed(self._principal)
+
     def check(self) -> None:
         """Raise Refusal if any of the requested host access is not allowed."""
         if self._violations:

@@ -16,6 +16,7 @@ from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.problems import is_rolled_back
 from stackd.manager.views.revisions import revision_label
+from stackd.manager.views.sharing import source_warnings
 from stackd.manager.views.warnings import warnings_of
 
 _HEALTH_ORDER = ("healthy", "progressing", "degraded", "failed")
@@ -93,7 +94,7 @@ def source_view(view: View, source: Source, stacks: Iterable[StackView], looked_
         error=status.error if status else "",
         error_code=status.error_code if status else "",
         held_prune=status.held_prune if status else (),
-        warnings=status.warnings if status else (),
+        warnings=source_warnings(view, status) if status else (),
         standing=_source_state(source, status, revision, [stack.health for stack in stacks]),
         moved=source.moved,
         allowed=source.allowed,

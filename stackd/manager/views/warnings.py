@@ -19,6 +19,7 @@ from stackd.engine.state.routes import has_ingress_node, routes_from_labels
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.networks.endpoints import host_of
+from stackd.manager.views.sharing import sharing_warnings
 from stackd.manager.volumes.backup_policy import backup_warnings
 
 MAX_SERVICES_SHOWN = 4
@@ -32,6 +33,7 @@ def warnings_of(view: View, stack: str) -> tuple[WarningView, ...]:
     return (
         *_unreachable_services(view, stack),
         *_secrets_of_others(view, stack),
+        *sharing_warnings(view, stack),
         *backup_warnings(view, stack),
         *_labels(view, stack),
     )
