@@ -27,7 +27,7 @@ import msgspec
 
 from stackd.base.records import Record
 
-FEATURE_LEVEL = 5
+FEATURE_LEVEL = 6
 """Highest feature level that this version can read. The first release has level 1."""
 
 R = TypeVar("R", bound=Record)

@@ -16,7 +16,8 @@ from stackd.base.ids import Entropy, NodeId, RevisionId, ServiceId, new_id
 from stackd.base.levels import FEATURE_LEVEL, downgrade
 from stackd.base.records import encode
 from stackd.base.time import Instant
-from stackd.engine.state.model import Blob, Event, Row, SpecRow, Task
+from stackd.engine.state import audit
+from stackd.engine.state.model import AUDIT_LEVEL, AuditEntry, Blob, Event, Row, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Tables, Transaction
 from stackd.engine.state.values import SYSTEM, Principal
@@ -76,6 +77,7 @@ class Draft(Tables):
       or addresses.
     - `opened`: the slots that got their first task.
     - `level`: the feature level that all managers support (`base.levels`).
+    - `actor`: the principal whose command is being admitted, or SYSTEM.
     """
 
     def __init__(self, state: Tables, now: Instant, entropy: Entropy) -> None:
@@ -89,6 +91,8 @@ class Draft(Tables):
         self.more: dict[ServiceId, None] = {}
         self.unfilled: dict[ServiceId, None] = {}
         self.opened: set[tuple[ServiceId, int, NodeId]] = set()
+        self.actor = SYSTEM
+        self._audit_expired = False
         self._entropy = entropy
         self._undo: list[tuple[str, str, Row | None, bool]] = []
         self._former: dict[str, dict[str, Row | None]] = {name: {} for name in TABLE_OF.values()}
@@ -132,10 +136,13 @@ class Draft(Tables):
         message: str,
         *,
         stack: str = "",
-        principal: Principal = SYSTEM,
+        principal: Principal | None = None,
         revision: RevisionId = _NONE,
     ) -> None:
-        """Append an event to the ring buffer. `revision` is the revision that caused it."""
+        """Append an event to the ring buffer. `principal` defaults to `actor`, and `revision` is the revision that caused it.
+
+        An audit event that leaves the ring buffer moves to the audit log.
+        """
         self.event_seq += 1
         self.put(
             Event(
@@ -145,11 +152,19 @@ class Draft(Tables):
                 subject=subject,
                 message=message,
                 stack=stack,
-                principal=principal,
+                principal=principal or self.actor,
                 revision=revision,
             )
         )
-        self.delete(Event, event_key(self.event_seq - EVENTS_MAX))
+        if (oldest := self.events.get(event_key(self.event_seq - EVENTS_MAX))) is None:
+            return
+        self.delete(Event, oldest.key)
+        if self.level < AUDIT_LEVEL:
+            return
+        if not self._audit_expired:
+            self._audit_expired = True
+            audit.expire(self)
+        audit.archive(self, oldest)
 
     def wake(self, at: Instant, service: ServiceId) -> None:
         """Schedule the service to be reconciled again at `at`. The earliest requested time wins."""
@@ -203,6 +218,10 @@ class Draft(Tables):
         """Return the IDs of the tasks whose record or status this decision has written."""
         return self.changed(Task) | self.changed(TaskStatus)
 
+    def overwritten_since(self, savepoint: Savepoint) -> Iterator[Row]:
+        """Yield the previous value of each row that was changed or deleted after `savepoint`, in the order of the writes."""
+        return (before for _, _, before, _ in self._undo[savepoint.writes :] if before is not None)
+
     # Rollback and completion.
 
     def savepoint(self) -> Savepoint:
@@ -252,8 +271,8 @@ class Draft(Tables):
 
 
 def _estimated_size(row: Row) -> int:
-    """Estimate how many bytes a blob or spec adds to the log entry."""
+    """Estimate how many bytes a blob, spec or audit entry adds to the log entry."""
     return len(row.data) + ROW_BYTES if isinstance(row, Blob) else len(encode(row))
 
 
-_PAYLOAD_TYPES = frozenset({Blob, SpecRow})
+_PAYLOAD_TYPES = frozenset({Blob, SpecRow, AuditEntry})

@@ -63,6 +63,9 @@ from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, GenericResource, Net
 UPDATE_ORDER_LEVEL = 4
 """Feature level from which a service update can wait for its dependencies. Below it, every change is applied at once."""
 
+AUDIT_LEVEL = 6
+"""Feature level from which the audit log outlives the event ring buffer."""
+
 
 class Cluster(Record, tag="cluster"):
     """Cluster-wide settings. The table has a single record with the key "default".
@@ -79,6 +82,7 @@ class Cluster(Record, tag="cluster"):
     - `key_round`: the number of key rotations requested for encrypted networks.
     - `backup`, `last_backup`: the backup schedule for the cluster state, and the latest result.
     - `docker_settings`: opaque JSON that is stored for Docker clients.
+    - `audit_days`: the retention of the audit log.
     """
 
     id: str
@@ -101,6 +105,7 @@ class Cluster(Record, tag="cluster"):
     backup: Annotated[BackupSettings | None, since(BACKUPS_LEVEL)] = None
     last_backup: Annotated[VolumeBackup | None, since(BACKUPS_LEVEL)] = None
     docker_settings: Annotated[str, since(5)] = ""
+    audit_days: Annotated[int, since(AUDIT_LEVEL)] = 90
 
 
 ENTRY_LABEL = "stackd.entry"
@@ -347,6 +352,37 @@ class Event(Record, tag="event"):
         return f"{self.seq:020d}"
 
 
+class AuditEntry(Record, tag="audit-entry"):
+    """An audit event that has left the ring buffer. `number` is its position in its principal's `AuditQueue`."""
+
+    needs_level: ClassVar[int] = AUDIT_LEVEL
+
+    number: int
+    event: Event
+
+    @property
+    def key(self) -> str:
+        return f"{self.event.principal}/{self.number}"
+
+
+class AuditQueue(Record, tag="audit-queue"):
+    """The audit entries of one principal, which have the numbers from `first` up to, but not including, `end`."""
+
+    needs_level: ClassVar[int] = AUDIT_LEVEL
+
+    principal: Principal
+    first: int = 0
+    end: int = 0
+
+    @property
+    def key(self) -> str:
+        return str(self.principal)
+
+    def entry_key(self, number: int) -> str:
+        """Return the table key of the entry with the given number."""
+        return f"{self.principal}/{number}"
+
+
 OVERLAY = "overlay"
 NODE_LOCAL = frozenset({"bridge", "host", "none", "null", "macvlan", "ipvlan"})
 """Network drivers that are local to a node, which manages their addresses itself."""
@@ -551,5 +587,7 @@ Row = (
     | AttachedContainer
     | Certificate
     | CertificateOrder
+    | AuditEntry
+    | AuditQueue
 )
 """Union of all stored record types."""

@@ -16,6 +16,8 @@ from stackd.engine.state.manifest import Manifest
 from stackd.engine.state.model import (
     ENTRY_LABEL,
     AttachedContainer,
+    AuditEntry,
+    AuditQueue,
     Blob,
     Certificate,
     CertificateAuthority,
@@ -69,6 +71,8 @@ TABLE_OF: dict[type[Row], str] = {
     AttachedContainer: "guests",
     Certificate: "certificates",
     CertificateOrder: "name_orders",
+    AuditEntry: "audit_entries",
+    AuditQueue: "audit_queues",
 }
 """Table name for each record type. It is both an attribute of `View` and the name stored in a transaction's deletes."""
 
@@ -163,6 +167,8 @@ class View:
     guests: Rows[AttachedContainer]
     certificates: Rows[Certificate]
     name_orders: Rows[CertificateOrder]
+    audit_entries: Rows[AuditEntry]
+    audit_queues: Rows[AuditQueue]
     index: int
     version: int
     now: Instant

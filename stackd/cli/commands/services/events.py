@@ -18,11 +18,17 @@ from stackd.cli.render.formats import json_line, list_document
 DEFAULT_LIMIT = 100
 EVENTS_MAX = 1_000
 """Number of events that a cluster retains."""
+AUDIT_EVENTS_MAX = 50_000 + EVENTS_MAX
+"""Number of audit events that a cluster retains."""
 
 
 @click.command(
     epilog=example(
-        "stackd events --limit 20", "stackd events --since 10m", "stackd events --follow --stack shop", "stackd events --audit"
+        "stackd events --limit 20",
+        "stackd events --since 10m",
+        "stackd events --follow --stack shop",
+        "stackd events --audit",
+        "stackd events --audit -o jsonl",
     )
 )
 @click.option("--follow", is_flag=True, help="Stream new events.")
@@ -33,13 +39,13 @@ EVENTS_MAX = 1_000
     type=click.IntRange(min=1),
     default=DEFAULT_LIMIT,
     show_default=True,
-    help="Maximum number of past events. With --since, the default is all events.",
+    help="Maximum number of past events. With --since or -o jsonl, the default is all events.",
 )
 @click.option(
     "--after", type=click.IntRange(min=0), default=0, metavar="SEQ", help="Only show events after this sequence number."
 )
-@click.option("--audit", is_flag=True, help="Only show actions of users and sources, with their names.")
-@output_option("table", "json")
+@click.option("--audit", is_flag=True, help="Show the audit log: actions of users and sources, with their names.")
+@output_option("table", "json", "jsonl")
 @host_option
 @pass_invocation
 def events(
@@ -53,10 +59,12 @@ def events(
 ) -> None:
     """Show cluster events.
 
-    With --follow, JSON output has one event per line.
+    The format jsonl has one JSON object per line. So has json with --follow.
     """
     limit_given = click.get_current_context().get_parameter_source("limit") is not ParameterSource.DEFAULT
-    limit = limit if limit_given or since is None else EVENTS_MAX
+    is_export = invocation.output == "jsonl"
+    if not limit_given and (since is not None or is_export):
+        limit = AUDIT_EVENTS_MAX if audit else EVENTS_MAX
     begin = since_ns(since, invocation.now())
     request = EventsRequest(after=after, limit=limit, follow=follow, stack=stack, audit=audit)
     with invocation.daemon() as daemon:
@@ -65,7 +73,7 @@ def events(
             click.echo(list_document("EventList", stream))
             return
         for event in stream:
-            click.echo(json_line(event) if invocation.as_json else event_line(event))
+            click.echo(json_line(event) if invocation.as_json or is_export else event_line(event))
 
 
 def _is_since(event: EventView, begin: int) -> bool:

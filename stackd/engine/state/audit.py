@@ -1,0 +1,97 @@
+"""The audit log: the events of users, sources and nodes, kept after they leave the event ring buffer.
+
+Each principal has its own queue, oldest first, so expiry and eviction read the heads of the queues and never the whole log.
+See `docs/design/021-audit-log.md`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from stackd.base.time import DAY
+from stackd.engine.state.model import AuditEntry, AuditQueue, Event
+from stackd.engine.state.values import PrincipalKind
+from stackd.engine.state.view import View
+
+if TYPE_CHECKING:
+    from stackd.engine.state.draft import Draft
+
+ENTRIES_MAX = 50_000
+"""Maximum number of audit entries: 550 a day for 90 days, and about 8 MB of a snapshot."""
+
+DAYS_MAX = 3650
+
+EXPIRED_MAX = 200
+"""Maximum number of expired entries that one decision deletes. Readers skip the rest."""
+
+MESSAGE_BYTES, SUBJECT_BYTES = 400, 160
+"""Maximum sizes of an entry's texts. They bound the log, and keep a whole ring buffer of entries within one Raft log entry."""
+
+
+def is_audited(event: Event) -> bool:
+    """Return True if the event records an action of somebody other than stackd itself."""
+    return event.principal.kind is not PrincipalKind.SYSTEM
+
+
+def audit_events_after(view: View, seq: int) -> list[Event]:
+    """Return the audit events after sequence number `seq`, from the audit log and the ring buffer, oldest first."""
+    recent = [event for event in view.events_after(seq) if is_audited(event)]
+    if seq >= view.event_seq - len(view.events):
+        return recent
+    cutoff = _cutoff(view)
+    older = (entry.event for entry in view.audit_entries.values() if entry.event.seq > seq and entry.event.at >= cutoff)
+    return [*sorted(older, key=lambda event: event.seq), *recent]
+
+
+def archive(draft: Draft, event: Event) -> None:
+    """Add an event that leaves the ring buffer to the audit log, if it is an audit event within the retention.
+
+    If the log is full, the principal with the most entries loses its oldest one.
+    """
+    if not is_audited(event) or event.at < _cutoff(draft):
+        return
+    queue = draft.audit_queues.get(str(event.principal)) or AuditQueue(principal=event.principal)
+    subject, message = _shorten(event.subject, SUBJECT_BYTES), _shorten(event.message, MESSAGE_BYTES)
+    draft.put(AuditEntry(number=queue.end, event=msgspec.structs.replace(event, subject=subject, message=message)))
+    draft.put(msgspec.structs.replace(queue, end=queue.end + 1))
+    if len(draft.audit_entries) > ENTRIES_MAX:
+        _drop_oldest(draft, max(draft.audit_queues.values(), key=lambda one: (one.end - one.first, one.key)), 1)
+
+
+def expire(draft: Draft) -> None:
+    """Delete audit entries that are older than the retention, at most EXPIRED_MAX of them."""
+    cutoff, budget = _cutoff(draft), EXPIRED_MAX
+    for queue in list(draft.audit_queues.values()):
+        count = 0
+        while count < budget and (entry := draft.audit_entries.get(queue.entry_key(queue.first + count))):
+            if entry.event.at >= cutoff:
+                break
+            count += 1
+        if count:
+            _drop_oldest(draft, queue, count)
+            budget -= count
+
+
+def _drop_oldest(draft: Draft, queue: AuditQueue, count: int) -> None:
+    first = queue.first + count
+    for number in range(queue.first, first):
+        draft.delete(AuditEntry, queue.entry_key(number))
+    if first < queue.end:
+        draft.put(msgspec.structs.replace(queue, first=first))
+    else:
+        draft.delete(AuditQueue, queue.key)
+
+
+def _cutoff(view: View) -> int:
+    """Return the time before which audit entries have expired."""
+    return view.now - view.cluster.audit_days * DAY if view.cluster is not None else 0
+
+
+def _shorten(text: str, limit_bytes: int) -> str:
+    """Truncate `text` to `limit_bytes` of UTF-8 by replacing its middle with an ellipsis."""
+    data, half = text.encode(), (limit_bytes - len("…".encode())) // 2
+    if len(data) <= limit_bytes:
+        return text
+    return f"{data[:half].decode(errors='ignore')}…{data[-half:].decode(errors='ignore')}"

@@ -1,0 +1,32 @@
+"""Audit events as the Control service reads and requests them."""
+
+from __future__ import annotations
+
+from stackd.api.control.service import EventsRequest, SyncRequest
+from stackd.engine.admit.inputs import RecordAction
+from stackd.engine.state.audit import audit_events_after
+from stackd.engine.state.model import Event
+from stackd.engine.state.values import Principal
+from stackd.engine.state.view import View
+
+
+def requested_events(view: View, request: EventsRequest, after: int) -> list[Event]:
+    """Return the events after sequence number `after` that the request selects, oldest first."""
+    events = audit_events_after(view, after) if request.audit else view.events_after(after)
+    return [event for event in events if request.stack in ("", event.stack)]
+
+
+def sync_actions(view: View, request: SyncRequest, principal: Principal) -> list[RecordAction]:
+    """Return the audit records of a sync, one per source, because the resulting deployment names only the source.
+
+    A request that only looks for new commits, such as a webhook's, does what polling would do and is not recorded.
+    """
+    permissions = ["pruning approved"] * request.approve_prune + ["adoption of stacks allowed"] * request.adopt
+    if request.only_news and not permissions:
+        return []
+    message = "; ".join(["sync requested", *permissions])
+    return [
+        RecordAction(kind="source.sync", subject=source.name, message=message, principal=principal)
+        for source in view.sources.values()
+        if request.source in ("", source.name) and source.suspension is None
+    ]

@@ -1,0 +1,146 @@
+"""Every input that has a principal leaves an audit event that names it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, get_args
+
+import pytest
+
+from stackd.base.ids import NodeId, TaskId
+from stackd.engine.admit import inputs
+from stackd.engine.state.audit import audit_events_after
+from stackd.engine.state.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.model import Source, SpecRow
+from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.values import BackupTarget, FileKey, Owner, PushedImage, Role, SealedLogin, SourceKind, UserRole
+from stackd.spec.digest import spec_digest
+from stackd.spec.stack import ExternalKind
+from tests.support.builders.engine import START, TEST_USER, ToyCluster, a_spec, settings
+from tests.support.builders.network import a_network
+from tests.unit.engine.test_backup_records import a_database
+from tests.unit.engine.test_ca import AUTHORITY, ROTATION
+from tests.unit.engine.test_named_objects import SITE, a_file, content, with_config
+
+Command = tuple[type, dict[str, Any]]
+
+
+def commands(cluster: ToyCluster) -> Iterator[Command]:
+    """Yield an example of each command, without its principal. Each one works on the state that the earlier ones left."""
+    for part in (_cluster_commands, _object_commands, _service_commands, _volume_commands):
+        yield from part(cluster)
+    yield inputs.UpdateNode, {"id": "node1", "labels": (("zone", "a"),)}
+    yield inputs.LeaveCluster, {"id": "node2"}
+    yield inputs.RemoveNode, {"id": "node3", "force": True}
+
+
+def _cluster_commands(cluster: ToyCluster) -> Iterator[Command]:
+    yield inputs.RecordAction, {"kind": "source.sync", "subject": "main", "message": "sync requested"}
+    yield inputs.UpdateCluster, {"audit_days": 30}
+    yield inputs.CreateAuthority, {"authority": AUTHORITY}
+    yield inputs.RotateToken, {"role": Role.WORKER, "sealed_secrets": b"t", "version": cluster.view.authority.version}
+    yield inputs.RotateRoot, {"rotation": ROTATION, "version": cluster.view.authority.version}
+    yield inputs.RenewNetworkKeys, {}
+    yield inputs.AddFileKey, {"key": FileKey(recipient="age1", sealed=b"k", created_at=START)}
+    yield inputs.SetLogin, {"registry": "r.test", "login": SealedLogin(registry="r.test", sealed=b"l", created_at=START)}
+    yield inputs.SetImages, {"images": (PushedImage(name="own:1", content="c", size_bytes=1, pushed_at=START),)}
+    yield inputs.SetBackupTarget, {"name": "b", "target": BackupTarget(name="b", location="/b", sealed=b"", created_at=START)}
+    yield inputs.PutUser, {"name": "ann", "role": UserRole.VIEWER}
+    yield inputs.PutUser, {"name": "ann", "role": UserRole.VIEWER}
+    yield inputs.RemoveUser, {"name": "ann"}
+    yield inputs.PutSource, {"source": Source(name="main", kind=SourceKind.GIT, location="/repo", needs_approval=True)}
+    yield inputs.ApproveSource, {"name": "main", "commit": "abc"}
+    yield inputs.SuspendSource, {"name": "main"}
+    yield inputs.SuspendSource, {"name": "main", "resume": True}
+    yield inputs.RemoveSource, {"name": "main"}
+
+
+def _object_commands(cluster: ToyCluster) -> Iterator[Command]:
+    first, second = content("one"), content("two")
+    cluster.submit(inputs.StageContent(blobs=(first, second)))
+    config = {"kind": ExternalKind.CONFIG}
+    yield inputs.CreateFile, {**config, "file": a_file("motd", first)}
+    yield inputs.UpdateFile, {**config, "file": a_file("motd", second)}
+    version = cluster.view.configs.get("motd").version
+    yield inputs.RelabelFile, {**config, "name": "motd", "labels": (("a", "b"),), "version": version}
+    yield inputs.RemoveObject, {**config, "name": "motd"}
+    network = a_network(attachable=True)
+    container = {"network": network.name, "container": TaskId("c1"), "node_id": NodeId("node1")}
+    yield inputs.CreateNetwork, {"spec": network}
+    yield inputs.AttachContainer, {**container, "name": "c"}
+    yield inputs.DetachContainer, container
+    yield inputs.RemoveObject, {"kind": ExternalKind.NETWORK, "name": network.name}
+
+
+def _service_commands(cluster: ToyCluster) -> Iterator[Command]:
+    cluster.run()
+    cluster.settle()
+    web, spec = {"name": "shop_web"}, a_spec("v2")
+    cluster.submit(inputs.StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),)))
+    yield inputs.RecordTaskAction, {"task": cluster.running()[0].id, "deed": "exec of sh"}
+    yield inputs.SetSpec, {**web, "spec": spec_digest(spec), "settings": settings()}
+    yield inputs.PauseService, web
+    yield inputs.PauseService, {**web, "resume": True}
+    yield inputs.CreateService, {"name": "solo", "stack": "", "spec": spec_digest(spec), "settings": settings()}
+    yield inputs.RollbackService, web
+    yield inputs.ScaleService, {**web, "replicas": 2}
+    yield inputs.ForceUpdate, web
+    yield inputs.RemoveService, web
+    yield inputs.RemoveStack, {"name": "shop"}
+    page = ServiceManifest(name="page", spec=spec_digest(spec), settings=settings())
+    blog = StackManifest(name="blog", owner=Owner(source="", file="blog.yaml"), services=(page,))
+    yield inputs.DeployRevision, {"label": "one", "source": "", "stacks": (blog,)}
+
+
+def _volume_commands(cluster: ToyCluster) -> Iterator[Command]:
+    cluster.run(a_database())
+    cluster.settle()
+    node = cluster.running()[0].node_id
+    other = "node1" if node != "node1" else "node2"
+    copy, backup = {"name": "shop_data", "node": node}, VolumeBackup(target="b", snapshot="5f3a")
+    yield inputs.ReportBackup, {**copy, "backup": backup}
+    yield inputs.RecordRestore, {**copy, "backup": backup}
+    yield inputs.RestartVolumeUsers, {**copy, "reason": "restored"}
+    cluster.settle()
+    yield inputs.MoveVolumes, {"names": ("shop_data",), "node": node, "to": other}
+    cluster.settle()
+    yield inputs.RemoveVolume, copy
+    cluster.run(a_database(), settings(0))
+    cluster.rounds(20)
+    yield inputs.ReleaseVolume, {"name": "shop_data"}
+
+
+def test_every_input_with_a_principal_leaves_an_audit_event_that_names_it() -> None:
+    cluster, covered = ToyCluster(nodes=3), set()
+    for kind, fields in commands(cluster):
+        seq = cluster.view.event_seq
+        reply = cluster.submit(kind(**fields, principal=TEST_USER))
+        assert isinstance(reply, inputs.Applied), (kind, reply)
+        assert TEST_USER in {event.principal for event in audit_events_after(cluster.view, seq)}, (kind, fields)
+        covered.add(kind)
+    missing = {kind for kind in get_args(inputs.Input) if "principal" in kind.__struct_fields__} - covered
+    assert not missing, "add an example of each to `commands`"
+
+
+def test_only_reports_and_internal_inputs_have_no_principal() -> None:
+    internal = {inputs.StageContent, inputs.AdmitNode, inputs.FinishRootRotation, inputs.PutCertificates}
+    anonymous = {kind for kind in get_args(inputs.Input) if "principal" not in kind.__struct_fields__}
+    assert anonymous - set(inputs.OBSERVATIONS) == internal
+
+
+@pytest.mark.parametrize(
+    ("change", "kind"),
+    [
+        (lambda cluster: with_config(cluster, "two"), "config.changed"),
+        (lambda cluster: cluster.run(), "config.removing"),
+        (lambda cluster: cluster.submit(inputs.RemoveStack(name="shop", principal=TEST_USER)), "config.removing"),
+    ],
+)
+def test_change_to_a_config_of_a_stack_names_the_user(change: Any, kind: str) -> None:
+    cluster = ToyCluster()
+    with_config(cluster, "one")
+    cluster.settle()
+    seq = cluster.view.event_seq
+    change(cluster)
+    found = [(event.kind, event.principal) for event in audit_events_after(cluster.view, seq) if event.subject == SITE]
+    assert found == [(kind, TEST_USER)]
