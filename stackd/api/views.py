@@ -242,6 +242,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     - `allowed`: the host access permitted to stack files from deployers and git sources: absolute paths, or "host" for
       everything.
     - `backup_to`: the backup target for the cluster state, or "" for none.
+    - `audit_days`: the retention of the audit log, or 0 until all managers support it.
     """
 
     id: str
@@ -257,6 +258,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     last_backup: BackupView | None = None
     acme_challenge: str = ""
     acme_hook: str = ""
+    audit_days: int = 0
 
 
 class RootRotationView(View, frozen=True, kw_only=True):

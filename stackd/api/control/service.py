@@ -171,6 +171,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     - `acme_challenge` is the challenge type. For dns-01, the managers run the program `acme_hook` ("" for none) to update DNS.
     - `backup_to` is the backup target for the cluster state, or "" for none.
     - `docker_settings` are stored only for Docker clients.
+    - `audit_days` is the retention of the audit log.
     """
 
     history: int | None = None
@@ -187,6 +188,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     docker_settings: str | None = None
     acme_challenge: str | None = None
     acme_hook: str | None = None
+    audit_days: int | None = None
 
 
 class Networks(Message, frozen=True, kw_only=True):

@@ -38,6 +38,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "ID": settings.id,
         "History": f"{settings.history_limit} tasks per slot",
         "Rebalance": rebalance,
+        "Audit log": f"{settings.audit_days} days" if settings.audit_days else "",
         "Subnets": f"/{settings.subnet_bits} of {', '.join(settings.address_pools)}",
         "Host access": format_allowlist(settings.allowed),
         "Host names": f"certificates from {settings.acme_directory}{_acme_challenge(settings)}" if settings.acme_email else "",

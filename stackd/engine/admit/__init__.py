@@ -10,6 +10,7 @@ from typing import assert_never
 
 from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.admit.attached_containers import attach_container, detach_container
+from stackd.engine.admit.audit import audited, record_action
 from stackd.engine.admit.backups import move_volumes, record_restore, report_backup, restart_volume_users, set_backup_target
 from stackd.engine.admit.ca import create_authority, finish_root_rotation, rotate_root, rotate_token
 from stackd.engine.admit.certificates import put_certificates
@@ -41,6 +42,7 @@ from stackd.engine.admit.inputs import (
     PutSource,
     PutUser,
     RaiseLevel,
+    RecordAction,
     RecordEngineRequest,
     RecordRestore,
     RecordTaskAction,
@@ -120,7 +122,7 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
             if draft.level < FEATURE_LEVEL:
                 _check_feature_level(draft, given)
             validate(draft, given)
-        return _dispatch(draft, dirty, given)
+        return audited(draft, given, lambda: _dispatch(draft, dirty, given))
     except Refusal as refusal:
         draft.rollback(savepoint)
         return refusal.reply
@@ -179,6 +181,8 @@ def _dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
         case CreateService():
             with checked_isolation(draft, given):
                 return create_service(draft, dirty, given)
+        case RecordAction():
+            return record_action(draft, given)
         case RecordTaskAction():
             return record_task_action(draft, given)
         case RollbackService():

@@ -9,6 +9,7 @@ from itertools import combinations
 import msgspec
 
 from stackd.base.time import DAY, HOUR, Duration, Instant
+from stackd.engine.admit.audit import with_audit_days
 from stackd.engine.admit.host_policy import update_allowlist
 from stackd.engine.admit.inputs import AddFileKey, Applied, PutUser, RaiseLevel, RemoveUser, UpdateCluster
 from stackd.engine.admit.refusal import Refusal
@@ -63,6 +64,7 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     if given.docker_settings is not None:
         changed = msgspec.structs.replace(changed, docker_settings=given.docker_settings)
     changed = _with_pools(changed, given)
+    changed = with_audit_days(draft, changed, given.audit_days)
     if given.allow or given.disallow:
         changed = msgspec.structs.replace(changed, allowed=update_allowlist(changed.allowed, given.allow, given.disallow))
     if given.acme is not None:
@@ -171,7 +173,8 @@ def put_user(draft: Draft, given: PutUser) -> Applied:
         raise Refusal("cluster.user.name", f'invalid user name "{given.name}"', "use up to 64 letters, digits and . _ @ -")
     present = draft.users.get(given.name)
     if present is not None and present.role is given.role:
-        return Applied(changed=False, version=present.version)
+        draft.event("cluster.user", given.name, f"issued another certificate with the role {given.role}")
+        return Applied(changed=True, version=present.version)
     # The version makes the generation unique if the time hasn't advanced, and the time does so after a restore.
     user = present or User(name=given.name, role=given.role, created_at=draft.now, generation=draft.now + draft.next_version)
     draft.put(msgspec.structs.replace(user, role=given.role, version=draft.next_version))

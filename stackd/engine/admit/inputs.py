@@ -134,6 +134,15 @@ class RecordTaskAction(Record):
     principal: Principal
 
 
+class RecordAction(Record):
+    """Command to record an audit event for an action that changes nothing else in the state."""
+
+    kind: str
+    subject: str
+    message: str
+    principal: Principal
+
+
 class RollbackService(Record):
     name: str
     principal: Principal
@@ -194,6 +203,7 @@ class UpdateCluster(Record):
     backup: Annotated[BackupSettings | None, since(5)] = None
     no_backup: Annotated[bool, since(5)] = False
     docker_settings: Annotated[str | None, since(5)] = None
+    audit_days: Annotated[int | None, since(6)] = None
 
 
 class CreateNetwork(Record):
@@ -604,6 +614,7 @@ Input = (
     | SetSpec
     | CreateService
     | RecordTaskAction
+    | RecordAction
     | RollbackService
     | PauseService
     | RemoveService

@@ -13,10 +13,9 @@ from stackd.api.views import ClusterView, EventView, NewerImageView, StatusView
 from stackd.engine.admit.inputs import (
     UpdateCluster,
 )
-from stackd.engine.state.model import Event
 from stackd.engine.state.store import View
-from stackd.engine.state.values import PrincipalKind
 from stackd.manager import views
+from stackd.manager.control.audit import requested_events, sync_actions
 from stackd.manager.control.handlers import ManagerIdentity, SourceControl
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import node_name
@@ -68,6 +67,8 @@ class StatusHandlers:
 
     @handles(service.SYNC)
     async def sync(self, request: service.SyncRequest, caller: Caller) -> StatusView:
+        if actions := sync_actions(self._view, request, caller.principal):
+            await self._writer.execute(*actions)
         await self._sources.sync_now(
             request.source, approve_prune=request.approve_prune, adopt=request.adopt, insist=not request.only_news
         )
@@ -77,15 +78,14 @@ class StatusHandlers:
     async def events(self, request: service.EventsRequest, caller: Caller) -> AsyncIterator[EventView]:
         """Stream the retained events after `after`, or else the last `limit`. With `follow`, also stream new events."""
         index, after = self._writer.applied.index, self._view.event_seq
-        wanted = [event for event in self._view.events_after(request.after) if _matches(event, request)]
+        wanted = requested_events(self._view, request, request.after)
         for event in wanted if request.after else wanted[-max(request.limit, 1) :]:
             yield views.event_view(self._view, event)
         while request.follow:
             index = await self._writer.applied.wait_past(index)
-            found, after = self._view.events_after(after), self._view.event_seq
+            found, after = requested_events(self._view, request, after), self._view.event_seq
             for event in found:
-                if _matches(event, request):
-                    yield views.event_view(self._view, event)
+                yield views.event_view(self._view, event)
 
     @handles(service.NODES)
     async def nodes(self, request: Empty, caller: Caller) -> service.Nodes:
@@ -109,6 +109,7 @@ class StatusHandlers:
             backup=backup,
             no_backup=request.backup_to == "",
             docker_settings=request.docker_settings,
+            audit_days=request.audit_days,
         )
         await self._writer.execute(command)
         return views.cluster_view(self._view)
@@ -122,8 +123,3 @@ class StatusHandlers:
         parse_schedule(schedule)
         target = self._backups.target(request.backup_to or (known.to if known is not None else ""))
         return BackupSettings(schedule=schedule, to=target.name, keep=CLUSTER_KEEP)
-
-
-def _matches(event: Event, request: service.EventsRequest) -> bool:
-    is_user_action = event.principal.kind is not PrincipalKind.SYSTEM
-    return request.stack in ("", event.stack) and (is_user_action or not request.audit)

@@ -7,7 +7,7 @@ from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
 from stackd.engine.admit.ca import nodes_with_old_root
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.model import Cluster, Node, User
+from stackd.engine.state.model import AUDIT_LEVEL, Cluster, Node, User
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import ManagerStatus, NodeState
 from stackd.engine.state.view import View
@@ -61,6 +61,7 @@ def cluster_view(view: View) -> ClusterView:
     return ClusterView(
         id=cluster.id,
         history_limit=cluster.history_limit,
+        audit_days=cluster.audit_days if cluster.feature_level >= AUDIT_LEVEL else 0,
         rebalance_tasks=cluster.rebalance_tasks,
         address_pools=cluster.address_pools,
         subnet_bits=cluster.subnet_bits,

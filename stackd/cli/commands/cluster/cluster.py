@@ -93,6 +93,7 @@ def info(invocation: Invocation) -> None:
 @click.option(
     "--rebalance", type=int, metavar="N", help="Move N tasks at a time to a node that joins or recovers (0 to disable)."
 )
+@click.option("--audit-days", type=click.IntRange(1, 3650), metavar="N", help="Number of days to keep audit log entries.")
 @click.option("--history", type=int, metavar="N", help="Number of task records to keep per slot.")
 @click.option(
     "--default-addr-pool",
@@ -141,6 +142,7 @@ def update(
     invocation: Invocation,
     rebalance: int | None,
     history: int | None,
+    audit_days: int | None,
     pools: tuple[str, ...],
     mask_length: int | None,
     cert_expiry: Duration | None,
@@ -160,6 +162,7 @@ def update(
         raise click.UsageError("--acme-directory and --acme-roots require --acme-email")
     request = ClusterRequest(
         history=history,
+        audit_days=audit_days,
         rebalance=rebalance,
         address_pools=pools or None,
         subnet_bits=mask_length,
@@ -175,6 +178,9 @@ def update(
     )
     with invocation.daemon() as daemon:
         settings = daemon.call(UPDATE_CLUSTER, request)
+        if audit_days is not None and settings.audit_days != audit_days:  # an older leader ignores the field
+            hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
+            raise Refused("cluster.upgrading", "cannot set --audit-days: the leader runs an older version", hint=hint)
         if cert_expiry is not None:
             daemon.call(CHANGE_CERTIFICATES, ChangeCertificatesRequest(life_seconds=cert_expiry // SECOND))
         key = _set_autolock(daemon, autolock)
