@@ -1,6 +1,6 @@
 """Enforces the host access policy on the node, where templates are expanded and symlinks can be resolved.
 
-Admission has already rejected the violations that it could see (`engine.admit.policy`). The assignment carries the same
+Admission has already rejected the violations that it could see (`engine.admit.host_policy`). The assignment carries the same
 allowlist.
 """
 
@@ -26,7 +26,7 @@ async def check_host_access(context: TaskContext, hidden: Path) -> None:
 
 
 def _check(context: TaskContext, hidden: Path) -> None:
-    directories = [os.path.realpath(entry) for entry in _outermost(context.assignment.allowed)]
+    directories = [os.path.realpath(entry) for entry in outermost_allowed_paths(context.assignment.allowed)]
     data = os.path.realpath(hidden)
     for access in host_access_of(context.spec):
         real = os.path.realpath(access.path) if access.path else ""
@@ -36,7 +36,7 @@ def _check(context: TaskContext, hidden: Path) -> None:
             raise _forbidden(access, real, f", which overlaps stackd's data directory {data}")
 
 
-def _outermost(allowed: tuple[str, ...]) -> list[str]:
+def outermost_allowed_paths(allowed: tuple[str, ...]) -> list[str]:
     """Return the allowed paths that aren't inside another allowed path. A task could have replaced a nested one with a
     symlink.
     """

@@ -34,6 +34,9 @@ overlay proc pstore rpc_pipefs securityfs sysfs tracefs
 """
 """Filesystem types that are not mounted into a task: pseudo-filesystems, and overlays (other containers' roots)."""
 
+_SKELETON = {"": 0o755, "etc": 0o755, "home": 0o755, "root": 0o700, "var": 0o755, "var/log": 0o755, "var/tmp": 0o1777}
+"""Empty directories that programs expect, with their modes."""
+
 _COPY_BYTES = 1 << 20
 
 
@@ -51,9 +54,9 @@ def build(plan: MonitorPlan) -> None:
     if plan.layers:
         _mount_image_layers(plan.layers, ",userxattr" if plan.rootless else "")
     else:
-        _overlay(plan.lower, "root", 0)
+        _overlay(_make_skeleton() if "/" in plan.emptied else plan.lower, "root", 0)
     if plan.lower == "/":
-        _mask_directories(plan.emptied)
+        _mask_directories(tuple(directory for directory in plan.emptied if directory != "/"))
         _mount_host_filesystems(plan)
     os.mkdir("stage/empty")
     temporary = [os.open("tmp", os.O_PATH)] if plan.lower == "/" else []
@@ -191,6 +194,15 @@ def _copy_owner_and_mode(path: str, model: os.stat_result | None) -> None:
     os.chmod(path, stat.S_IMODE(model.st_mode))
 
 
+def _make_skeleton() -> str:
+    """Create the lower directory of a task that sees only the host paths in `shown`, and return its path."""
+    for name, mode in _SKELETON.items():
+        os.mkdir(f"skeleton/{name}")
+        os.chmod(f"skeleton/{name}", mode)
+    os.symlink("/run", "skeleton/var/run")
+    return "skeleton"
+
+
 def _mask_directories(directories: tuple[str, ...]) -> None:
     """Mask the given host directories with empty directories."""
     for number, directory in enumerate(directories):
@@ -203,6 +215,12 @@ def _mount_host_filesystems(plan: MonitorPlan) -> None:
     """Add the host's other filesystems to the task's root as overlays, and mask the daemon's data directory."""
     for number, (path, read_only) in enumerate(_host_mounts(plan), start=1):
         target = f"root{path}"
+        if "/" in plan.emptied:
+            _make_parents(os.path.dirname(path))
+        if "/" in plan.emptied and os.path.islink(path):
+            if not os.path.lexists(target):
+                os.symlink(os.readlink(path), target)  # resolved in the task's root, so it reveals nothing
+            continue
         if path in plan.shown:
             _make_target(target, directory=os.path.isdir(path))
         if not os.path.exists(target):
@@ -221,6 +239,14 @@ def _mount_host_filesystems(plan: MonitorPlan) -> None:
         kernel.mount("tmpfs", f"root{plan.hidden}", "tmpfs", kernel.MS_RDONLY, "mode=000,size=4k")
 
 
+def _make_parents(directory: str) -> None:
+    """Create a host directory and its parents in the task's root, empty but with the host's owners and modes."""
+    if not os.path.lexists(f"root{directory}"):
+        _make_parents(os.path.dirname(directory))
+        os.mkdir(f"root{directory}")
+        _copy_owner_and_mode(f"root{directory}", os.stat(directory))
+
+
 def _host_mounts(plan: MonitorPlan) -> list[tuple[str, bool]]:
     """Return (path, read-only) for the host's mounts below / and for the `shown` paths in masked directories.
 
@@ -236,7 +262,7 @@ def _host_mounts(plan: MonitorPlan) -> list[tuple[str, bool]]:
 
 
 def _is_under(path: str, directories: tuple[str, ...]) -> bool:
-    return any(path == directory or path.startswith(directory + "/") for directory in directories if directory)
+    return any(path == directory or path.startswith(directory.rstrip("/") + "/") for directory in directories if directory)
 
 
 def _write_new(file: FilePlan) -> None:

@@ -18,6 +18,7 @@ from stackd.agent.executor.process.health import resolve_health_check
 from stackd.agent.executor.process.plan.masked_paths import HomeMask, masked_credential_files
 from stackd.agent.executor.process.plan.privileges import capabilities_of, privileges_of, sysctls_of, uses_seccomp
 from stackd.agent.executor.process.plan.seccomp import compile_seccomp_filter
+from stackd.agent.executor.process.plan.system_paths import account_files, is_confined, visible_paths
 from stackd.agent.executor.process.plan.unsupported import host_network
 from stackd.agent.executor.task_dir import HOSTS_FILE
 from stackd.agent.executor.templates import render_file
@@ -83,7 +84,7 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
     mounts = [_mount(mount, number, allocation) for number, mount in enumerate(container.mounts)]
     env = _environment(spec, allocation, hostname)
     on_host = allocation.isolated and allocation.lower == HOST_ROOT
-    emptied, shown = HomeMask().masked_and_visible(container, _search_path(env)) if on_host else ((), ())
+    emptied, shown, host_files = _host_view(context, env) if on_host else ((), (), ())
     return MonitorPlan(
         argv=(*(container.entrypoint or ()), *(container.command or ())),
         env=env,
@@ -97,9 +98,7 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
         hidden=str(allocation.hidden),
         emptied=emptied,
         shown=shown,
-        etc=(*_network_files(container, allocation, hostname), *(masked_credential_files() if on_host else ()))
-        if allocation.isolated
-        else (),
+        etc=(*_network_files(container, allocation, hostname), *host_files) if allocation.isolated else (),
         files=(*configs, *secrets),
         mounts=(*_hosts_mount(container, allocation), *mounts),
         ports=_ports(spec, allocation),
@@ -119,6 +118,14 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
         terminal=container.tty,
         stdin_open=container.stdin_open,
     )
+
+
+def _host_view(context: TaskContext, env: tuple[str, ...]) -> tuple[tuple[str, ...], tuple[str, ...], tuple[FilePlan, ...]]:
+    """Return the host directories that a task sees empty, the paths in them that it does see, and the files to replace."""
+    allowed = context.assignment.allowed
+    if is_confined(allowed):
+        return (HOST_ROOT,), visible_paths(allowed, os.environ.get("PATH", "")), (*account_files(), *masked_credential_files())
+    return *HomeMask().masked_and_visible(context.spec.container, _search_path(env)), masked_credential_files()
 
 
 def resolve_privileges(container: ContainerSpec, *, isolated: bool, has_image: bool) -> PrivilegesPlan:

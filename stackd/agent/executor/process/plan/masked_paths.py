@@ -1,5 +1,7 @@
 """Masking of home directories and credentials for tasks that run on the host's root filesystem.
 
+This is the view of a service that has `host`; `system_paths` has the narrower view of the others.
+
 /root and /home appear empty. A home directory is visible only if the service refers to it: by a path in its command, health
 check, environment or working directory, by `~`, or by running as its owner. Subdirectories of a home that contain programs on
 the task's PATH are also visible. Password hashes and SSH host keys are blanked out. Bind mounts are never masked.
@@ -41,7 +43,7 @@ class HomeMask:
 
     def masked_and_visible(self, container: ContainerSpec, search_path: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the directories to mask for a service's tasks, and the paths inside them that stay visible."""
-        shown = _outermost({*self._referenced_homes(container), *self._needed_by_programs(search_path)})
+        shown = outermost_paths({*self._referenced_homes(container), *self._needed_by_programs(search_path)})
         return tuple(
             directory for directory in (self._root, self._others) if os.path.isdir(directory) and directory not in shown
         ), shown
@@ -54,7 +56,7 @@ class HomeMask:
         relative = (os.path.join(container.working_dir, word) for word in argv if "/" in word.strip("/") and len(word) < 4096)
         for path in dict.fromkeys((*_PATH_IN_TEXT.findall(text), *relative)):
             expose = self._home
-            for step in _symlink_chain(path):
+            for step in symlink_chain(path):
                 for found in expose(step):
                     yield found
                     expose = self._folder  # for further symlink targets, expose only the subdirectory
@@ -69,7 +71,7 @@ class HomeMask:
                 continue
             yield from self._folder(os.path.realpath(folder))
             for entry in os.scandir(folder):
-                for step in _symlink_chain(entry.path) if entry.is_symlink() else ():
+                for step in symlink_chain(entry.path) if entry.is_symlink() else ():
                     yield from self._folder(step)
 
     def _home(self, path: str) -> Iterator[str]:
@@ -88,7 +90,7 @@ class HomeMask:
             yield f"{home}/{path.removeprefix(home).strip('/').partition('/')[0]}".rstrip("/")
 
 
-def _symlink_chain(path: str) -> Iterator[str]:
+def symlink_chain(path: str) -> Iterator[str]:
     """Yield `path` and each target in its symlink chain, with parent directories resolved."""
     for _ in range(_MAX_SYMLINKS):
         above, name = os.path.split(path)
@@ -106,7 +108,7 @@ def _home_of_user(user: str) -> str:
         return ""  # the unknown user is reported when the task is prepared
 
 
-def _outermost(paths: Iterable[str]) -> tuple[str, ...]:
+def outermost_paths(paths: Iterable[str]) -> tuple[str, ...]:
     """Return the paths that exist and are not inside another of the paths."""
     kept: list[str] = []
     for path in sorted(paths):
@@ -121,8 +123,8 @@ def _inside(path: str, directory: str) -> bool:
 
 def masked_credential_files() -> tuple[FilePlan, ...]:
     """Return replacements for the host's credential files: shadow files without password hashes, and empty key files."""
-    passwords = [_replacement_file(path, _without_hashes(path)) for path in _PASSWORDS if os.path.exists(path)]
-    keys = [_replacement_file(path, b"") for pattern in _KEYS for path in glob.glob(pattern) if os.path.isfile(path)]
+    passwords = [replacement_file(path, _without_hashes(path)) for path in _PASSWORDS if os.path.exists(path)]
+    keys = [replacement_file(path, b"") for pattern in _KEYS for path in glob.glob(pattern) if os.path.isfile(path)]
     return (*passwords, *keys)
 
 
@@ -132,6 +134,7 @@ def _without_hashes(path: str) -> bytes:
         return re.sub(rb"(?m)^([^:\n]*):[^:\n]*[^:\n!*][^:\n]*:", rb"\1:*:", file.read())
 
 
-def _replacement_file(path: str, data: bytes) -> FilePlan:
+def replacement_file(path: str, data: bytes) -> FilePlan:
+    """Return a file with the given content and the owner and mode of the host's file."""
     known = os.stat(path)
     return FilePlan(path, data, str(known.st_uid), str(known.st_gid), stat.S_IMODE(known.st_mode))
