@@ -134,6 +134,16 @@ class ImageArchive:
         else:
             raise _invalid_archive("index.json and manifest.json are both missing")
 
+    def own_names(self) -> Iterator[str]:
+        """Yield every name in the archive as it is written. Docker sets them on loading, from either listing."""
+        if "index.json" in self._members:
+            for one in parse_json(self._read("index.json"), Manifest, "the archive's index").manifests:
+                yield from filter(None, map((one.annotations or {}).get, (_NAME, _REFERENCE)))
+        if "manifest.json" in self._members:
+            listing = parse_json(self._read("manifest.json"), tuple[_DockerManifestEntry, ...], "the archive's manifest.json")
+            for saved in listing:
+                yield from saved.repo_tags or ()
+
     def _ids(self, top: Descriptor) -> Iterator[str]:
         manifest = parse_json(self._read(_blob_path(top)), Manifest, "the image manifest")
         variants = [one for one in manifest.manifests if _blob_path(one) in self._members]  # `docker save` omits the rest

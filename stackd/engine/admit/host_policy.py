@@ -2,7 +2,8 @@
 
 Deployers and git sources are restricted by an allowlist. Admins, users of a manager's local socket and directory sources are
 not, because they already control the hosts. A service keeps the permissions that it was submitted with, so scaling and rolling
-back need none, and a changed allowlist applies only to later submissions.
+back need none, and a changed allowlist applies only to later submissions. `effects` checks the changes that
+leave the spec as it is.
 """
 
 from __future__ import annotations
@@ -12,8 +13,10 @@ from collections.abc import Iterable
 
 import msgspec
 
+from stackd.engine.admit.held_access import admission_only_access, granted_specs
 from stackd.engine.admit.inputs import Violation
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.revisions import last_good_revision
 from stackd.engine.state.host_policy import (
     EVERYTHING,
     HOST,
@@ -24,7 +27,7 @@ from stackd.engine.state.host_policy import (
     normalize_entry,
 )
 from stackd.engine.state.model import Service
-from stackd.engine.state.values import Principal, PrincipalKind, SourceKind, UserRole
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
 from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec
 
@@ -52,11 +55,14 @@ class HostAccessChecker:
         A stack owned by a `source` gets that source's permissions, regardless of who plans it. The spec of the existing service
         (`present`) was already granted, possibly by an admin.
         """
-        principal = Principal(kind=PrincipalKind.SOURCE, name=source) if source else self._principal
+        principal = self._acting(source)
+        if principal == SYSTEM:
+            return self._granted_before(stack, spec, present)
         allowed = self._allowed(principal)
         if HOST in allowed:
             return EVERYTHING
         denied = [*denied_access(host_access_of(spec), allowed), *foreign_secrets(self._view, stack, spec, source)]
+        denied += self._new_admission_only_access(spec, present)
         if present is not None and self._has_same_spec(present, spec):
             granted_by_admin = HOST in present.allowed and not source
             return present.allowed if denied or granted_by_admin else allowed
@@ -67,12 +73,44 @@ class HostAccessChecker:
         """Return the host access allowlist of the checker's principal."""
         return self._allowed(self._principal)
 
+    def require(self, subject: str, held: Iterable[HostAccess], *, stack: str = "", source: str = "") -> None:
+        """Collect a violation if any of the `held` access is not allowed. `subject` starts its message."""
+        principal = self._acting(source)
+        for access in denied_access(held, self._allowed(principal))[:1]:
+            violation = msgspec.structs.replace(self._violation(principal, stack, subject, access), key="")
+            if violation not in self._violations:
+                self._violations.append(violation)
+
+    def is_unrestricted(self, source: str = "") -> bool:
+        """Return True if the caller, or the `source` if one is given, may use everything."""
+        return HOST in self._allowed(self._acting(source))
+
     def check(self) -> None:
         """Raise Refusal if any of the requested host access is not allowed."""
         if self._violations:
             first, more = self._violations[0], len(self._violations) - 1
             message = f"{first.message} (and {more} more)" if more else first.message
             raise Refusal(first.code, message, first.hint, tuple(self._violations))
+
+    def _acting(self, source: str) -> Principal:
+        return Principal(kind=PrincipalKind.SOURCE, name=source) if source else self._principal
+
+    def _granted_before(self, stack: str, spec: TaskSpec, present: Service | None) -> tuple[str, ...]:
+        """Return the allowlist for a spec that an automatic revert restores, which gains no access by it."""
+        for one in granted_specs(self._view, present, previous=True) if present is not None else ():
+            if msgspec.structs.replace(spec, force=one.spec.force) == one.spec:
+                return one.allowed
+        good = last_good_revision(self._view, "", stack=stack)
+        if good is None:
+            return EVERYTHING
+        allowed = HostAccessChecker(self._view, good.principal)._allowed(good.principal)
+        return EVERYTHING if denied_access(host_access_of(spec), allowed) else allowed  # only an admin could have added it
+
+    def _new_admission_only_access(self, spec: TaskSpec, present: Service | None) -> list[HostAccess]:
+        """Return the spec's admission-only access, except what the service was already deployed with while it lacked `host`."""
+        specs = granted_specs(self._view, present) if present is not None else ()
+        kept = {access for one in specs if HOST not in one.allowed for access in admission_only_access(self._view, one.spec)}
+        return [access for access in admission_only_access(self._view, spec) if access not in kept]
 
     def _allowed(self, principal: Principal) -> tuple[str, ...]:
         """Return the host access allowlist that applies to the principal."""

@@ -212,6 +212,7 @@ class CreateNetwork(Record):
     spec: NetworkSpec
     principal: Principal
     stack: str = ""
+    role: UserRole = UserRole.ADMIN
 
 
 class AttachContainer(Record):
@@ -253,6 +254,7 @@ class CreateFile(Record):
     file: FileManifest
     principal: Principal
     stack: str = ""
+    role: UserRole = UserRole.ADMIN
 
 
 class UpdateFile(Record):
@@ -264,6 +266,7 @@ class UpdateFile(Record):
     kind: ExternalKind
     file: FileManifest
     principal: Principal
+    role: UserRole = UserRole.ADMIN
 
 
 class RelabelFile(Record):
@@ -474,11 +477,16 @@ class SetLogin(Record):
 
 
 class SetImages(Record):
-    """Command to add or replace pushed `images` in the cluster and delete those named in `removed`."""
+    """Command to add or replace pushed `images` in the cluster and delete those named in `removed`.
+
+    `archive_names` are the names inside the pushed archive, which Docker also sets when it loads the archive.
+    """
 
     principal: Principal
     images: tuple[PushedImage, ...] = ()
     removed: tuple[str, ...] = ()
+    role: UserRole = UserRole.ADMIN
+    archive_names: tuple[str, ...] = ()
 
 
 class PutUser(Record):

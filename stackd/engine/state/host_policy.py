@@ -40,6 +40,11 @@ _DEFAULT_CAPABILITIES = frozenset(f"CAP_{name}" for name in _DEFAULT_CAPABILITY_
 _CONFINED = ("no-new-privileges", "seccomp=builtin", "apparmor=docker-default", "systempaths=confined")
 """Prefixes of the security options that do not increase a container's privileges."""
 
+_PROTECTIVE = re.compile(
+    r"no-new-privileges(=(1|t|T|true|True|TRUE))?|seccomp=builtin|apparmor=docker-default|systempaths=confined"
+)
+"""The options among `_CONFINED` that really keep the protection, unlike `no-new-privileges=false`."""
+
 _REMOTE = frozenset({"nfs", "nfs4", "cifs", "smb3", "tmpfs"})
 """File system types that expose no host data."""
 
@@ -73,6 +78,14 @@ def host_access_of(spec: TaskSpec) -> Iterator[HostAccess]:
     yield from _privilege_access(container)
     if any(attachment.network == "host" for attachment in spec.networks):
         yield HostAccess("uses the host network", "networks")
+
+
+def weakened_protection(container: ContainerSpec) -> Iterator[HostAccess]:
+    """Yield the security options that start like a protective option, but are not one."""
+    for option in container.security_options:
+        text = option.replace(":", "=", 1)
+        if text.startswith(_CONFINED) and not _PROTECTIVE.fullmatch(text):
+            yield HostAccess(f"requests the security option {option}", f"security_opt.{option}")
 
 
 def denied_access(requests: Iterable[HostAccess], allowed: Iterable[str]) -> list[HostAccess]:

@@ -46,34 +46,36 @@ class ImagePushHandlers:
         Raises StackdError with image.archive.* for an invalid archive, or the errors of `ContentReplicator.replicate`.
         """
         path = await asyncio.to_thread(self._contents.store.path, request.content)
-        found = await asyncio.to_thread(_names_in, path, request.name)
+        found, own_names = await asyncio.to_thread(_names_in, path, request.name)
         await self._contents.replicate((request.content,))
         size, now = path.stat().st_size, self._view.now
         images = tuple(
             PushedImage(name=name, content=request.content, size_bytes=size, pushed_at=now, ids=ids, renamed=bool(request.name))
             for name, ids in found.items()
         )
-        accepted(await self._writer.submit(SetImages(images=images, principal=caller.principal)))
+        command = SetImages(images=images, principal=caller.principal, role=caller.role, archive_names=own_names)
+        accepted(await self._writer.submit(command))
         return _images_view(images)
 
     @handles(api.UNPUSH_IMAGE)
     async def unpush(self, request: api.UnpushImageRequest, caller: Caller) -> Empty:
         removed = (normalize_image_name(request.name),)
-        accepted(await self._writer.submit(SetImages(removed=removed, principal=caller.principal)))
+        accepted(await self._writer.submit(SetImages(removed=removed, principal=caller.principal, role=caller.role)))
         return Empty()
 
 
-def _names_in(path: Path, name: str) -> dict[str, tuple[str, ...]]:
-    """Return the names of the images in an archive, each with its image IDs."""
+def _names_in(path: Path, name: str) -> tuple[dict[str, tuple[str, ...]], tuple[str, ...]]:
+    """Return the names to push an archive's images under, each with its image IDs, and the names in the archive itself."""
     from stackd.images.archive import open_archive  # lazy: most managers never need it
 
     with open(path, "rb") as file, open_archive(file, path.parent) as archive:
         found = dict(archive.names(name))
+        own_names = tuple(archive.own_names())
     if not found or not all(found.values()):
         raise StackdError(
             "image.archive.bad", "the archive contains no image", hint="create an archive with `docker save NAME -o FILE`"
         )
-    return found
+    return found, own_names
 
 
 def _images_view(images: tuple[PushedImage, ...]) -> api.PushedImages:

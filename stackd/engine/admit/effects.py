@@ -1,0 +1,204 @@
+"""Admission check of a command's effects: whoever changes what a service runs needs that service's host access.
+
+A new spec is checked where it is granted (`host_policy`). This module checks every other way into a service: its settings and
+backup hook, the content of its configs and secrets, its image, and its volumes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+
+import msgspec
+
+from stackd.base.errors import Refused, StackdError
+from stackd.base.ids import BlobDigest, SpecDigest
+from stackd.engine.admit.held_access import HOST_INTERFACE_DRIVERS, GrantedSpec, granted_specs, held_access
+from stackd.engine.admit.host_policy import HostAccessChecker
+from stackd.engine.admit.inputs import (
+    Applied,
+    CreateFile,
+    CreateNetwork,
+    CreateService,
+    DeployRevision,
+    Input,
+    SetImages,
+    SetSpec,
+    UpdateFile,
+)
+from stackd.engine.admit.objects import find_object
+from stackd.engine.admit.references import names_in
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.host_policy import HostAccess
+from stackd.engine.state.manifest import FileManifest
+from stackd.engine.state.model import Network, Service
+from stackd.engine.state.values import Principal, UserRole
+from stackd.engine.state.view import View
+from stackd.spec.shorthand import image_with_tag
+from stackd.spec.stack import ExternalKind, MountType, NetworkSpec, ServiceSettings, TaskSpec
+
+_WITH_EFFECTS = (DeployRevision, SetSpec, CreateService, CreateFile, UpdateFile, CreateNetwork, SetImages)
+
+
+def with_checked_effects(view: View, given: Input, apply: Callable[[], Applied]) -> Applied:
+    """Apply a command, then raise Refusal if its sender lacks the host access of a service that it affects.
+
+    Effects are judged on the state before the command, but reported last, so that the command's own errors come first.
+    """
+    if not isinstance(given, _WITH_EFFECTS):
+        return apply()
+    rights = HostAccessChecker(view, given.principal, given.role)
+    effects = _Effects(view, rights)
+    match given:
+        case DeployRevision():
+            _check_revision(view, rights, given)
+        case SetSpec() | CreateService():
+            effects.service(view.service_named(given.name), given.spec, given.settings)
+        case CreateFile() | UpdateFile():
+            effects.file(given.kind, given.file)
+        case CreateNetwork():
+            effects.network(given.spec)
+        case SetImages():
+            effects.images((*(one.name for one in given.images), *given.removed, *given.archive_names))
+    applied = apply()
+    if applied.changed:
+        rights.check()
+    return applied
+
+
+def check_restore(view: View, principal: Principal, role: UserRole, volume: str) -> None:
+    """Raise Refused if the caller lacks the host access of a service that mounts the volume that is to be restored."""
+    rights = HostAccessChecker(view, principal, role)
+    _Effects(view, rights).volumes("restore", {volume})
+    try:
+        rights.check()
+    except Refusal as refusal:
+        raise Refused(refusal.reply.code, refusal.reply.message, hint=refusal.reply.hint) from refusal
+
+
+def _check_revision(view: View, rights: HostAccessChecker, given: DeployRevision) -> None:
+    redefined = {*given.prune, *(stack.name for stack in given.stacks)}
+    for stack in given.stacks:
+        if rights.is_unrestricted(stack.owner.source):
+            continue
+        effects = _Effects(view, rights, stack.name, stack.owner.source)
+        for network in stack.networks:
+            effects.network(network)
+        for kind, files in ((ExternalKind.CONFIG, stack.configs), (ExternalKind.SECRET, stack.secrets)):
+            for file in files:
+                effects.file(kind, file, but=redefined)  # their new specs contain the content's digest
+        present = {row.name: row for row in view.services_of_stack(stack.name) if not row.removing}
+        for one in stack.services:
+            standalone = present.get(one.name) if one.name == stack.name else None
+            effects.service(present.get(f"{stack.name}_{one.name}", standalone), one.spec, one.settings)
+
+
+class _Effects:
+    """Finds the services that a change affects, and requires their host access from the sender or the `stack`'s `source`."""
+
+    def __init__(self, view: View, rights: HostAccessChecker, stack: str = "", source: str = "") -> None:
+        self._view = view
+        self._rights = rights
+        self._stack = stack
+        self._source = source
+
+    def service(self, present: Service | None, digest: SpecDigest, settings: ServiceSettings) -> None:
+        """Check the settings and the volumes of a new or changed service."""
+        row = self._view.specs.get(digest)
+        if row is None:
+            return  # the command itself is refused
+        known = list(granted_specs(self._view, present)) if present is not None else []
+        before = [present.settings, present.submitted.settings] if present is not None else []
+        if before and _unscaled(settings) not in map(_unscaled, before):
+            expands = settings.labels != before[0].labels and any(_has_templates(one.spec) for one in known)
+            same = (one for one in known if _unresolved(one.spec) == _unresolved(row.spec))
+            self._require("change the service's settings", same, with_node_files=expands)
+        writable = _volumes(row.spec, writable=True)
+        self.volumes("write to", writable.difference(*(_volumes(one.spec, writable=True) for one in known)), but=present)
+        if hook := _hook(settings):
+            is_new = hook not in map(_hook, before)
+            reached = _volumes(row.spec).difference(*(_volumes(one.spec) for one in known if not is_new))
+            # A node runs the hook in any task that mounts the volume, which may be an old one or another service's.
+            own = granted_specs(self._view, present, tasks=True) if present is not None and is_new else ()
+            others = self._mounting(reached, but=present)
+            self._require("set the command to run before backups", (*own, *others), with_node_files=True)
+
+    def volumes(self, verb: str, names: set[str], but: Service | None = None) -> None:
+        """Check a change to the data of volumes."""
+        for name in sorted(names):
+            self._require(f'{verb} the volume "{name}"', self._mounting({name}, but), with_node_files=False)
+
+    def file(self, kind: ExternalKind, file: FileManifest, but: Collection[str] = ()) -> None:
+        """Check new content of a config or secret, except for the services of the stacks in `but`."""
+        present = find_object(self._view, kind, file.name)
+        if isinstance(present, Network) or (present and (present.digest, present.template) == (file.digest, file.template)):
+            return
+        users = (one for one in self._specs() if one.service.stack not in but and file.name in names_in(one.spec, kind))
+        self._require(f'change the {kind} "{file.name}"', users, with_node_files=True)
+
+    def images(self, names: Iterable[str]) -> None:
+        """Check that images are pushed or removed. Rollback targets count, because they name their image too."""
+        for name in dict.fromkeys(names):
+            keys = _image_keys(name)
+            specs = self._specs(whole=True)
+            users = (one for one in specs if keys & {*_image_keys(one.spec.container.image), one.spec.container.digest})
+            self._require(f'change the image "{name}"', users, with_node_files=False)
+
+    def network(self, spec: NetworkSpec) -> None:
+        """Check a new network. Services name their networks, so a rollback could join one that was created again."""
+        present = self._view.networks.get(spec.name)
+        if spec.driver in HOST_INTERFACE_DRIVERS and (present is None or present.spec.driver != spec.driver):
+            subject = f'cannot create the network "{spec.name}": it'
+            access = HostAccess(f"uses the driver {spec.driver}", "")
+            self._rights.require(subject, [access], stack=self._stack, source=self._source)
+
+    def _specs(self, *, whole: bool = False) -> Iterator[GrantedSpec]:
+        for service in () if self._rights.is_unrestricted(self._source) else self._view.services.values():
+            if whole or not service.removing:
+                yield from granted_specs(self._view, service, previous=whole and not service.removing, tasks=whole)
+
+    def _mounting(self, volumes: set[str], but: Service | None) -> Iterator[GrantedSpec]:
+        for one in self._specs(whole=True) if volumes else ():
+            if one.service != but and volumes & _volumes(one.spec):
+                yield one
+
+    def _require(self, action: str, specs: Iterable[GrantedSpec], *, with_node_files: bool) -> None:
+        for one in specs:
+            held = held_access(self._view, one, with_node_files=with_node_files)
+            self._rights.require(f"cannot {action}: {one.service.name}", held, stack=self._stack, source=self._source)
+
+
+def _unscaled(settings: ServiceSettings) -> ServiceSettings:
+    return msgspec.structs.replace(settings, replicas=0, max_concurrent=0)
+
+
+def _unresolved(spec: TaskSpec) -> TaskSpec:
+    """Return a spec without what admission adds to it: the force-update counter and the digests of contents."""
+    replace, container = msgspec.structs.replace, spec.container
+    configs = tuple(replace(ref, digest=BlobDigest(""), template="") for ref in container.configs)
+    secrets = tuple(replace(ref, digest=BlobDigest(""), template="") for ref in container.secrets)
+    return replace(spec, force=0, container=replace(container, configs=configs, secrets=secrets))
+
+
+def _has_templates(spec: TaskSpec) -> bool:
+    """Return True if a spec has templates, through which the service's labels can reach its tasks."""
+    container = spec.container
+    return b"{{" in msgspec.json.encode(container) or any(ref.template for ref in (*container.configs, *container.secrets))
+
+
+def _hook(settings: ServiceSettings) -> str:
+    return settings.backup.before if settings.backup is not None else ""
+
+
+def _volumes(spec: TaskSpec, *, writable: bool = False) -> set[str]:
+    named = (mount for mount in spec.container.mounts if mount.type is MountType.VOLUME and mount.source)
+    return {mount.source for mount in named if not (writable and mount.read_only)}
+
+
+def _image_keys(reference: str) -> set[str]:
+    """Return the tagged name and the digest, if any, by which a node may look up an image."""
+    name, _, digest = reference.partition("@")
+    try:
+        name = image_with_tag(name)
+    except StackdError:
+        return set()  # no node can look up an invalid name
+    return {name, digest} - {""}

@@ -1,0 +1,76 @@
+"""The host access that deployed services hold, which whoever changes what they run must hold too. Read-only.
+
+Some access is checked only at admission. Nodes don't check it again, so a service that has it without `host` keeps running.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from stackd.base.ids import NodeId
+from stackd.engine.slots.slots import node_matches
+from stackd.engine.state.host_policy import HOST, HostAccess, host_access_of, weakened_protection
+from stackd.engine.state.model import Service
+from stackd.engine.state.task_state import is_terminal
+from stackd.engine.state.view import View
+from stackd.spec.stack import TaskSpec
+
+HOST_INTERFACE_DRIVERS = frozenset({"macvlan", "ipvlan"})
+"""Network drivers that put a task directly on one of the host's interfaces."""
+
+_PROCESS = "process"
+
+
+class GrantedSpec(NamedTuple):
+    """One version of a service's spec, with the allowlist that it was granted."""
+
+    service: Service
+    spec: TaskSpec
+    allowed: tuple[str, ...]
+
+
+def granted_specs(view: View, service: Service, *, previous: bool = False, tasks: bool = False) -> Iterator[GrantedSpec]:
+    """Yield a service's current and pending specs, and optionally its rollback target and the specs of its unfinished tasks."""
+    allowed = {one.spec: one.allowed for one in (service.previous, service.next, service) if one is not None}
+    digests = [service.spec, service.submitted.spec]
+    if previous and service.previous is not None:
+        digests.append(service.previous.spec)
+    if tasks:
+        digests += (task.spec for task in view.tasks_of_service(service.id) if not is_terminal(view.status_of(task.id).state))
+    for digest in dict.fromkeys(digests):
+        if (row := view.specs.get(digest)) is not None:
+            yield GrantedSpec(service, row.spec, allowed.get(digest, service.allowed))
+
+
+def held_access(view: View, granted: GrantedSpec, *, with_node_files: bool) -> Iterator[HostAccess]:
+    """Yield the host access that a spec holds. `with_node_files` includes the unrestricted view of a node without Docker."""
+    is_unrestricted = HOST in granted.allowed
+    for access in host_access_of(granted.spec):
+        # Nodes don't check where the templates of an unrestricted service lead.
+        yield access._replace(path="") if is_unrestricted and "{{" in access.path else access
+    if is_unrestricted:
+        yield from admission_only_access(view, granted.spec)
+        if with_node_files and any(may_run_on_node_files(view, granted.spec, node.id) for node in view.nodes.values()):
+            yield HostAccess("can read the files of nodes without Docker", "command")
+
+
+def admission_only_access(view: View, spec: TaskSpec) -> Iterator[HostAccess]:
+    """Yield the host access of a spec that nodes don't check again."""
+    yield from weakened_protection(spec.container)
+    for attachment in spec.networks:
+        network = view.networks.get(attachment.network)
+        if network is not None and network.spec.driver in HOST_INTERFACE_DRIVERS:
+            yield HostAccess(f'joins the {network.spec.driver} network "{network.name}"', "networks")
+
+
+def may_run_on_node_files(view: View, spec: TaskSpec, node: NodeId) -> bool:
+    """Return True if the node could run the spec's command on its own files instead of the image."""
+    status = view.node_statuses.get(node)
+    return (
+        spec.executor in ("", _PROCESS)
+        and bool(spec.container.entrypoint or spec.container.command)
+        and status is not None
+        and _PROCESS in status.description.executors
+        and node_matches(view, spec, node)
+    )

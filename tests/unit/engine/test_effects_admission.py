@@ -1,0 +1,197 @@
+"""Tests that every way to change what a service runs needs the host access of that service."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+import pytest
+
+from stackd.base.errors import Refused
+from stackd.engine.admit.effects import check_restore
+from stackd.engine.admit.inputs import (
+    Applied,
+    CreateFile,
+    CreateNetwork,
+    PutUser,
+    Rejected,
+    Reply,
+    SetImages,
+    StageContent,
+    UpdateCluster,
+    UpdateFile,
+)
+from stackd.engine.state.host_policy import EVERYTHING
+from stackd.engine.state.manifest import FileManifest
+from stackd.engine.state.model import Blob
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, PushedImage, UserRole
+from stackd.manager.views.warnings import warnings_of
+from stackd.spec.digest import blob_digest
+from stackd.spec.stack import (
+    BackupSettings,
+    ContainerSpec,
+    ExternalKind,
+    FileRef,
+    Mount,
+    MountType,
+    NetworkAttachment,
+    NetworkSpec,
+    TaskSpec,
+)
+from tests.support.builders.engine import NO_WAIT, TEST_USER, ToyCluster, settings
+
+ANN = Principal(kind=PrincipalKind.CERTIFICATE, name="ann")
+ROOT = Principal(kind=PrincipalKind.CERTIFICATE, name="root")
+DATA = Mount(type=MountType.VOLUME, source="data", target="/data")
+HOOK = BackupSettings(schedule="* * * * *", before="true")
+LAN = NetworkSpec(name="lan", driver="macvlan")
+
+Change = Callable[[ToyCluster, TaskSpec, Principal], Reply]
+
+
+@pytest.fixture
+def cluster() -> ToyCluster:
+    """Return a cluster that allows /srv and has a deployer, an admin, a config and a secret."""
+    cluster = ToyCluster()
+    cluster.submit(UpdateCluster(principal=TEST_USER, allow=("/srv",), disallow=EVERYTHING))
+    cluster.submit(PutUser(name="ann", role=UserRole.DEPLOYER, principal=TEST_USER))
+    cluster.submit(PutUser(name="root", role=UserRole.ADMIN, principal=TEST_USER))
+    for kind in (ExternalKind.CONFIG, ExternalKind.SECRET):
+        cluster.submit(CreateFile(kind=kind, file=staged(cluster, b"old"), principal=TEST_USER))
+    return cluster
+
+
+def staged(cluster: ToyCluster, data: bytes) -> FileManifest:
+    cluster.submit(StageContent(blobs=(Blob(digest=blob_digest(data), data=data),)))
+    return FileManifest(name="script", digest=blob_digest(data))
+
+
+def plain(image: str = "other", networks: tuple[NetworkAttachment, ...] = (), **fields: Any) -> TaskSpec:
+    return TaskSpec(container=ContainerSpec(image=image, **fields), restart=NO_WAIT, networks=networks)
+
+
+def an_agent(**fields: Any) -> TaskSpec:
+    script = (FileRef(source="script", target="/script"),)
+    return plain("docker.io/library/agent", mounts=(DATA,), configs=script, secrets=script, **fields)
+
+
+def deploy(cluster: ToyCluster, who: Principal, spec: TaskSpec, stack: str = "shop", **fields: Any) -> Reply:
+    return cluster.deploy(("web", spec, settings(**fields)), principal=who, stack=stack)
+
+
+def update(kind: ExternalKind) -> Change:
+    return lambda cluster, _, who: cluster.submit(UpdateFile(kind=kind, file=staged(cluster, b"new"), principal=who))
+
+
+def push(name: str, *archive_names: str) -> Change:
+    def change(cluster: ToyCluster, _: TaskSpec, who: Principal) -> Reply:
+        image = PushedImage(name=name, content="a1" * 32, size_bytes=1, pushed_at=cluster.now)
+        return cluster.submit(SetImages(images=(image,), archive_names=archive_names, principal=who))
+
+    return change
+
+
+def remove_image(cluster: ToyCluster, spec: TaskSpec, who: Principal) -> Reply:
+    push("agent:latest")(cluster, spec, ROOT)
+    return cluster.submit(SetImages(removed=("agent:latest",), principal=who))
+
+
+def adopt_config(cluster: ToyCluster, _: TaskSpec, who: Principal) -> Reply:
+    return cluster.deploy(stack="other", principal=who, objects={"configs": (staged(cluster, b"new"),)}, adopt=True)
+
+
+def hook_on_shared_volume(cluster: ToyCluster, _: TaskSpec, who: Principal) -> Reply:
+    return deploy(cluster, who, plain(mounts=(msgspec.structs.replace(DATA, read_only=True),)), "other", backup=HOOK)
+
+
+CHANGES: dict[str, Change] = {
+    "hook": lambda cluster, spec, who: deploy(cluster, who, spec, backup=HOOK),
+    "hook with a harmless spec": lambda cluster, _, who: deploy(cluster, who, plain(mounts=(DATA,)), backup=HOOK),
+    "hook on a shared volume": hook_on_shared_volume,
+    "labels": lambda cluster, spec, who: deploy(cluster, who, spec, labels=(("a", "b"),)),
+    "config": update(ExternalKind.CONFIG),
+    "secret": update(ExternalKind.SECRET),
+    "adopted config": adopt_config,
+    "pushed image": push("agent:latest"),
+    "name inside an archive": push("other:1", "agent:latest"),
+    "removed image": remove_image,
+    "volume": lambda cluster, _, who: deploy(cluster, who, plain(mounts=(DATA,)), "other"),
+}
+
+
+@pytest.mark.parametrize("name", CHANGES)
+def test_change_to_a_privileged_service_is_refused_for_a_deployer_but_not_for_an_admin(cluster: ToyCluster, name: str) -> None:
+    spec = an_agent(privileged=True)
+    deploy(cluster, ROOT, spec)
+    before = cluster.service()
+    reply = CHANGES[name](cluster, spec, ANN)
+    assert isinstance(reply, Rejected)
+    assert "shop_web requests privileged mode, which is not allowed for ann (deployer)" in reply.message
+    assert cluster.service() == before
+    assert isinstance(CHANGES[name](cluster, spec, ROOT), Applied)
+
+
+@pytest.mark.parametrize("name", CHANGES)
+def test_change_to_a_service_without_host_access_is_allowed_for_a_deployer(cluster: ToyCluster, name: str) -> None:
+    deploy(cluster, ROOT, an_agent())
+    assert isinstance(CHANGES[name](cluster, an_agent(), ANN), Applied)
+
+
+@pytest.mark.parametrize("name", ["hook", "config"])
+@pytest.mark.parametrize(("owner", "expected"), [(ROOT, Rejected), (ANN, Applied)])
+def test_change_to_a_command_on_node_files_is_refused_only_if_it_sees_them_all(
+    cluster: ToyCluster, name: str, owner: Principal, expected: type
+) -> None:
+    cluster.describe_node(1, executors=("process",))
+    deploy(cluster, owner, spec := an_agent(command=("sh", "/script")))
+    assert isinstance(CHANGES[name](cluster, spec, ANN), expected)
+
+
+def test_pushed_image_of_a_privileged_rollback_target_is_refused(cluster: ToyCluster) -> None:
+    deploy(cluster, ROOT, an_agent(privileged=True))
+    deploy(cluster, ANN, plain())
+    cluster.settle()
+    assert isinstance(push("agent:latest")(cluster, plain(), ANN), Rejected)
+
+
+def test_content_update_by_an_admin_with_a_deployer_certificate_is_refused(cluster: ToyCluster) -> None:
+    deploy(cluster, ROOT, an_agent(privileged=True))
+    command = UpdateFile(kind=ExternalKind.CONFIG, file=staged(cluster, b"new"), principal=ROOT, role=UserRole.DEPLOYER)
+    assert isinstance(cluster.submit(command), Rejected)
+
+
+def test_restore_by_a_deployer_is_refused_only_for_the_volume_of_a_privileged_service(cluster: ToyCluster) -> None:
+    deploy(cluster, ROOT, an_agent(privileged=True))
+    check_restore(cluster.view, ANN, UserRole.DEPLOYER, "copy")
+    with pytest.raises(Refused, match='cannot restore the volume "data": shop_web requests privileged mode'):
+        check_restore(cluster.view, ANN, UserRole.DEPLOYER, "data")
+
+
+def test_revert_of_a_deployers_service_keeps_its_allowlist(cluster: ToyCluster) -> None:
+    deploy(cluster, ANN, plain("v1"))
+    deploy(cluster, ANN, plain("v2"))
+    cluster.deploy(("web", plain("v1"), settings()), principal=SYSTEM, back_from="v2")
+    assert cluster.service().allowed == ("/srv",)
+
+
+def test_macvlan_network_creation_is_refused_for_a_deployer(cluster: ToyCluster) -> None:
+    assert isinstance(cluster.submit(CreateNetwork(spec=LAN, principal=ANN)), Rejected)
+    assert isinstance(cluster.deploy(principal=ANN, objects={"networks": (LAN,)}), Rejected)
+
+
+@pytest.mark.parametrize(
+    "fields", [{"networks": (NetworkAttachment(network="lan"),)}, {"security_options": ("no-new-privileges:false",)}]
+)
+def test_admission_only_access_is_refused_for_new_services_and_kept_with_a_warning(
+    cluster: ToyCluster, fields: dict[str, Any]
+) -> None:
+    cluster.submit(CreateNetwork(spec=LAN, principal=ROOT))
+    reply = deploy(cluster, ANN, plain(**fields))
+    assert isinstance(reply, Rejected)
+    assert reply.code == "policy.host"
+    deploy(cluster, ROOT, plain(**fields))
+    assert isinstance(deploy(cluster, ANN, plain("v2", **fields)), Rejected)
+    cluster.put(msgspec.structs.replace(cluster.service(), allowed=("/srv",)))  # as an earlier release admitted it
+    assert isinstance(deploy(cluster, ANN, plain("v2", **fields)), Applied)
+    assert any("only with `host`" in one.message for one in warnings_of(cluster.view, "shop"))
