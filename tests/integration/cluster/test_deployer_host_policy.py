@@ -28,6 +28,14 @@ def cluster() -> Iterator[Cluster]:
             yield cluster
 
 
+@pytest.fixture
+def without_docker() -> Iterator[Cluster]:
+    """Start a manager with the process executor."""
+    with cluster_of(1) as cluster:
+        cluster.form(managers=1)
+        yield cluster
+
+
 class Deployer:
     """A remote user with the deployer role, who may bind-mount the directory `open`."""
 
@@ -92,8 +100,8 @@ def test_deployer_cannot_bind_mount_the_daemon_data_directory(cluster: Cluster) 
     assert allowed.returncode == 0, allowed.stderr
 
 
-def test_deployer_command_on_node_files_sees_only_programs_and_allowed_paths(cluster: Cluster) -> None:
-    ann = Deployer(cluster)
+def test_deployer_command_on_node_files_sees_only_programs_and_allowed_paths(without_docker: Cluster) -> None:
+    ann = Deployer(without_docker)
     file = ann.manager.home / "look.yaml"
     file.write_text(f"""\
 services:
@@ -110,5 +118,5 @@ services:
     def seen() -> list[str]:
         return [line for line in ann.manager.cli("service", "logs", "look_job").out.splitlines() if "seen:" in line]
 
-    (line,) = cluster.eventually(seen, "the task has listed the paths")
+    (line,) = without_docker.eventually(seen, "the task has listed the paths")
     assert line.endswith("seen: nobody /etc/ssl/certs /usr/bin")
