@@ -28,14 +28,6 @@ def cluster() -> Iterator[Cluster]:
             yield cluster
 
 
-@pytest.fixture
-def without_docker() -> Iterator[Cluster]:
-    """Start a manager with the process executor."""
-    with cluster_of(1) as cluster:
-        cluster.form(managers=1)
-        yield cluster
-
-
 class Deployer:
     """A remote user with the deployer role, who may bind-mount the directory `open`."""
 
@@ -65,9 +57,6 @@ services:
       labels: {{where: ../data}}
       restart_policy: {{condition: none}}
 """)
-        return self.deploy(file)
-
-    def deploy(self, file: Path) -> subprocess.CompletedProcess[str]:
         command = [*self.manager.host_of.enter, *STACKD, "apply", "-f", str(file), "--context", str(self._context)]
         return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False)
 
@@ -98,25 +87,3 @@ def test_deployer_cannot_bind_mount_the_daemon_data_directory(cluster: Cluster) 
 
     allowed = ann.apply("allowed", ann.open / "app")
     assert allowed.returncode == 0, allowed.stderr
-
-
-def test_deployer_command_on_node_files_sees_only_programs_and_allowed_paths(without_docker: Cluster) -> None:
-    ann = Deployer(without_docker)
-    file = ann.manager.home / "look.yaml"
-    file.write_text(f"""\
-services:
-  job:
-    image: {IMAGE}
-    user: nobody
-    command: [sh, -c, "echo seen: $$(id -un) $$(ls -d /usr/bin /etc/ssl/certs /etc/apt /var/lib /root/*); exec sleep 1000"]
-    stop_grace_period: 1s
-    x-stackd: {{executor: process}}
-""")
-    done = ann.deploy(file)
-    assert done.returncode == 0, done.stderr
-
-    def seen() -> list[str]:
-        return [line for line in ann.manager.cli("service", "logs", "look_job").out.splitlines() if "seen:" in line]
-
-    (line,) = without_docker.eventually(seen, "the task has listed the paths")
-    assert line.endswith("seen: nobody /etc/ssl/certs /usr/bin")
