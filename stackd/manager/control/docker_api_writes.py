@@ -160,7 +160,7 @@ class DockerWrites:
 
     async def _create_network(self, request: DockerRequest, caller: Caller) -> DockerResponse:
         spec, stack = parse_network_spec(decode_json_object(request.body))
-        await self._command(CreateNetwork(spec=spec, principal=caller.principal, stack=stack))
+        await self._command(CreateNetwork(spec=spec, principal=caller.principal, role=caller.role, stack=stack))
         return _json_response(201, {"Id": network_named(self._view, spec.name).id, "Warning": ""})
 
     async def _create_file(self, kind: ExternalKind, request: DockerRequest, caller: Caller) -> DockerResponse:

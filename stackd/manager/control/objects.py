@@ -24,7 +24,7 @@ from stackd.engine.state.model import Blob, Config, Network, Secret
 from stackd.engine.state.network_keys import key_round_of
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.store import View
-from stackd.engine.state.values import NodeState, Principal
+from stackd.engine.state.values import NodeState
 from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.networks.attached_containers import attachments_to
@@ -80,7 +80,7 @@ class ObjectHandlers:
 
     @handles(control.CREATE_NETWORK)
     async def create_network(self, request: control.NetworkRequest, caller: Caller) -> NetworkView:
-        await self._command(CreateNetwork(spec=request.spec, principal=caller.principal))
+        await self._command(CreateNetwork(spec=request.spec, principal=caller.principal, role=caller.role))
         row = self._view.networks.get(request.spec.name)
         assert row is not None
         return network_view(self._view, row, ObjectUsage(self._view, ExternalKind.NETWORK), caller)
@@ -97,7 +97,7 @@ class ObjectHandlers:
     @handles(control.CREATE_CONFIG)
     async def create_config(self, request: control.FileRequest, caller: Caller) -> ConfigView:
         _check_size(ExternalKind.CONFIG, request.data, MAX_CONFIG_BYTES)
-        await self._create(ExternalKind.CONFIG, request, caller.principal)
+        await self._create(ExternalKind.CONFIG, request, caller)
         row = self._view.configs.get(request.name)
         assert row is not None
         return config_view(self._view, row, ObjectUsage(self._view, ExternalKind.CONFIG))
@@ -105,16 +105,17 @@ class ObjectHandlers:
     @handles(control.CREATE_SECRET)
     async def create_secret(self, request: control.FileRequest, caller: Caller) -> SecretView:
         _check_size(ExternalKind.SECRET, request.data, MAX_SECRET_BYTES)
-        await self._create(ExternalKind.SECRET, request, caller.principal)
+        await self._create(ExternalKind.SECRET, request, caller)
         row = self._view.secrets.get(request.name)
         assert row is not None
         return secret_view(row, ObjectUsage(self._view, ExternalKind.SECRET))
 
-    async def _create(self, kind: ExternalKind, request: control.FileRequest, principal: Principal) -> None:
+    async def _create(self, kind: ExternalKind, request: control.FileRequest, caller: Caller) -> None:
         blob = self._blob(kind, request.data)
         file = FileManifest(name=request.name, digest=blob.digest, labels=pairs(request.labels), template=request.template)
         await self._command(
-            StageContent(blobs=(blob,)), CreateFile(kind=kind, file=file, principal=principal, stack=request.stack)
+            StageContent(blobs=(blob,)),
+            CreateFile(kind=kind, file=file, principal=caller.principal, role=caller.role, stack=request.stack),
         )
 
     @handles(control.UPDATE_CONTENT)
@@ -126,7 +127,8 @@ class ObjectHandlers:
         _check_size(kind, data, MAX_CONFIG_BYTES if kind is ExternalKind.CONFIG else MAX_SECRET_BYTES)
         blob = self._blob(kind, data)
         file = FileManifest(name=request.name, digest=blob.digest)
-        await self._command(StageContent(blobs=(blob,)), UpdateFile(kind=kind, file=file, principal=caller.principal))
+        update = UpdateFile(kind=kind, file=file, principal=caller.principal, role=caller.role)
+        await self._command(StageContent(blobs=(blob,)), update)
         view, names = self._view, ObjectUsage(self._view, kind).of(request.name)
         users = (service for name in names if (service := view.service_named(name)) is not None)
         return control.Services(items=tuple(service_view(view, service) for service in users))

@@ -19,6 +19,7 @@ from stackd.engine.state.routes import has_ingress_node, routes_from_labels
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.networks.endpoints import host_of
+from stackd.manager.views.host_access_warnings import host_access_warnings
 from stackd.manager.views.sharing import sharing_warnings
 from stackd.manager.volumes.backup_policy import backup_warnings
 
@@ -34,6 +35,7 @@ def warnings_of(view: View, stack: str) -> tuple[WarningView, ...]:
         *_unreachable_services(view, stack),
         *_secrets_of_others(view, stack),
         *sharing_warnings(view, stack),
+        *host_access_warnings(view, stack),
         *backup_warnings(view, stack),
         *_labels(view, stack),
     )

@@ -16,6 +16,7 @@ from stackd.backup.repository import Repository, check_repository
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
+from stackd.engine.admit.effects import check_restore
 from stackd.engine.admit.inputs import SetBackupTarget
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole
@@ -150,6 +151,7 @@ class BackupHandlers:
             if not _VOLUME.fullmatch(name):
                 raise Refused("volume.name", f'invalid volume name "{name}"', hint="use letters, digits, - _ and .")
         copies = self._copies(request.volume, "")
+        check_restore(self._view, caller.principal, caller.role, request.name or request.volume)
         node_id = self._destination(request, copies)
         known = next((copy.backup for copy in copies if copy.backup is not None), None)
         target = self._backups.target(request.source, known)
