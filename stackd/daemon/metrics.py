@@ -34,6 +34,7 @@ class Metrics:
         self._controller_failures = Counter(
             "stackd_controller_failures", "Failed runs of the leader's controllers.", ["controller"], registry=self._registry
         )
+        self._faults = Counter("stackd_faults", "Contained internal errors, by area.", ["area"], registry=self._registry)
         self._calls = Histogram(
             "stackd_call_seconds",
             "Duration of API calls, by method, outcome (an error code, or ok) and handling node (here or leader).",
@@ -55,6 +56,9 @@ class Metrics:
 
     def controller_failed(self, controller: str) -> None:
         self._controller_failures.labels(controller).inc()
+
+    def fault_contained(self, area: str) -> None:
+        self._faults.labels(area).inc()
 
     def called(self, method: str, outcome: str, answered: str, seconds: float) -> None:
         """Record a finished RPC call (`api.rpc.metrics.CallObserver`)."""

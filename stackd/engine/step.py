@@ -19,7 +19,6 @@ import msgspec
 
 from stackd.base.ids import Entropy, ServiceId
 from stackd.base.time import Instant
-from stackd.base.truncation import truncate_middle
 from stackd.engine.admit import admit
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.admit.references import collect_objects
@@ -42,17 +41,12 @@ from stackd.engine.slots.updater import update, update_rollout_message
 from stackd.engine.slots.volumes import reconcile_volumes
 from stackd.engine.state.dirty import CONTENT, REVERTING, Dirty, slot_key
 from stackd.engine.state.draft import Draft, drafting
+from stackd.engine.state.faults import FAULT, describe_fault
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.store import Tables, Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ServiceMode
-
-_ERROR_LENGTH = 300
-"""Maximum length of the error message stored for a frozen service."""
-
-FAULT = "engine.fault"
-"""Kind of the event that reports an internal error in a whole stage, rather than in one service."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +55,7 @@ class Decision:
 
     `transaction` is None if nothing changes. `replies` has one reply per input, in order. `wakeups` lists when to reconcile
     services again. `rest` is the work that did not fit into the log entry and must be the next input. `reasons` explains the
-    changes by record key.
+    changes by record key. `faults` has the name and the error of each stage that failed as a whole.
     """
 
     transaction: Transaction | None
@@ -69,6 +63,7 @@ class Decision:
     wakeups: tuple[tuple[Instant, ServiceId], ...] = ()
     rest: Wake | None = None
     reasons: dict[str, str] = field(default_factory=dict)
+    faults: tuple[tuple[str, str], ...] = ()
 
 
 def step(state: Tables, inputs: Sequence[Input], now: Instant, entropy: Entropy) -> Decision:
@@ -78,7 +73,8 @@ def step(state: Tables, inputs: Sequence[Input], now: Instant, entropy: Entropy)
 
 
 def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
-    dirty, run_stage = Dirty(), partial(_run_stage, draft)
+    faults: dict[str, str] = {}
+    dirty, run_stage = Dirty(), partial(_run_stage, draft, faults)
     replies = tuple(admit(draft, dirty, one) for one in inputs)
     if dirty.capacity_changed:
         dirty.mark_waiting(task.service_id for task in draft.waiting_tasks())
@@ -94,12 +90,12 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
             draft.more[service_id] = None
         else:
             guard(service_id, partial(_reconcile, draft, dirty, service_id))
-            services += dirty.mark_dependents(draft, service_id)
+            run_stage("dependents", partial(_add_dependents, draft, dirty, service_id, services))
     run_stage("rebalance", partial(rebalance, draft, dirty, guard))
     run_stage("allocate", partial(allocate, draft, dirty, guard))
     run_stage("doorways", partial(reconcile_proxy_endpoints, draft, dirty))
     run_stage("assign", partial(assign, draft, dirty, guard))
-    _mark_changed(draft, dirty)
+    run_stage("changes", partial(_mark_changed, draft, dirty))
     for service_id in services:
         guard(service_id, partial(_finalize_service, draft, dirty, service_id))
     run_stage("revisions", partial(finish_revisions, draft, dirty))
@@ -117,7 +113,12 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         wakeups=tuple((at, service_id) for service_id, at in draft.wakeups.items()),
         rest=rest,
         reasons=draft.reasons,
+        faults=tuple(faults.items()),
     )
+
+
+def _add_dependents(draft: Draft, dirty: Dirty, service_id: ServiceId, services: list[ServiceId]) -> None:
+    services += dirty.mark_dependents(draft, service_id)
 
 
 def _time_only_transaction(draft: Draft, dirty: Dirty) -> Transaction | None:
@@ -204,14 +205,14 @@ def _finalize_service(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None
         draft.more[service_id] = None
 
 
-def _run_stage(draft: Draft, stage: str, work: Callable[[], None]) -> None:
+def _run_stage(draft: Draft, faults: dict[str, str], stage: str, work: Callable[[], None]) -> None:
     """Run a stage. If it raises, undo its writes, keep those of the other stages, and emit one event for the error."""
     savepoint = draft.savepoint()
     try:
         work()
     except Exception as error:  # no error may stop the writer loop
         draft.rollback(savepoint)
-        why = truncate_middle(f"{type(error).__name__}: {error}", _ERROR_LENGTH)
+        why = faults[stage] = describe_fault(error)
         if not any((event.kind, event.subject, event.message) == (FAULT, stage, why) for event in draft.events.values()):
             draft.event(FAULT, stage, why)
 
@@ -239,7 +240,7 @@ class _Guard:
             work()
         except Exception as error:  # no error may stop the other services
             self._draft.rollback(savepoint)
-            self._freeze(service_id, truncate_middle(f"{type(error).__name__}: {error}", _ERROR_LENGTH))
+            self._freeze(service_id, describe_fault(error))
 
     def _freeze(self, service_id: ServiceId, why: str) -> None:
         service = self._draft.services.get(service_id)

@@ -18,6 +18,7 @@ from stackd.base.time import Duration
 from stackd.engine.state.model import Node
 from stackd.engine.state.store import Changes
 from stackd.manager.core.controller import Controller
+from stackd.manager.core.faults import Work
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT, Dispatcher, reject_agent
@@ -25,6 +26,8 @@ from stackd.manager.dispatcher.session import AgentSession, Now
 from stackd.raft.consensus import Consensus
 
 NOT_LEADER = "this manager is not the leader"
+
+_DISPATCH = Work("dispatcher", "serve the nodes", "cluster")
 
 
 class LeaderRole:
@@ -54,6 +57,8 @@ class LeaderRole:
         self._on_failure = on_failure
         self._now = now
         self._dispatcher: Dispatcher | None = None
+        self._missed: asyncio.Future[None] | None = None
+        """Fails with the exception that made the dispatcher miss an entry."""
         writer.listen(self._notice)
 
     @property
@@ -69,7 +74,7 @@ class LeaderRole:
                 if current is not None:
                     current.cancel()
                     self._step_down(group)
-                current = group.create_task(self._lead(), name="sessions") if change.is_leader else None
+                current = group.create_task(self._lead(group), name="sessions") if change.is_leader else None
 
     async def serve(
         self,
@@ -97,13 +102,40 @@ class LeaderRole:
         if former is not None:
             await former.stop()
 
-    async def _lead(self) -> None:
+    async def _lead(self, goodbyes: asyncio.TaskGroup) -> None:
         await self._writer.wait_ready()
-        self._dispatcher = Dispatcher(self._writer.view, self._writer.submit, self._open_blob, self._heartbeat, self._now)
+        faults = self._writer.faults
+        dispatcher = faults.attempt(_DISPATCH, self._start_dispatcher, lambda _: None)  # agents may connect at once
+
+        async def dispatch() -> None:
+            nonlocal dispatcher
+            current, dispatcher = dispatcher or self._start_dispatcher(), None
+            faults.clear(_DISPATCH)
+            await self._dispatch(current, goodbyes)
+
         async with asyncio.TaskGroup() as group:
             for controller in self.controllers:
-                group.create_task(controller.run(self._on_failure), name=f"controller {controller.name}")
-            await self._dispatcher.run()
+                group.create_task(controller.run(self._on_failure, faults), name=f"controller {controller.name}")
+            await faults.keep_running(_DISPATCH, dispatch)
+
+    def _start_dispatcher(self) -> Dispatcher:
+        writer = self._writer
+        self._dispatcher = Dispatcher(writer.view, writer.submit, self._open_blob, self._heartbeat, self._now, writer.faults)
+        self._missed = asyncio.get_running_loop().create_future()
+        return self._dispatcher
+
+    async def _dispatch(self, dispatcher: Dispatcher, goodbyes: asyncio.TaskGroup) -> None:
+        """Run a dispatcher until it fails or misses an entry. Then end its sessions, so that agents reconnect to a new one."""
+        assert self._missed is not None
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(dispatcher.run(), name="dispatcher")
+                await self._missed
+        except Exception:
+            if self._dispatcher is dispatcher:
+                self._dispatcher = None
+                goodbyes.create_task(dispatcher.stop("the dispatcher restarts after an internal error"), name="goodbye")
+            raise
 
     def _step_down(self, group: asyncio.TaskGroup) -> None:
         """End the term's sessions in the background, so that a new term as leader need not wait for them."""
@@ -112,7 +144,10 @@ class LeaderRole:
             group.create_task(former.stop(NOT_LEADER, self._leader_address()), name="goodbye")
 
     def _notice(self, changes: Changes) -> None:
-        if self._dispatcher is not None:
-            self._dispatcher.notice(changes)
-            for controller in self.controllers:
-                controller.notice(changes)
+        if self._dispatcher is not None and self._missed is not None and not self._missed.done():
+            try:
+                self._dispatcher.notice(changes)
+            except Exception as error:
+                self._missed.set_exception(error)
+        for controller in self.controllers if self._writer.is_leader else ():
+            controller.notice(changes)

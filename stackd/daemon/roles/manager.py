@@ -12,6 +12,7 @@ import random
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
@@ -48,6 +49,7 @@ from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.manager.auth.peer_check import PeerCheck
 from stackd.manager.control.build import Control
+from stackd.manager.core.faults import Work
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.dispatcher.dispatcher import reject_agent
 from stackd.manager.images.content_replicator import ContentReplicator, Hold
@@ -279,13 +281,18 @@ async def _run_background_tasks(
     manager: Manager, contents: ContentReplicator, network: ManagerNetwork | None, source_controller: SourceController
 ) -> None:
     """Run all of the manager's background tasks until cancelled."""
+    keep_running = manager.writer.faults.keep_running
     async with asyncio.TaskGroup() as group:
         group.create_task(manager.run(), name="manager's parts")
-        group.create_task(contents.run(), name="contents")
+        group.create_task(keep_running(Work("background", "replicate content", "cluster"), contents.run), name="contents")
         group.create_task(source_controller.raise_if_refused(), name="initial source")
         if network is not None:
-            address = keep_address(manager.managers, manager.consensus, network.advertise, network.credentials.material)
-            group.create_task(address, name="advertise address")
+            address = partial(
+                keep_address, manager.managers, manager.consensus, network.advertise, network.credentials.material
+            )
+            group.create_task(
+                keep_running(Work("background", "advertise its address", "cluster"), address), name="advertise address"
+            )
             group.create_task(
                 source_controller.naming.send_to_leader(manager.managers, network.credentials.material),
                 name="forward initial source",

@@ -87,7 +87,7 @@ class Control(DaemonHandlers):
             DockerApiHandlers(writer, identity.node_id, execute, objects, tags),
             NetworkHandlers(view, session_of),
             ExecHandlers(view, execute, session_of),
-            WhyHandlers(view),
+            WhyHandlers(view, writer.faults),
             DashboardHandlers(writer, identity.node_id, status.current),
             BackupHandlers(view, execute, sealer, backups),
             IngressHandlers(view),

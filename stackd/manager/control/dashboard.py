@@ -27,7 +27,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import EventView, NodeView, ServiceView, StatusView, TaskView
 from stackd.base.ids import NodeId, TaskId
-from stackd.engine.slots.health import ServiceCondition, service_condition
+from stackd.engine.slots.health import ServiceCondition
 from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
@@ -81,6 +81,10 @@ class DashboardHandlers:
         self._services: dict[str, _CachedService] = {}
         self._nodes: dict[str, _CachedNode] = {}
         writer.listen(self._notice)
+
+    @property
+    def _show(self) -> views.ContainedViews:
+        return views.ContainedViews(self._writer.view, self._writer.faults)
 
     def _notice(self, changes: Changes) -> None:
         if self._dirty_tasks is None:
@@ -150,7 +154,7 @@ class DashboardHandlers:
             "stacks": status.stacks,
             "services": sorted((known.shown for known in self._services.values()), key=lambda shown: shown.name),
             "nodes": sorted((known.shown for known in self._nodes.values()), key=lambda shown: shown.hostname),
-            "revisions": views.history(view, limit=REVISIONS_SHOWN),
+            "revisions": self._show.history(limit=REVISIONS_SHOWN),
             "events": self._events(view),
         }
         snapshot = {name: build_table(name, views, before) for name, views in found.items()} | {"tasks": tasks}
@@ -164,7 +168,7 @@ class DashboardHandlers:
         touched: list[Task] = []
         for id in self._stale_tasks(view):
             former, task = self._tasks.pop(id, None), view.tasks.get(id)
-            shown[id] = views.task_view(view, task) if task is not None else None
+            shown[id] = self._show.task(task) if task is not None else None
             touched += filter(None, (former, task))
             if task is not None:
                 self._tasks[id] = task
@@ -202,8 +206,8 @@ class DashboardHandlers:
                 and cached.rollout is rollout
                 and cached.trouble is None
             ):
-                trouble = service_condition(view, service)
-                cached = _CachedService(service, rollout, trouble, views.service_view(view, service, {service.id: trouble}))
+                trouble = self._show.condition(service)
+                cached = _CachedService(service, rollout, trouble, self._show.service(service, {service.id: trouble}))
             self._services[service.id] = cached
 
     def _refresh_nodes(self, view: View, touched: set[str]) -> None:
@@ -211,11 +215,11 @@ class DashboardHandlers:
         for node in view.nodes.values():
             status, cached = view.node_statuses.get(node.id), known.get(node.id)
             if cached is None or node.id in touched or cached.node is not node or cached.status is not status:
-                cached = _CachedNode(node, status, views.node_view(view, node, leader=self._node_id))
+                cached = _CachedNode(node, status, self._show.node(node, self._node_id))
             self._nodes[node.id] = cached
 
     def _events(self, view: View) -> Iterator[EventView]:
         known = self._snapshot.get("events", {})
         for event in view.events_after(max(0, view.event_seq - EVENTS_SHOWN)):
             shown = known.get(str(event.seq))
-            yield shown if isinstance(shown, EventView) else views.event_view(view, event)
+            yield shown if isinstance(shown, EventView) else self._show.event(event, views.event_view)

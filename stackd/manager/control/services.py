@@ -50,6 +50,10 @@ class ServiceHandlers:
     def _view(self) -> View:
         return self._writer.view
 
+    @property
+    def _show(self) -> views.ContainedViews:
+        return views.ContainedViews(self._view, self._writer.faults)
+
     @handles(control.SERVICES)
     async def services(self, request: control.ListRequest, caller: Caller) -> control.Services:
         return self._services(request)
@@ -70,8 +74,7 @@ class ServiceHandlers:
             await self._writer.applied.wait_past(services.index)
 
     def _services(self, request: control.ListRequest) -> control.Services:
-        view = self._view
-        items = tuple(views.service_view(view, service) for service in self._select(request))
+        items = tuple(map(self._show.service, self._select(request)))
         return control.Services(items=items, index=self._writer.applied.index)
 
     def _select(self, request: control.ListRequest) -> list[Service]:
@@ -98,7 +101,7 @@ class ServiceHandlers:
             found = [task for task in found if is_live(task) and not has_completed(self._view, task)]
         found.sort(key=lambda task: (task.created_at, task.version), reverse=True)
         found.sort(key=lambda task: (self._name(task), task.slot, task.node_id if not task.slot else ""))
-        return control.Tasks(items=tuple(views.task_view(view, task) for task in found))
+        return control.Tasks(items=tuple(map(self._show.task, found)))
 
     def _name(self, task: Task) -> str:
         service = self._view.services.get(task.service_id)
@@ -109,7 +112,7 @@ class ServiceHandlers:
         service, sees_values = find_service(self._view, request.name), caller.sees_values
         previous = service.previous
         return control.ServiceDetail(
-            service=views.service_view(self._view, service),
+            service=self._show.service(service),
             spec=views.spec_json(self._view, service.spec, values=sees_values),
             previous_spec=views.spec_json(self._view, previous.spec, values=sees_values) if previous else None,
         )
@@ -132,7 +135,7 @@ class ServiceHandlers:
             spec = with_digest(spec, digest)
         settings = changed_settings(service.settings, request)
         if spec == row.spec and settings == service.settings:
-            return views.service_view(self._view, service)
+            return self._show.service(service)
         unforced = msgspec.structs.replace(spec, force=row.spec.force)
         if unforced == row.spec and settings == service.settings:  # only --force: no conflict with a source
             return await self._change(service.name, ForceUpdate(name=service.name, principal=caller.principal))
@@ -162,7 +165,7 @@ class ServiceHandlers:
     async def _change(self, name: str, *inputs: Input) -> ServiceView:
         """Submit a command, preceded by any staged content, and return the updated service."""
         await self._writer.execute(*inputs)
-        return views.service_view(self._view, find_service(self._view, name))
+        return self._show.service(find_service(self._view, name))
 
     @handles(control.REMOVE_SERVICE)
     async def remove_service(self, request: control.NameRequest, caller: Caller) -> Empty:

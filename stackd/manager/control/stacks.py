@@ -24,13 +24,17 @@ class StackHandlers:
     def _view(self) -> View:
         return self._writer.view
 
+    @property
+    def _show(self) -> views.ContainedViews:
+        return views.ContainedViews(self._view, self._writer.faults)
+
     @handles(service.HISTORY)
     async def history(self, request: service.HistoryRequest, caller: Caller) -> service.Revisions:
-        return service.Revisions(items=views.history(self._view, request.source, request.limit, passed=request.passed))
+        return service.Revisions(items=self._show.history(request.source, request.limit, passed=request.passed))
 
     @handles(service.STACKS)
     async def stacks(self, request: Empty, caller: Caller) -> service.Stacks:
-        return service.Stacks(items=tuple(views.stack_view(self._view, stack) for stack in views.shown_stacks(self._view)))
+        return service.Stacks(items=self._show.stacks())
 
     @handles(service.REMOVE_STACK)
     async def remove_stack(self, request: service.NameRequest, caller: Caller) -> Empty:

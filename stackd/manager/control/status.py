@@ -22,6 +22,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.ingress.handlers import updated_acme_settings
+from stackd.manager.views.contained import placeholder
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.cron import parse_schedule
 from stackd.spec.stack import BackupSettings, Keep
@@ -53,15 +54,30 @@ class StatusHandlers:
     def _view(self) -> View:
         return self._writer.view
 
+    @property
+    def _show(self) -> views.ContainedViews:
+        return views.ContainedViews(self._view, self._writer.faults)
+
     @handles(service.STATUS)
     async def status(self, request: Empty, caller: Caller) -> StatusView:
         return self.current()
 
     def current(self, troubles: views.Troubles | None = None) -> StatusView:
+        """Return the cluster's status. If it cannot be built, return one that has only the faults."""
+
+        def only_faults(_error: str) -> StatusView:
+            problems = tuple(self._show.fault_problems())
+            return placeholder(StatusView, version=self._identity.version, sync="unknown", health="degraded", problems=problems)
+
+        return self._show.whole("the status", lambda: self._status(troubles), only_faults)
+
+    def _status(self, troubles: views.Troubles | None) -> StatusView:
         leader = node_name(self._view, self._identity.node_id)
         polls = self._sources.last_polls()
         version = self._identity.version
-        status = views.status_view(self._view, leader=leader, version=version, looks=polls, troubles=troubles)
+        status = views.status_view(
+            self._view, leader=leader, version=version, looks=polls, troubles=troubles, faults=self._writer.faults
+        )
         newer = tuple(NewerImageView(image=image, services=names) for image, names in self._tags.newer().items())
         return msgspec.structs.replace(status, newer_images=newer)
 
@@ -80,17 +96,17 @@ class StatusHandlers:
         index, after = self._writer.applied.index, self._view.event_seq
         wanted = requested_events(self._view, request, request.after)
         for event in wanted if request.after else wanted[-max(request.limit, 1) :]:
-            yield views.event_view(self._view, event)
+            yield self._show.event(event, views.event_view)
         while request.follow:
             index = await self._writer.applied.wait_past(index)
             found, after = requested_events(self._view, request, after), self._view.event_seq
             for event in found:
-                yield views.event_view(self._view, event)
+                yield self._show.event(event, views.event_view)
 
     @handles(service.NODES)
     async def nodes(self, request: Empty, caller: Caller) -> service.Nodes:
         nodes = sorted(self._view.nodes.values(), key=lambda node: node_name(self._view, node.id))
-        return service.Nodes(items=tuple(views.node_view(self._view, node, leader=self._identity.node_id) for node in nodes))
+        return service.Nodes(items=tuple(self._show.node(node, self._identity.node_id) for node in nodes))
 
     @handles(service.UPDATE_CLUSTER)
     async def update_cluster(self, request: service.ClusterRequest, caller: Caller) -> ClusterView:

@@ -10,15 +10,17 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
+from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.lookup import PREFIX_LENGTH, service_not_found
+from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.tasks import task_name
-from stackd.manager.views.why import why_view
 
 
 class WhyHandlers:
     """RPC handler that explains the state of a service or task. `view` returns the current state."""
 
-    def __init__(self, view: Callable[[], View]) -> None:
+    def __init__(self, view: Callable[[], View], faults: FaultLog | None = None) -> None:
+        self._faults = faults or FaultLog(strict=True)
         self._view = view
 
     @handles(WHY)
@@ -26,7 +28,7 @@ class WhyHandlers:
         """Explain a service or task. Raises NotFound("service.unknown")."""
         view = self._view()
         service, task = _subject(view, request.name)
-        return why_view(view, service, task)
+        return ContainedViews(view, self._faults).why(service, task)
 
 
 def _subject(view: View, name: str) -> tuple[Service, Task | None]:

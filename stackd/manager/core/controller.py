@@ -15,6 +15,7 @@ from stackd.base.errors import StackdError
 from stackd.engine.state.model import Row
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import TABLE_OF
+from stackd.manager.core.faults import FaultLog, Work
 from stackd.util.retry import Backoff, wait_event
 
 log = logging.getLogger(__name__)
@@ -51,16 +52,21 @@ class Controller:
         self._due = asyncio.Event()
         self._group: asyncio.TaskGroup
         self._on_failure: Callable[[str], None]
+        self._faults: FaultLog
 
-    async def run(self, on_failure: Callable[[str], None] = lambda _name: None) -> None:
-        """Reconcile until cancelled. `on_failure` is called with the controller's name for each failed pass or job."""
+    async def run(self, on_failure: Callable[[str], None] = lambda _name: None, faults: FaultLog | None = None) -> None:
+        """Reconcile until cancelled. `on_failure` is called with the controller's name for each failed pass or job.
+
+        An unexpected exception is in `faults` until the pass, or a job with the same key, succeeds.
+        """
+        self._faults = faults or FaultLog()
         self._on_failure = on_failure
         backoff = Backoff(RETRY_SECONDS, min(self._interval_seconds or MAX_RETRY_SECONDS, MAX_RETRY_SECONDS))
         await asyncio.sleep(self._delay_seconds)
         async with asyncio.TaskGroup() as self._group:
             while True:
                 self._due.clear()
-                if await self._attempt(self.reconcile):
+                if await self._attempt(self.reconcile, f"run the {self.name} controller"):
                     backoff.reset()
                     await wait_event(self._due, self._interval_seconds)
                 else:
@@ -84,14 +90,15 @@ class Controller:
         """
 
         async def run_job() -> None:
-            await self._attempt(job)
+            await self._attempt(job, f"run the job {key} of the {self.name} controller")
 
         if key not in self.jobs:
             self.jobs[key] = self._group.create_task(run_job(), name=f"{self.name} {key}")
             self.jobs[key].add_done_callback(lambda _: self.jobs.pop(key))
 
-    async def _attempt(self, work: Callable[[], Awaitable[None]]) -> bool:
+    async def _attempt(self, work: Callable[[], Awaitable[None]], action: str) -> bool:
         """Run `work` and return True if it succeeded. Log and count any exception."""
+        unit = Work("controller", action, self.name)
         try:
             await asyncio.ensure_future(work())  # its own task: a TaskGroup that fails in it may leave `cancelling()` set
         except Exception as error:
@@ -102,6 +109,7 @@ class Controller:
             if isinstance(error, StackdError):
                 log.info("controller failed: controller=%s code=%s reason=%s", self.name, error.code, error.message)
             else:
-                log.exception("controller failed unexpectedly: controller=%s", self.name)
+                self._faults.record(unit, error)
             return False
+        self._faults.clear(unit)
         return True

@@ -19,10 +19,14 @@ from typing import Protocol
 from stackd.base.errors import Retry, StackdError, Unavailable
 from stackd.base.ids import Entropy
 from stackd.base.time import Instant, SteadyClock
-from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
+from stackd.engine.admit.inputs import FullPass, Input, Rejected, Reply, Wake
+from stackd.engine.state.faults import FAULT
+from stackd.engine.state.model import Service
+from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.store import Changes, Store, Tables, View, encode_transaction
 from stackd.engine.step import Decision, step
 from stackd.manager.core.cluster_time import ClusterTime, is_fencing
+from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.inbox import Inbox, Submission, fail
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.timers import Timers
@@ -38,6 +42,8 @@ STORAGE_RETRY_SECONDS = 1.0
 Listener = Callable[[Changes], None]
 
 Decide = Callable[[Tables, Sequence[Input], Instant, Entropy], Decision]
+
+_REQUEST = Work("request", "process a request", "cluster")
 
 
 class Meter(Protocol):
@@ -59,6 +65,10 @@ class Meter(Protocol):
         """Count a failed pass or job of a controller."""
         ...
 
+    def fault_contained(self, area: str) -> None:
+        """Count an unexpected exception that was contained."""
+        ...
+
 
 class Writer:
     """Owner of the store. `run` applies committed entries and, on the leader, decides on inputs.
@@ -77,10 +87,12 @@ class Writer:
         meter: Meter | None = None,
         cluster_id: str = "",
         follows: Callable[[], bool] = lambda: False,
+        strict: bool = False,
     ) -> None:
         """`cluster_id` is the ID for a new cluster ("" generates one). `follows` returns True while this member is in contact
-        with another member that is the leader.
+        with another member that is the leader. `strict` raises unexpected exceptions instead of containing them.
         """
+        self.faults = FaultLog(clock.now, meter.fault_contained if meter is not None else lambda _area: None, strict=strict)
         self.store = store
         self._cluster_id = cluster_id
         self.applied = Watermark(store.index)
@@ -109,8 +121,8 @@ class Writer:
     def listen(self, listener: Listener) -> None:
         """Call `listener` with the changes of each applied entry, in order, on the event loop.
 
-        A listener must be fast and must not raise. One that missed an entry would silently diverge, so its exception stops the
-        writer.
+        A listener must be fast. Its exception is recorded as a fault, and it is called again with the next entry. One that
+        cannot afford to miss an entry must catch the exception and rebuild its state from the view.
         """
         self._listeners.append(listener)
 
@@ -144,7 +156,11 @@ class Writer:
         if self._inbox.is_full:
             raise Unavailable("manager.overloaded", "the manager is overloaded", hint="try again in a moment")
         future: asyncio.Future[tuple[Reply, ...]] = asyncio.get_running_loop().create_future()
-        self._inbox.put(Submission(tuple(inputs), future))
+        try:
+            submission = Submission(tuple(inputs), future)
+        except Exception as error:  # an input that cannot be encoded
+            raise self._request_fault(error) from error
+        self._inbox.put(submission)
         return await future
 
     async def run(self) -> None:
@@ -165,18 +181,29 @@ class Writer:
             if self.view.now > before and self._follows():
                 self._time.observe(self.view.now)
             for listener in self._listeners:
-                listener(changes)
+                self._notify(listener, changes)
             self.applied.advance(entry.index)
             if self._consensus.snapshot_due() and not self._snapshotting:
                 self._snapshotting = True
                 group.create_task(self._snapshot(), name="snapshot")
 
-    async def _snapshot(self) -> None:
-        frozen = self.store.freeze()
+    def _notify(self, listener: Listener, changes: Changes) -> None:
         try:
+            listener(changes)
+        except Exception as error:  # the entry is committed, so stopping would only repeat the error at each start
+            name = getattr(listener, "__qualname__", type(listener).__name__)
+            self.faults.record(Work("listener", f"pass a change to {name}", "cluster"), error)
+
+    async def _snapshot(self) -> None:
+        work = Work("snapshot", "take a snapshot of the state", "cluster")
+        try:
+            frozen = self.store.freeze()
             await self._consensus.take_snapshot(SnapshotView(index=frozen.index, chunks=frozen.chunks))
+            self.faults.clear(work)
         except StackdError as error:
-            log.warning("failed to take a snapshot, keeping the log: index=%d error=%s", frozen.index, error)
+            log.warning("failed to take a snapshot, keeping the log: index=%d error=%s", self.store.index, error)
+        except Exception as error:
+            self.faults.record(work, error)
         finally:
             self._snapshotting = False
 
@@ -235,6 +262,7 @@ class Writer:
         except BaseException:
             fail(batch, OutcomeUnknown("the manager lost leadership while processing the request"))
             raise
+        self._record_faults(decision)
         for at, service in decision.wakeups:
             self._timers.add(at, service)
         if decision.rest is not None:
@@ -247,19 +275,46 @@ class Writer:
         try:
             return self._decide_on(self.store.view, inputs, now, self._entropy)
         except Exception as exc:
-            log.exception("the engine failed: inputs=%d", len(inputs))
-            raise StackdError(
-                "engine.fault", f"internal error while processing the request: {type(exc).__name__}: {exc}"
-            ) from exc
+            raise self._request_fault(exc) from exc
         finally:
             if self._meter is not None:
                 self._meter.stepped(_loop_time() - began, len(inputs))
+
+    def _request_fault(self, error: Exception | str) -> StackdError:
+        """Record a fault that fails a request, and return the error for its submitter."""
+        return StackdError(FAULT, f"internal error while processing the request: {self.faults.record(_REQUEST, error)}")
+
+    def _record_faults(self, decision: Decision) -> None:
+        """Record the errors that the engine has contained."""
+        for stage, error in decision.faults:
+            self.faults.record(Work("engine", f'run the engine stage "{stage}"', "cluster"), error)
+        for reply in decision.replies:
+            if isinstance(reply, Rejected) and reply.code == FAULT:
+                self.faults.record(_REQUEST, reply.message.partition(": ")[2])
+        for row in decision.transaction.puts if decision.transaction is not None else ():
+            if isinstance(row, Service) and row.frozen:
+                work = Work("engine", f"reconcile service {row.name}", row.name)
+                self.faults.record(work, row.frozen)
+                self.faults.clear(work)  # a frozen service has its own problem, which is stored
+            elif isinstance(row, NetworkStatus):
+                work = Work("engine", f"allocate network {row.name}", row.name, (NetworkStatus, row.id))
+                if row.reason == FAULT:
+                    self.faults.record(work, row.error)
+                else:
+                    self.faults.clear(work)
 
     async def _commit(self, decision: Decision, term: int) -> None:
         if decision.transaction is None:
             return
         began = _loop_time()
-        await self._append(encode_transaction(decision.transaction), term)
+        try:
+            data = encode_transaction(decision.transaction)
+        except Exception as error:
+            raise self._request_fault(error) from error
+        skipped = self.store.undecodable
+        await self._append(data, term)
+        if self.store.undecodable > skipped:
+            raise self._request_fault("the log entry could not be decoded, and was skipped")
         if self._meter is not None:
             self._meter.committed(_loop_time() - began)
 

@@ -11,6 +11,7 @@ import logging
 from collections import Counter
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import msgspec
 
@@ -26,6 +27,7 @@ from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage, SealedLogin
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin, registry_of
+from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.images.registry_logins import unseal_login
 from stackd.spec.stack import CONTAINER, Port, UpdateOrder
@@ -89,9 +91,12 @@ class _RefCounts:
 class NodeAssignments:
     """Assignment state of one session with the agent of `node_id`."""
 
-    def __init__(self, view: View, node_id: NodeId, open_blob: OpenBlob, held: Container[TaskId] = ()) -> None:
+    def __init__(
+        self, view: View, node_id: NodeId, open_blob: OpenBlob, held: Container[TaskId] = (), faults: FaultLog | None = None
+    ) -> None:
         """Tasks in `held` are being drained, so their desired state is withheld from the agent for now."""
         self._held = held
+        self._faults = faults or FaultLog(strict=True)
         self._view = view
         self._node_id = node_id
         self._open_blob = open_blob
@@ -120,7 +125,7 @@ class NodeAssignments:
         tasks: list[Assignment] = []
         removed: list[TaskId] = []
         for task_id in sorted(touched):
-            sent, desired = self._sent.get(task_id), self._desired(task_id)
+            sent, desired = self._sent.get(task_id), self._desired_or_sent(task_id)
             if sent == desired:
                 continue
             self._record_change(task_id, sent, desired)
@@ -171,6 +176,11 @@ class NodeAssignments:
             self._registries[sent.registry] -= 1
             if desired is None:
                 del self._sent[task_id]
+
+    def _desired_or_sent(self, task_id: TaskId) -> _SentTask | None:
+        """Return a task's assignment. If that fails, return what the agent already has, which leaves the task alone."""
+        work = Work("dispatcher", f"assign task {task_id}", task_id, (Task, task_id))
+        return self._faults.attempt(work, partial(self._desired, task_id), lambda _: self._sent.get(task_id))
 
     def _desired(self, task_id: TaskId) -> _SentTask | None:
         """Return the assignment that the agent should have for a task, or None if the task is not assigned to its node."""

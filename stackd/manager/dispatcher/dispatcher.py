@@ -23,6 +23,7 @@ from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
+from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.interfaces import OpenBlob, Submit
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.dispatcher.liveness import Liveness
@@ -61,7 +62,9 @@ class Dispatcher:
         open_blob: OpenBlob,
         heartbeat: Duration = HEARTBEAT,
         now: Now | None = None,
+        faults: FaultLog | None = None,
     ) -> None:
+        self._faults = faults = faults or FaultLog(strict=True)
         self._view = view
         self._submit = submit
         self._open_blob = open_blob
@@ -70,8 +73,8 @@ class Dispatcher:
         self._grace_seconds = GRACE_HEARTBEATS * heartbeat / SECOND
         self._liveness = Liveness(submit, self._grace_seconds)
         self._sessions: dict[NodeId, AgentSession] = {}
-        self._directory = NetworkDirectory(view)
-        self._mesh_ports = MeshPorts(view)
+        self._directory = NetworkDirectory(view, faults)
+        self._mesh_ports = MeshPorts(view, faults)
         self._routes = RouteTable(view, open_blob)
         self.drainer = ConnectionDrainer(view, self._acks, self._has_ingress_node, self._release_task)
         self._node_of = {task.id: task.node_id for task in view.tasks.values() if task.node_id}
@@ -125,8 +128,8 @@ class Dispatcher:
         except StackdError as error:
             log.info("agent session ended: reason=%s", error.message)
             await _send_goodbye(stream, self._stopping or Goodbye(reason=error.message))
-        except Exception:
-            log.exception("agent session failed unexpectedly")
+        except Exception as error:
+            self._faults.record(Work("dispatcher", "serve a node", peer or "cluster"), error)
         finally:
             self._serving.discard(finished)
             finished.set()
@@ -245,7 +248,7 @@ class Dispatcher:
 
         The session replaces any older one first, so that the end of the older session does not mark the node as disconnected.
         """
-        assignments = NodeAssignments(self._view, hello.node_id, self._open_blob, self.drainer)
+        assignments = NodeAssignments(self._view, hello.node_id, self._open_blob, self.drainer, self._faults)
         networks = NodeNetworkUpdates(self._view, hello.node_id, self._directory)
         session = AgentSession(
             hello,
@@ -254,6 +257,7 @@ class Dispatcher:
             networks,
             self._mesh_ports,
             self._routes,
+            self._faults,
             self._submit,
             self._grace_seconds,
             address,

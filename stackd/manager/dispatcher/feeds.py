@@ -20,6 +20,8 @@ C_contra = TypeVar("C_contra", contravariant=True)
 class Feed(Protocol[C_contra]):
     """One kind of state that is replicated to an agent."""
 
+    name: str
+
     def mark(self, changed: C_contra, /) -> bool:
         """Record a change for the next call of `changes`. Return True if it affects this node."""
         ...
@@ -35,6 +37,8 @@ class Feed(Protocol[C_contra]):
 
 class NetworkFeed:
     """Feed of the overlay networks that a node is attached to."""
+
+    name = "networks"
 
     def __init__(self, updates: NodeNetworkUpdates) -> None:
         self.is_enabled = False
@@ -53,6 +57,8 @@ class NetworkFeed:
 
 class RoutingMeshFeed:
     """Feed of the routing mesh's published ports and their backends."""
+
+    name = "published ports"
 
     def __init__(self, node_id: NodeId, ports: MeshPorts) -> None:
         self.is_enabled = False
@@ -76,6 +82,8 @@ class RoutingMeshFeed:
 
 class IngressFeed:
     """Feed of the routes and certificates for a node's ingress proxy."""
+
+    name = "routes"
 
     def __init__(self, node_id: NodeId, routes: RouteTable) -> None:
         self.is_enabled = False

@@ -7,8 +7,8 @@ accumulates while the previous batch is in flight. Any error ends the session, a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
-from typing import NoReturn, TypeVar, assert_never
+from collections.abc import Callable, Iterator, Sequence, Set
+from typing import Any, NoReturn, TypeVar, assert_never
 
 from stackd.api.agent.messages import (
     CLUSTER_NETWORKS_FEATURE,
@@ -47,8 +47,10 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.inputs import RegisterNode, ReportTasks, ReportVolumes
+from stackd.engine.state.model import Node
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import NodeCertificate, NodeDescription
+from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.interfaces import Submit
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.dispatcher.exec_streams import ExecStreams
@@ -116,6 +118,7 @@ class AgentSession:
         networks: NodeNetworkUpdates,
         mesh_ports: MeshPorts,
         routes: RouteTable,
+        faults: FaultLog,
         submit: Submit,
         grace_seconds: float,
         address: str,
@@ -124,6 +127,8 @@ class AgentSession:
     ) -> None:
         """`confirmed` is called whenever the agent acknowledges a feed update."""
         self._confirmed = confirmed
+        self._faults = faults
+        self._failed_feeds: set[Feed[Any]] = set()
         self.node_id = hello.node_id
         self._stream = stream
         self._assignments = assignments
@@ -237,9 +242,27 @@ class AgentSession:
         """Yield a snapshot of each feed, followed by a request for an acknowledgement."""
         self._needs_snapshot = False
         for feed in self._feeds:
-            yield from feed.snapshot()
+            yield from self._feed_messages(feed, None)
         if self.acks is not None:
             yield NetworkBarrier(number=self.acks.send())
+
+    def _feed_messages(self, feed: Feed[Any], touched: Set[TaskId] | None) -> Sequence[FromManager]:
+        """Return a feed's changes, or its snapshot if `touched` is None.
+
+        If the feed raises, the node keeps the state that it has, and a snapshot is tried with each later batch of messages.
+        """
+        work = Work(
+            "dispatcher", f"send the {feed.name} to node {self._description.hostname}", self.node_id, (Node, self.node_id)
+        )
+        try:
+            messages = feed.snapshot() if touched is None or feed in self._failed_feeds else feed.changes(touched)
+        except Exception as error:
+            self._failed_feeds.add(feed)
+            self._faults.record(work, error)
+            return ()
+        self._failed_feeds.discard(feed)
+        self._faults.clear(work)
+        return messages
 
     def desired_networks(self) -> DesiredNetworks:
         """Return the desired state of the node's networks, which is empty if the agent does not support networks."""
@@ -292,7 +315,7 @@ class AgentSession:
             number = self.acks.send() if self.acks is not None and self.acks.is_behind else 0
             touched, self._touched = self._touched, set()
             for feed in self._feeds:
-                for update in feed.changes(touched):
+                for update in self._feed_messages(feed, touched):
                     await self._stream.send(update)
             if number:
                 await self._stream.send(NetworkBarrier(number=number))

@@ -22,6 +22,7 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment, NodeState
 from stackd.engine.state.view import View
+from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.proxy_endpoints import PROXY_SERVICE_ID, ProxyEndpoints, proxy_memberships, proxy_task_id
 from stackd.net.desired_state import NetworkMember, WireGuardPeer
 from stackd.net.overlay.wireguard import tunnel_address
@@ -87,8 +88,9 @@ class MemberIndex:
 class ClusterEndpoints:
     """Cluster-wide index of the tasks on all nodes that support multi-host networks."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, faults: FaultLog | None = None) -> None:
         self._view = view
+        self._faults = faults or FaultLog(strict=True)
         self._hosts: dict[NodeId, str] = {}
         self._keys: dict[NodeId, tuple[str, str]] = {}
         """Each node's current and next WireGuard public key."""
@@ -191,6 +193,11 @@ class ClusterEndpoints:
         return changed | rekeyed | {(network, WHOLE) for network, _ in changed}  # the node may now reach other nodes too
 
     def _update_task(self, task_id: TaskId) -> set[Change]:
+        """Update a task's memberships. If that fails, the task keeps those that it had."""
+        work = Work("dispatcher", f"add task {task_id} to its networks", task_id, (Task, task_id))
+        return self._faults.attempt(work, lambda: self._put_memberships(task_id), lambda _: set())
+
+    def _put_memberships(self, task_id: TaskId) -> set[Change]:
         task = find_endpoint_owner(self._view, task_id)
         if task is None or task.node_id not in self._hosts:
             return self._members.put(task_id, {})

@@ -17,6 +17,7 @@ from stackd.engine.state.model import AttachedContainer, Network, Service
 from stackd.engine.state.status import Endpoint, NetworkStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
+from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.endpoints import (
     ITSELF,
     KEYS,
@@ -49,9 +50,10 @@ Changed = Mapping[NetworkId, Set[MemberKey]]
 class NetworkDirectory:
     """Cluster-wide index of networks and their services. It includes only those tasks that other nodes can reach."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, faults: FaultLog | None = None) -> None:
         self._view = view
-        self.endpoints = ClusterEndpoints(view)
+        self._faults = faults or FaultLog(strict=True)
+        self.endpoints = ClusterEndpoints(view, self._faults)
         self._networks: dict[NetworkId, DesiredNetwork] = {}
         self._services: dict[NetworkId, dict[ServiceId, NetworkService]] = {}
         self._networks_by_service: dict[ServiceId, frozenset[NetworkId]] = {}
@@ -130,7 +132,8 @@ class NetworkDirectory:
 
     def _update_service(self, id: ServiceId) -> list[NetworkId]:
         """Update one service, and return the networks on which it changed."""
-        current = dict(self._entries(id))
+        work = Work("dispatcher", f"add service {id} to its networks", id, (Service, id))
+        current = self._faults.attempt(work, lambda: dict(self._entries(id)), lambda _: {})
         before = self._networks_by_service.get(id, frozenset())
         changed = [network for network in before if network not in current]
         for network in changed:

@@ -15,6 +15,7 @@ from stackd.engine.state.status import Endpoint, NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
+from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.endpoints import address_of, is_down
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts
 from stackd.spec.stack import PublishMode
@@ -31,8 +32,9 @@ _ANY_ADDRESS = ("", "0.0.0.0")
 class MeshPorts:
     """Index of the routing mesh's ports and the running tasks behind each port."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, faults: FaultLog | None = None) -> None:
         self._view = view
+        self._faults = faults or FaultLog(strict=True)
         self._hosts: dict[NodeId, str] = {}
         self._down: set[NodeId] = set()
         """Down nodes. They receive no connections but may still send some, because they may only be cut off from the
@@ -101,7 +103,7 @@ class MeshPorts:
         """Update one task, and return the ports on which it was added, removed or moved to another host."""
         task = self._view.tasks.get(task_id)
         host = self._hosts.get(task.node_id, "") if task is not None and task.node_id not in self._down else ""
-        current = frozenset(self._ports_of(task)) if task is not None and host else frozenset()
+        current = self._contained_ports_of(task) if task is not None and host else frozenset()
         before = self._ports_by_task.pop(task_id, frozenset())
         known = {port_key: self._tasks[port_key][task_id] for port_key in before}
         changed = {port_key for port_key in before | current if known.get(port_key) != (host if port_key in current else None)}
@@ -114,6 +116,10 @@ class MeshPorts:
         if current:
             self._ports_by_task[task_id] = current
         return changed
+
+    def _contained_ports_of(self, task: Task) -> frozenset[PortKey]:
+        work = Work("dispatcher", f"publish the ports of task {task.id}", task.id, (Task, task.id))
+        return self._faults.attempt(work, lambda: frozenset(self._ports_of(task)), lambda _: frozenset())
 
     def _ports_of(self, task: Task) -> Iterator[PortKey]:
         """Yield the mesh ports on which a task accepts new connections."""

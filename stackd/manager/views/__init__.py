@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.nodes import cluster_info_view, cluster_view, node_view, user_view
 from stackd.manager.views.problems import Troubles
 from stackd.manager.views.replica_counts import desired_task_count
@@ -12,6 +13,7 @@ from stackd.manager.views.status import event_view, status_view
 from stackd.manager.views.tasks import task_view
 
 __all__ = [
+    "ContainedViews",
     "Troubles",
     "cluster_info_view",
     "cluster_view",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from stackd.api.control.revisions import EvidenceView, RevisionChangeView, RevisionView
 from stackd.api.views import rfc3339
@@ -15,14 +15,21 @@ from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 
 
-def history(view: View, source: str = "", limit: int = 0, *, passed: bool = False) -> tuple[RevisionView, ...]:
+def history(
+    view: View,
+    source: str = "",
+    limit: int = 0,
+    *,
+    passed: bool = False,
+    show: Callable[[View, Revision], RevisionView] | None = None,
+) -> tuple[RevisionView, ...]:
     """Return the stored revisions of one or all sources, newest first, up to `limit` (0 for all).
 
-    With `passed`, also include commits that were not deployed.
+    With `passed`, also include commits that were not deployed. `show` replaces `revision_view`.
     """
     found = [row for row in view.revisions.values() if source in ("", row.source)]
     found.sort(key=lambda row: (row.created_at, row.id), reverse=True)
-    shown = [revision_view(view, row) for row in found[: limit or None]]
+    shown = [(show or revision_view)(view, row) for row in found[: limit or None]]
     return tuple(_with_passed(view, source, shown, limit)) if passed else tuple(shown)
 
 

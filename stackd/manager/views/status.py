@@ -6,35 +6,44 @@ from collections.abc import Mapping
 
 from stackd.api.views import EventView, SourceView, StackView, StatusView, rfc3339
 from stackd.base.time import Instant
-from stackd.engine.slots.health import service_condition
 from stackd.engine.state.model import Event
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
+from stackd.manager.core.faults import FaultLog
 from stackd.manager.views.backups import backup_problems, backup_views
+from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.ingress import name_problems, name_views
-from stackd.manager.views.problems import Troubles, by_urgency, node_problems, service_problem, source_problems, stack_problems
+from stackd.manager.views.problems import Troubles, by_urgency, node_problems, source_problems, stack_problems
 from stackd.manager.views.revisions import change_position, revision_label
-from stackd.manager.views.stacks import shown_stacks, source_view, stack_view, worst_health
+from stackd.manager.views.stacks import worst_health
 
 
 def status_view(
-    view: View, *, leader: str, version: str, looks: Mapping[str, Instant], troubles: Troubles | None = None
+    view: View,
+    *,
+    leader: str,
+    version: str,
+    looks: Mapping[str, Instant],
+    troubles: Troubles | None = None,
+    faults: FaultLog | None = None,
 ) -> StatusView:
-    """Return the cluster status. `looks` has each source's last poll time; `troubles` has any precomputed diagnoses."""
+    """Return the cluster status. `looks` has each source's last poll time; `troubles` has any precomputed diagnoses.
+
+    An exception in the view of an object or a part is recorded in `faults` and shown as a problem, or else raised.
+    """
+    show = ContainedViews(view, faults or FaultLog(strict=True))
     if troubles is None:
-        troubles = {service.id: service_condition(view, service) for service in view.services.values()}
-    stacks = tuple(
-        stack_view(view, stack, [troubles[service.id] for service in view.services_of_stack(stack.name)])
-        for stack in shown_stacks(view)
-    )
+        troubles = {service.id: show.condition(service) for service in view.services.values()}
+    stacks = show.stacks(troubles)
     sources = tuple(
-        source_view(view, source, [one for one in stacks if one.source == source.name], looks.get(source.name))
+        show.source(source, [one for one in stacks if one.source == source.name], looks.get(source.name))
         for source in view.sources.values()
     )
     held_back = tuple(stack for source in sources for stack in source.held_prune)
-    of_nodes = tuple(node_problems(view))
-    of_services = (service_problem(view, service, troubles[service.id]) for service in view.services.values())
+    of_nodes = show.part("the problems of nodes", lambda: node_problems(view))
+    of_services = (show.problem(service, troubles[service.id]) for service in view.services.values())
     found_at = {status.name: rfc3339(status.at) for status in view.source_statuses.values()}
+    names = show.part("the host names", lambda: name_views(view))
     return StatusView(
         cluster_id=view.cluster.id if view.cluster else "",
         version=version,
@@ -47,19 +56,20 @@ def status_view(
         nodes=len(view.nodes),
         nodes_ready=sum(status.state is NodeState.READY for status in view.node_statuses.values()),
         held_back=held_back,
-        backups=backup_views(view),
+        backups=show.part("the backups", lambda: backup_views(view)),
         troubles=tuple(f"{one.what}: {one.why}" for one in of_nodes),
         problems=by_urgency(
             (
                 *of_nodes,
-                *name_problems(view),
+                *show.part("the problems of host names", lambda: name_problems(view)),
                 *(problem for source in sources for problem in source_problems(source, found_at.get(source.name))),
                 *filter(None, of_services),
-                *backup_problems(view),
+                *show.part("the problems of backups", lambda: backup_problems(view)),
                 *(problem for stack in stacks for problem in stack_problems(stack)),
+                *show.fault_problems(),
             )
         ),
-        names=name_views(view),
+        names=names,
     )
 
 

@@ -23,6 +23,7 @@ from stackd.http.server import serve_tcp
 from stackd.manager import views
 from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.why import WhyHandlers
+from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.watermark import Watermark
 from stackd.web.server import LOOPBACK, DashboardApp
 from stackd.web.sessions import DashboardAddress, SessionStore
@@ -46,6 +47,7 @@ class DashboardServer:
 
     def __init__(self, cluster: ToyCluster, role: UserRole = UserRole.ADMIN, lines: Sequence[str] = ()) -> None:
         self.cluster = cluster
+        self.faults = FaultLog(strict=True)
         self.applied = Watermark(cluster.store.index)
         self._listener: Callable[[Changes], None] = lambda _changes: None
         self.port = 0

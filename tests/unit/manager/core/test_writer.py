@@ -329,28 +329,6 @@ def test_writer_refuses_submissions_beyond_the_inbox_limit() -> None:
     play(story)
 
 
-def test_listener_exception_stops_the_writer_and_fails_pending_submissions() -> None:
-    """The listener has missed an entry and would diverge, so the manager must restart."""
-
-    async def main() -> list[BaseException | object]:
-        manager = LiveManager()
-        waiting: asyncio.Future[object] | None = None
-        try:
-            async with manager.running(node=False):
-                manager.writer.listen(fail_at_once)
-                waiting = asyncio.ensure_future(manager.writer.submit(a_source_report(1)))
-                await asyncio.sleep(10)
-        except* ZeroDivisionError:
-            pass
-        assert waiting is not None
-        return await asyncio.gather(waiting, return_exceptions=True)
-
-    def fail_at_once(changes: Changes) -> None:
-        raise ZeroDivisionError
-
-    assert [type(result) for result in run(main())] == [OutcomeUnknown]
-
-
 def test_inbox_batch_is_limited_by_count_and_size_but_has_at_least_one_submission() -> None:
     inbox = Inbox()
     large = Submission((content(BATCH_BYTES, 1),))

@@ -1,0 +1,53 @@
+"""Containment of unexpected exceptions in pure code, which returns them as text because it cannot log."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from stackd.base.records import Pairs, encode
+from stackd.base.truncation import truncate_middle
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.status import NetworkStatus
+from stackd.spec.proxy_labels import LabelRoutes
+
+FAULT = "engine.fault"
+"""Error code and event kind of an internal error."""
+
+_ERROR_LENGTH = 300
+
+_FAILED = "internal error: "
+
+
+def describe_fault(error: BaseException) -> str:
+    """Return the type and message of an exception as a short text that can always be encoded."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return truncate_middle(f"{type(error).__name__}: {error}".encode(errors="backslashreplace").decode(), _ERROR_LENGTH)
+
+
+def allocate_contained(draft: Draft, status: NetworkStatus, allocate: Callable[[], bool]) -> bool:
+    """Return the result of allocating one network. If that raises, undo its writes and store the error in its status."""
+    savepoint = draft.savepoint()
+    try:
+        return allocate()
+    except Exception as error:  # the other networks must still be allocated
+        draft.rollback(savepoint)
+        draft.put(msgspec.structs.replace(status, reason=FAULT, error=describe_fault(error)))
+        return False
+
+
+def parse_contained(parse: Callable[[dict[str, str]], LabelRoutes], labels: Pairs) -> LabelRoutes:
+    """Parse stored routing labels. If that raises, or the routes cannot be sent to a node, return no routes and the error."""
+    try:
+        found = parse(dict(labels))
+        encode(found.routes)
+    except Exception as error:  # every reader of routes goes through all services
+        return LabelRoutes(unread=(_FAILED + describe_fault(error),))
+    return found
+
+
+def label_fault(found: LabelRoutes) -> str:
+    """Return the error that `parse_contained` caught, or ""."""
+    return next((text.removeprefix(_FAILED) for text in found.unread if text.startswith(_FAILED)), "")

@@ -1,0 +1,129 @@
+"""The unexpected exceptions that this manager has contained. Each one is logged, counted and shown as a problem in the status.
+
+Faults are kept in memory and not replicated, because another leader may run a version that does not have them. A fault ends
+when the same work succeeds or its row is deleted. A fault without a row also ends when it has not recurred for a while.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import NamedTuple, TypeVar
+
+from stackd.base.errors import StackdError
+from stackd.base.time import MINUTE, Instant
+from stackd.engine.state.faults import describe_fault
+from stackd.engine.state.model import Row
+from stackd.engine.state.view import TABLE_OF, View
+from stackd.util.retry import Backoff
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+FAULTS_MAX = 1_000
+"""Maximum number of faults that are kept. A further one replaces the one that has not recurred for the longest time."""
+
+EXPIRY_NS = 15 * MINUTE
+"""Time after its last occurrence at which a fault without a row ends."""
+
+RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 60.0
+"""First and longest delay before failed background work is started again."""
+
+
+class Work(NamedTuple):
+    """A unit of work that fails alone.
+
+    `area` is the metric label. `action` completes the sentence "failed to ...". `subject` is the name of the affected object,
+    and `row` is its type and key if it is stored.
+    """
+
+    area: str
+    action: str
+    subject: str
+    row: tuple[type[Row], str] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """The latest error of some work, with the times of the first and the latest failure."""
+
+    work: Work
+    error: str
+    since: Instant
+    at: Instant
+
+
+class FaultLog:
+    """The current faults of one manager. `count` is called with the area of each failure.
+
+    With `strict`, exceptions are raised instead of contained, so that a simulation fails on them.
+    """
+
+    def __init__(
+        self,
+        now: Callable[[], Instant] = lambda: Instant(0),
+        count: Callable[[str], None] = lambda _area: None,
+        *,
+        strict: bool = False,
+    ) -> None:
+        self._now = now
+        self._count = count
+        self._strict = strict
+        self._faults: dict[Work, Fault] = {}
+
+    def record(self, work: Work, error: Exception | str) -> str:
+        """Record a failure and return its description. An error that only repeats is counted but not logged again."""
+        if self._strict and isinstance(error, Exception):
+            raise error
+        text, cause = (error, None) if isinstance(error, str) else (describe_fault(error), error)
+        known, now = self._faults.pop(work, None), self._now()
+        self._faults[work] = Fault(work, text, known.since if known is not None else now, now)
+        if len(self._faults) > FAULTS_MAX:
+            del self._faults[next(iter(self._faults))]
+        self._count(work.area)
+        if known is None or known.error != text:
+            log.error("internal error, failed to %s: area=%s error=%s", work.action, work.area, text, exc_info=cause)
+        return text
+
+    def clear(self, work: Work) -> None:
+        """End the fault of work that has succeeded, if it had one."""
+        if self._faults:
+            self._faults.pop(work, None)
+
+    def attempt(self, work: Work, compute: Callable[[], T], instead: Callable[[str], T]) -> T:
+        """Return the result of `compute`. If it raises, record the fault and return `instead` of the error's description."""
+        try:
+            result = compute()
+        except Exception as error:
+            return instead(self.record(work, error))
+        self.clear(work)
+        return result
+
+    async def keep_running(self, work: Work, run: Callable[[], Awaitable[None]]) -> None:
+        """Await `run`, and start it again after an unexpected exception. A StackdError is deliberate and propagates."""
+        backoff = Backoff(RETRY_SECONDS, MAX_RETRY_SECONDS)
+        while True:
+            try:
+                await asyncio.ensure_future(run())  # its own task: a TaskGroup that fails in it may leave `cancelling()` set
+                return
+            except Exception as error:
+                if (task := asyncio.current_task()) is not None and task.cancelling():
+                    raise asyncio.CancelledError from error
+                if isinstance(error, StackdError) or (isinstance(error, ExceptionGroup) and error.subgroup(StackdError)):
+                    raise
+                self.record(work, error)
+            await asyncio.sleep(backoff.next_delay())
+
+    def current(self, view: View) -> list[Fault]:
+        """Return the faults that have not ended."""
+        self._faults = {work: fault for work, fault in self._faults.items() if self._is_current(view, fault)}
+        return list(self._faults.values())
+
+    def _is_current(self, view: View, fault: Fault) -> bool:
+        if fault.work.row is None:
+            return self._now() - fault.at < EXPIRY_NS
+        kind, key = fault.work.row
+        return key in getattr(view, TABLE_OF[kind])

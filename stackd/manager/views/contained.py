@@ -1,0 +1,237 @@
+"""Views that never raise, for the status, the lists and the dashboard.
+
+An object whose view raises or cannot be encoded is shown as a placeholder with its name and the error, so that it can still be
+found, changed and removed. The error is recorded as a fault, which the status shows as a problem.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import TypeVar, get_origin
+
+import msgspec
+
+from stackd.api.control.revisions import RevisionView
+from stackd.api.control.why import WhyView
+from stackd.api.views import EventView, NodeView, ProblemView, ServiceView, SourceView, StackView, TaskView, rfc3339
+from stackd.base.ids import NodeId
+from stackd.base.records import encode
+from stackd.base.time import Instant
+from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
+from stackd.engine.state.faults import FAULT, label_fault
+from stackd.engine.state.model import Event, Node, Revision, Row, Service, Source, Stack, Task
+from stackd.engine.state.routes import routes_from_labels
+from stackd.engine.state.view import View
+from stackd.manager.core.faults import FaultLog, Work
+from stackd.manager.core.lookup import node_name
+from stackd.manager.views.nodes import node_view
+from stackd.manager.views.problems import ACT, KNOW, Troubles, service_problem
+from stackd.manager.views.revisions import history, revision_view
+from stackd.manager.views.services import service_view
+from stackd.manager.views.stacks import shown_stacks, source_view, stack_view
+from stackd.manager.views.tasks import task_view
+from stackd.manager.views.why import why_view
+
+T = TypeVar("T")
+S = TypeVar("S", bound=msgspec.Struct)
+
+AREA = "view"
+
+
+def placeholder(kind: type[S], /, **known: object) -> S:
+    """Build a view from the `known` fields, leaving the other required fields empty."""
+    types = {field.name: get_origin(field.type) or field.type for field in msgspec.structs.fields(kind) if field.required}
+    empty = {name: one() if one in (str, int, float, bool, tuple, dict) else None for name, one in types.items()}
+    return kind(**(empty | known))
+
+
+class ContainedViews:
+    """The views of the objects in `view`. Each method stands for the view function of the same name."""
+
+    def __init__(self, view: View, faults: FaultLog) -> None:
+        self._view = view
+        self._faults = faults
+
+    def part(self, name: str, build: Callable[[], Iterable[T]]) -> tuple[T, ...]:
+        """Return the items of a part of the status, or none if building them fails."""
+        return self.whole(name, lambda: tuple(build()), lambda _: ())
+
+    def whole(self, name: str, build: Callable[[], T], instead: Callable[[str], T]) -> T:
+        """Return a view that belongs to no single object, or `instead` of the error."""
+        return self._faults.attempt(Work(AREA, f"show {name}", "cluster"), lambda: _encodable(build()), instead)
+
+    def _of(self, row: Row, noun: str, name: str, build: Callable[[], T], instead: Callable[[str], T]) -> T:
+        work = Work(AREA, f"show {noun} {name}", name, (type(row), row.key))
+        return self._faults.attempt(work, lambda: _encodable(build()), lambda error: instead(f"internal error: {error}"))
+
+    def condition(self, service: Service) -> ServiceCondition | None:
+        return self._of(
+            service,
+            "the health of service",
+            service.name,
+            lambda: service_condition(self._view, service),
+            lambda error: ServiceCondition(DEGRADED, ConditionKind.FROZEN, "its health is unknown", error),
+        )
+
+    def problem(self, service: Service, trouble: ServiceCondition | None) -> ProblemView | None:
+        return self._of(
+            service,
+            "the problem of service",
+            service.name,
+            lambda: service_problem(self._view, service, trouble),
+            lambda _: None,
+        )
+
+    def service(self, service: Service, troubles: Troubles | None = None) -> ServiceView:
+        def instead(error: str) -> ServiceView:
+            return placeholder(
+                ServiceView,
+                id=service.id,
+                name=service.name,
+                stack=service.stack,
+                mode=service.settings.mode.value,
+                health=DEGRADED,
+                message=error,
+                version=service.version,
+                spec_digest=service.spec,
+            )
+
+        return self._of(service, "service", service.name, lambda: service_view(self._view, service, troubles), instead)
+
+    def why(self, service: Service, task: Task | None) -> WhyView:
+        return self._of(
+            service,
+            "the explanation of service",
+            service.name,
+            lambda: why_view(self._view, service, task),
+            lambda error: WhyView(name=service.name, service=service.name, health=DEGRADED, sentence=error),
+        )
+
+    def task(self, task: Task) -> TaskView:
+        def instead(error: str) -> TaskView:
+            service = self._view.services.get(task.service_id)
+            return placeholder(
+                TaskView,
+                id=task.id,
+                name=task.id,
+                service=service.name if service is not None else task.service_id,
+                slot=task.slot,
+                desired_state=task.desired.word,
+                state=self._view.status_of(task.id).state.word,
+                error=error,
+            )
+
+        return self._of(task, "task", task.id, lambda: task_view(self._view, task), instead)
+
+    def stacks(self, troubles: Troubles | None = None) -> tuple[StackView, ...]:
+        """Return the views of the stacks to list. `troubles` has the services' conditions if they are already computed."""
+        work = Work(AREA, "select the stacks to show", "cluster")
+        stacks = self._faults.attempt(work, lambda: shown_stacks(self._view), lambda _: list(self._view.stacks.values()))
+        return tuple(self._stack(stack, troubles) for stack in stacks)
+
+    def _stack(self, stack: Stack, troubles: Troubles | None) -> StackView:
+        services = self._view.services_of_stack(stack.name)
+        found = [self.condition(service) if troubles is None else troubles[service.id] for service in services]
+        return self._of(
+            stack,
+            "stack",
+            stack.name,
+            lambda: stack_view(self._view, stack, found),
+            lambda error: placeholder(
+                StackView,
+                name=stack.name,
+                source=stack.owner.source,
+                services=len(found),
+                health=DEGRADED,
+                sync="error",
+                message=error,
+            ),
+        )
+
+    def source(self, source: Source, stacks: Sequence[StackView], looked_at: Instant | None) -> SourceView:
+        return self._of(
+            source,
+            "source",
+            source.name,
+            lambda: source_view(self._view, source, stacks, looked_at),
+            lambda error: placeholder(
+                SourceView, name=source.name, kind=source.kind.value, standing="error", error=error, error_code=FAULT
+            ),
+        )
+
+    def node(self, node: Node, leader: NodeId) -> NodeView:
+        name = node_name(self._view, node.id)
+        return self._of(
+            node,
+            "node",
+            name,
+            lambda: node_view(self._view, node, leader=leader),
+            lambda error: placeholder(
+                NodeView,
+                id=node.id,
+                hostname=name,
+                state="unknown",
+                availability=node.availability.value,
+                role=node.role.value,
+                message=error,
+            ),
+        )
+
+    def event(self, event: Event, build: Callable[[View, Event], EventView]) -> EventView:
+        """Return the view that `build` makes of an event."""
+        return self.whole(
+            f"event {event.seq}",
+            lambda: build(self._view, event),
+            lambda _: placeholder(
+                EventView,
+                seq=event.seq,
+                at=rfc3339(event.at),
+                kind=event.kind,
+                subject=event.subject,
+                stack=event.stack,
+                message=event.message,
+                principal=str(event.principal),
+            ),
+        )
+
+    def history(self, source: str = "", limit: int = 0, *, passed: bool = False) -> tuple[RevisionView, ...]:
+        return self.part("the history", lambda: history(self._view, source, limit, passed=passed, show=self._revision))
+
+    def _revision(self, view: View, row: Revision) -> RevisionView:
+        return self._of(
+            row,
+            "revision",
+            row.label,
+            lambda: revision_view(view, row),
+            lambda error: placeholder(
+                RevisionView, id=row.id, commit=row.label, source=row.source, result=row.state.value, message=error
+            ),
+        )
+
+    def fault_problems(self) -> list[ProblemView]:
+        """Return a problem for each current fault. Call this last, because building other views may add or end faults."""
+        for service in self._view.services.values():
+            work = Work("labels", f"read the routing labels of service {service.name}", service.name, (Service, service.id))
+            if error := label_fault(routes_from_labels(self._view, service)):
+                self._faults.record(work, error)
+            else:
+                self._faults.clear(work)
+        return [
+            ProblemView(
+                level=KNOW if fault.work.area == "request" else ACT,
+                kind="fault",
+                code=FAULT,
+                subject=fault.work.subject,
+                since=rfc3339(fault.since),
+                what=f"stackd failed to {fault.work.action}",
+                why=f"internal error: {fault.error}",
+                next=("change or remove it, and " if fault.work.row else "") + "report a bug with the leader's log",
+            )
+            for fault in self._faults.current(self._view)
+        ]
+
+
+def _encodable(value: T) -> T:
+    """Return `value`, or raise now the error that would otherwise fail the whole response."""
+    encode(value)
+    return value
