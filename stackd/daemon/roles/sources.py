@@ -27,6 +27,7 @@ from stackd.gitops.git_source import GitLocation, GitSource
 from stackd.gitops.runner import SnapshotProvider, SourceRunner, SourceRunners
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.controller import Controller
+from stackd.manager.core.faults import Work
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
@@ -278,6 +279,9 @@ def create_runner(
         origin = _origin_on(node, source, options, writer, key, contents)
     except StackdError as error:  # an unusable source must not block other sources or the daemon
         origin = UnreadableOrigin(error)
+    except Exception as error:
+        why = writer.faults.record(Work("source", f"open source {source.name}", source.name), error)
+        origin = UnreadableOrigin(StackdError("source.failed", f"failed to read the source: {why}"))
     proposals = (
         SourceDeployer(writer, key, contents.replicate, tags)
         if contents is not None

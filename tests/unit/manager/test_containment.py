@@ -14,10 +14,12 @@ from typing import Any, NoReturn
 import msgspec
 import pytest
 
+from stackd.api.agent.messages import Assignments, Welcome
 from stackd.api.control import service as control
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty
+from stackd.api.rpc.stream import memory_pair
 from stackd.api.views import ProblemView
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
@@ -35,6 +37,7 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.faults import EXPIRY_NS, FaultLog, Work
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.dispatcher.dispatcher import Dispatcher
+from stackd.manager.dispatcher.feeds import IngressFeed
 from stackd.manager.ingress.routes import RouteTable
 from stackd.manager.leader import LeaderRole
 from stackd.simulation.loop import run
@@ -43,7 +46,7 @@ from stackd.spec.proxy_labels import LabelRoutes
 from stackd.spec.stack import Route
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, first, play
-from tests.support.builders.manager import unseal
+from tests.support.builders.manager import DispatcherHarness, a_hello, unseal
 from tests.support.builders.network import FRONT, a_spec_on
 
 VIEW_FUNCTIONS = [
@@ -250,3 +253,22 @@ def test_repeated_fault_is_counted_each_time_logged_once_and_expires(caplog: pyt
     assert (counted, len(caplog.records), len(faults.current(Store().view))) == (["view"] * 3, 1, 1)
     now = Instant(now + EXPIRY_NS)
     assert faults.current(Store().view) == []
+
+
+def test_feed_that_raises_keeps_the_session_and_is_tried_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        harness, faults = DispatcherHarness(), FaultLog()
+        harness.dispatcher = Dispatcher(harness.store.view, harness.submit, unseal, faults=faults)
+        agent, manager = memory_pair()
+        serving = asyncio.create_task(harness.dispatcher.serve(manager))
+        with monkeypatch.context() as patch:
+            patch.setattr(IngressFeed, "snapshot", fail)
+            await agent.send(a_hello())
+            assert [type(await agent.receive()) for _ in range(2)] == [Welcome, Assignments]
+            assert [fault.work.action for fault in faults.current(harness.store.view)] == ["send the routes to node n1"]
+        harness.dispatcher.session(NodeId("n1")).touch_images()
+        await asyncio.sleep(0.1)
+        assert (faults.current(harness.store.view), serving.done()) == ([], False)
+        await harness.dispatcher.stop()
+
+    run(main())
