@@ -72,7 +72,7 @@ class SimulatedManager:
         def follows() -> bool:
             return member.known_leader not in ("", self.name)
 
-        writer = Writer(store, member, self.clock, self._rng, decide=decide, follows=follows)
+        writer = Writer(store, member, self.clock, self._rng, decide=decide, follows=follows, strict=True)
         role = LeaderRole(writer, member, self._key.open_blob, lambda: member.known_leader)
         writer.listen(lambda changes: on_applied(store.view, changes))
         self._member, self._writer, self._role = member, writer, role

@@ -7,6 +7,7 @@ network keeps its subnet until its last address is freed, so no address is ever 
 from __future__ import annotations
 
 import hashlib
+from functools import partial
 
 import msgspec
 
@@ -14,6 +15,7 @@ from stackd.base.numbers import whole_number
 from stackd.engine.allocate.ip_ranges import AddressRange, UsedRanges, address_number, address_space, subnet_range
 from stackd.engine.state.addresses import addresses_of, proxy_attachments
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.faults import allocate_contained
 from stackd.engine.state.model import NODE_LOCAL, OVERLAY, Cluster, Network
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.view import View
@@ -66,7 +68,9 @@ def allocate_subnets(draft: Draft) -> bool:
     for _, name, status in sorted(waiting, key=lambda item: item[:2]):
         network = draft.networks.get(name)
         if network is not None:
-            provided = _allocate_network(draft, network, status, taken, vnis) or provided
+            provided = (
+                allocate_contained(draft, status, partial(_allocate_network, draft, network, status, taken, vnis)) or provided
+            )
     return provided
 
 

@@ -117,6 +117,7 @@ class Draft(Tables):
         before = self.tables[name].get(key)
         if before == row:
             return
+        encode(row)  # a row that cannot be stored must fail the input or service that wrote it, not the whole decision
         self._save_for_undo(name, key, before, ROW_BYTES if type(row) not in _PAYLOAD_TYPES else _estimated_size(row))
         self.write(name, key, row)
         if reason:

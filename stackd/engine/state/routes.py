@@ -6,6 +6,7 @@ from functools import lru_cache
 
 from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs
+from stackd.engine.state.faults import parse_contained
 from stackd.engine.state.model import ENTRY_LABEL, Node, Service
 from stackd.engine.state.view import View
 from stackd.spec.ports import LARGEST_PORT
@@ -51,4 +52,4 @@ _NOTHING = LabelRoutes()
 
 @lru_cache(4096)
 def _read(labels: Pairs) -> LabelRoutes:
-    return routes_in(dict(labels)) if labels else _NOTHING
+    return parse_contained(routes_in, labels) if labels else _NOTHING
