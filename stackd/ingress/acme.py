@@ -107,7 +107,7 @@ class AcmeClient:
         self._directory_url = directory
         self._key = _load(key_pem)
         self._account = account
-        self._opener = opener(tls=tls_context(roots.decode()), use_proxy=True, redirects=Redirects.ALWAYS)
+        self._opener = opener(tls=tls_context(roots.decode()), use_proxy=True, redirects=Redirects.NO_DOWNGRADE)
         self._directory: dict[str, Any] = {}
         self._nonce = ""
 

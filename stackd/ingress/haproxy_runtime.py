@@ -11,7 +11,7 @@ import hashlib
 import logging
 import re
 import socket
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
@@ -63,6 +63,12 @@ CERTIFICATES_PER_BATCH = 100
 
 _SUCCESS_RESPONSES = ("", "New server registered.")
 """HAProxy's responses to a successful command."""
+
+_WORD_BYTES = 2_000
+"""Maximum length of an argument, so that a command fits HAProxy's buffer even if every character is escaped."""
+
+_NAMED_ROUTES = 3
+"""Number of failing routes that a warning names."""
 
 
 class CommandRejected(StackdError):
@@ -135,30 +141,48 @@ class HaproxyRuntime:
         hosts = (name.replace(_WILDCARD, "*") for name in self._list_certificates(CERTIFICATES)) if chains else ()
         self._state.fingerprints = {host: self._fingerprint(host) for host in hosts} if chains else known
 
-    def apply(self, wanted: NodeIngress) -> None:
-        """Apply the desired state to HAProxy. Once this returns, removed tasks get no new requests."""
-        chains = {chain.host: chain.pem for chain in wanted.chains}
+    def apply(self, wanted: NodeIngress) -> str:
+        """Apply the desired state to HAProxy. Once this returns, removed tasks get no new requests.
+
+        A route that HAProxy can't serve doesn't affect the others. Returns a description of such routes, or "".
+        """
+        sites = [site for site in wanted.sites if _is_word(_route_key(site))]
+        challenges = [one for one in wanted.answers if _is_word(one.token) and _is_word(one.answer)]
+        chains = {chain.host: chain.pem for chain in wanted.chains if _is_word(chain.host)}
         self._load_new_certificates({host: pem for host, pem in chains.items() if host not in self._state.fingerprints})
         for host, pem in chains.items():
             if self._pems.get(host) is not pem and self._rejected.get(host) != pem:
                 self._try_put_certificate(host, pem)
         self._pems = chains
-        backends = self._assign_backends(wanted.sites)
-        first = {_target(site): site for site in reversed(wanted.sites)}
+        backends = self._assign_backends(sites)
+        first = {_target(site): site for site in reversed(sites)}
         servers = {backend_id: _servers_of(first[target]) for target, backend_id in backends.items()}
         changes = [change for backend_id, named in servers.items() for change in self._add_servers(backend_id, named)]
-        routes = {_route_key(site): backends[_target(site)] for site in wanted.sites if _target(site) in backends}
+        routes = {_route_key(site): backends[_target(site)] for site in sites if _target(site) in backends}
         changes += self._update_map(ROUTE_MAP, self._state.routes, routes)
         with_certificate = self._state.fingerprints.keys() & chains.keys()
-        secure = {site.host for site in wanted.sites if site.secure and site.host in with_certificate} | {READY}
+        secure = {site.host for site in sites if site.secure and site.host in with_certificate} | {READY}
         changes += self._update_map(HTTPS_MAP, self._state.secure, dict.fromkeys(secure, "1"))
-        answers = {one.token: one.answer for one in wanted.answers if not one.host}
+        answers = {one.token: one.answer for one in challenges if not one.host}
         changes += self._update_map(CHALLENGE_MAP, self._state.http_challenges, answers)
         changes += self._drain_servers(servers)
-        self._run_commands(changes)
-        self._sync_challenge_certificates({one.token: one for one in wanted.answers if one.host})
+        if rejection := self._run_commands(changes):
+            self.read(chains=False)
+        self._sync_challenge_certificates({one.token: one for one in challenges if one.host})
         for host in self._state.fingerprints.keys() - chains.keys():
             self._remove_certificate(host)
+        if rejection:
+            failed = [site for site in wanted.sites if not self._is_served(site)]
+            return _describe_failure(failed, f"HAProxy rejected a command: {rejection[:200]}")
+        if len(sites) < len(wanted.sites):
+            failed = [site for site in wanted.sites if not _is_word(_route_key(site))]
+            return _describe_failure(failed, "the host or path is too long, or has spaces or control characters")
+        return ""
+
+    def _is_served(self, site: IngressRoute) -> bool:
+        """Return True if HAProxy has a route and all of its servers."""
+        backend_id = self._state.routes.get(_route_key(site))
+        return backend_id is not None and _servers_of(site).keys() <= self._state.servers.get(backend_id, set())
 
     def remove_drained(self) -> None:
         """Delete the draining servers that have no active requests. Their idle connections are closed at once."""
@@ -214,7 +238,7 @@ class HaproxyRuntime:
                 self._state.draining.discard((backend_id, name))
             else:
                 protocol = " proto h2" if name.endswith("h") else ""
-                yield f"add server {backend_id}/{name} {address} {_CHECKS} {_POOL}{protocol}"
+                yield f"add server {backend_id}/{name} {_escape(address)} {_CHECKS} {_POOL}{protocol}"
                 yield f"enable health {backend_id}/{name}"
                 yield f"enable server {backend_id}/{name}"
             present.add(name)
@@ -232,9 +256,9 @@ class HaproxyRuntime:
         path = f"{self._folder}/{name}"
         changed = {key: value for key, value in wanted.items() if present.get(key) != value}
         for key, value in changed.items():
-            yield f"{'set' if key in present else 'add'} map {path} {key} {value}"
+            yield f"{'set' if key in present else 'add'} map {path} {_escape(key)} {_escape(value)}"
         for key in present.keys() - wanted.keys():
-            yield f"del map {path} {key}"
+            yield f"del map {path} {_escape(key)}"
             del present[key]
         present |= changed
 
@@ -319,8 +343,8 @@ class HaproxyRuntime:
             self._send(f"del ssl cert {path}")
 
     def _path(self, host: str) -> str:
-        """Return HAProxy's name for the certificate of a host. No such file exists."""
-        return f"{self._folder}/{host.replace('*', _WILDCARD)}.pem"
+        """Return HAProxy's name for the certificate of a host, escaped for a command. No such file exists."""
+        return f"{self._folder}/{_escape(host.replace('*', _WILDCARD))}.pem"
 
     def _list_certificates(self, crt_list: str) -> list[str]:
         """Return the names of the certificates in a crt-list, or an empty list if HAProxy has no such crt-list."""
@@ -334,16 +358,16 @@ class HaproxyRuntime:
 
     # Runtime socket
 
-    def _run_commands(self, commands: Iterable[str]) -> None:
-        """Run commands in order, batched into as few lines as possible. Raises CommandRejected."""
-        line = ""
+    def _run_commands(self, commands: Iterable[str]) -> str:
+        """Run all commands in order, batched into as few lines as possible. Return the first error response, or ""."""
+        line, size, errors = "", 0, list[str]()
         for command in (*commands, ""):
-            if line and (not command or len(line) + len(command) > _LINE_BYTES):
-                error_line = next((output for output in self._send(line).splitlines() if output not in _SUCCESS_RESPONSES), "")
-                if error_line:
-                    raise CommandRejected(line, error_line)
-                line = ""
+            if line and (not command or size + len(command.encode()) > _LINE_BYTES):
+                errors += [output for output in self._send(line).splitlines() if output not in _SUCCESS_RESPONSES]
+                line, size = "", 0
             line += f"; {command}" if line else command
+            size += len(command.encode()) + 2
+        return errors[0] if errors else ""
 
     def _expect(self, command: str, word: str) -> None:
         """Run a command, and raise CommandRejected unless its response contains `word`. "" expects an empty response."""
@@ -362,6 +386,27 @@ class HaproxyRuntime:
             while part := connection.recv(65_536):
                 parts.append(part)
         return b"".join(parts).decode(errors="replace")
+
+
+def _is_word(text: str) -> bool:
+    """Return True if `text` can be an argument of a command and be read back from a map.
+
+    No escape exists for a line ending, for the `#` that refers to a map entry, or for the `<<` that starts a payload.
+    """
+    is_syntax = " " in text or text.startswith("#") or text.endswith("<<")
+    return text.isprintable() and not is_syntax and 0 < len(text.encode()) <= _WORD_BYTES
+
+
+def _escape(word: str) -> str:
+    """Escape a word (see `_is_word`) as one argument of a command."""
+    return word.replace("\\", "\\\\").replace(";", "\\;")
+
+
+def _describe_failure(sites: Sequence[IngressRoute], reason: str) -> str:
+    """Return `reason`, preceded by the first few of the routes that it affects."""
+    names = [f"{site.key[:100]!r} of {site.service}" for site in sites[:_NAMED_ROUTES]]
+    names += [f"{len(sites) - _NAMED_ROUTES} more"] if len(sites) > _NAMED_ROUTES else []
+    return f"{', '.join(names)} (other routes are served): {reason}" if names else reason
 
 
 def _route_key(site: IngressRoute) -> str:

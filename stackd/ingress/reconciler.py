@@ -90,6 +90,7 @@ class IngressReconciler:
         self._apply_seconds = LatencyWindow()
         self._has_removed_orphans = False
         self._checked_at = 0.0
+        self._route_failure = ""
         self._drain_backoff = Backoff(DRAIN_CHECK_SECONDS, CHECK_INTERVAL_SECONDS)
         self._runtime: HaproxyRuntime | None = None
         self._child: subprocess.Popen[bytes] | None = None
@@ -186,12 +187,12 @@ class IngressReconciler:
         self._listeners = listeners
         assert self._runtime is not None
         if has_changed or is_check or is_new:
-            self._runtime.apply(desired)
+            self._route_failure = self._runtime.apply(desired)
         if not has_changed:
             self._runtime.remove_drained()
-        return (
-            f"too many services have HTTP routes (the limit is {BACKENDS})" if self._runtime.exceeds_backends(desired) else ""
-        )
+        if self._runtime.exceeds_backends(desired):
+            return f"too many services have HTTP routes (the limit is {BACKENDS})"
+        return self._route_failure
 
     def _find_or_start(self, program: str, folder: Path, ports: tuple[int, int], *, by_tls: bool) -> bool:
         """Adopt or start an HAProxy with the right configuration and ports. Return True if it wasn't known before."""
