@@ -16,6 +16,7 @@ from stackd.cli.core.exit import install_interrupt_handler, run_and_exit
 from stackd.cli.core.groups import CommandEntry, SectionedGroup
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.options import example
+from stackd.cli.core.output import escaped_output
 
 COMPLETE_VARIABLE = "_STACKD_COMPLETE"
 """Environment variable set by the scripts from `stackd completion` to request completions."""
@@ -102,6 +103,7 @@ def cli() -> None:
     """
 
 
+@escaped_output()
 def run(arguments: Sequence[str], invocation: Invocation) -> int:
     """Run one command line and return its exit code. Errors are printed to stderr."""
     color = False if invocation.environment.get("NO_COLOR") else None

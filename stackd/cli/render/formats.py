@@ -11,13 +11,14 @@ import msgspec
 
 from stackd.api.views import API_VERSION, WarningView
 from stackd.base import truncation
+from stackd.base.control_characters import escape_line
 
 _GAP = "   "
 
 
 def table(headers: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """Format a table with left-aligned columns, three spaces apart, and no trailing whitespace."""
-    lines = [tuple(headers), *(tuple(row) for row in rows)]
+    lines = [tuple(headers), *(tuple(map(escape_line, row)) for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(headers))]
     return "\n".join(_GAP.join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip() for line in lines)
 

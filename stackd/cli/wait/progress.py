@@ -16,10 +16,12 @@ from typing import Protocol
 import click
 
 from stackd.api.control.service import EVENTS, WATCH, EventsRequest, ListRequest, Services
+from stackd.base.control_characters import escape_controls
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import SECOND, Duration
 from stackd.cli.core.errors import RolledBack, RolloutFailed, RolloutTimedOut, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
+from stackd.cli.core.output import raw_stream
 from stackd.cli.core.reconnect import stream_with_reconnect
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, Verdict, latest_change, outcome, progress_lines, verdicts
 
@@ -75,13 +77,15 @@ class LiveProgress:
         from rich.console import Console
         from rich.live import Live
 
-        self._live = Live(console=Console(stderr=True, highlight=False), auto_refresh=False)
+        console = Console(file=raw_stream(err=True), highlight=False)
+        self._live = Live(console=console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
         self._live.start()
 
     def show(self, lines: Mapping[str, str]) -> None:
         from rich.text import Text
 
-        self._live.update(Text("\n".join(lines.values()), no_wrap=True, overflow="ellipsis"), refresh=True)
+        text = escape_controls("\n".join(lines.values()))
+        self._live.update(Text(text, no_wrap=True, overflow="ellipsis"), refresh=True)
 
     def close(self) -> None:
         self._live.stop()

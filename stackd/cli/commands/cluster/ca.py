@@ -213,8 +213,10 @@ def user(
         raise click.UsageError("--docker-certs cannot be combined with --out or --token")
     if remove and (as_token or out is not None or docker_certs is not None or expiry):
         raise click.UsageError("--rm cannot be combined with other options")
-    if out is not None and out.exists():
-        raise _write_error(out, "file already exists")
+    docker_files = [docker_certs / file for file in ("ca.pem", "cert.pem", "key.pem")] if docker_certs is not None else []
+    for path in docker_files if out is None else [out]:
+        if os.path.lexists(path):
+            raise _write_error(path, "file already exists")
     with invocation.daemon() as daemon:
         if role is None:
             daemon.call(REMOVE_USER, UserRequest(name=name))
@@ -227,8 +229,8 @@ def user(
         issued = daemon.call(ISSUE_USER, request)
     context = _build_context(name, role, key, issued)
     if docker_certs is not None:
-        for file, text in (("ca.pem", context.roots), ("cert.pem", context.certificate), ("key.pem", context.key)):
-            _print_or_write(text, docker_certs / file)
+        for path, text in zip(docker_files, (context.roots, context.certificate, context.key), strict=True):
+            _print_or_write(text, path)
         return
     _print_or_write(f"{encode_token(context)}\n" if as_token else encode_context(context), out)
 
@@ -259,7 +261,7 @@ def _print_or_write(text: str, out: Path | None) -> None:
 
 
 def _write_error(out: Path, reason: str) -> StackdError:
-    return StackdError("cli.context.not_written", f"cannot write {out}: {reason}", hint="choose another file with --out")
+    return StackdError("cli.context.not_written", f"cannot write {out}: {reason}", hint="choose another path")
 
 
 @ca.command(epilog=example("stackd cluster ca users"))

@@ -15,6 +15,7 @@ from stackd.base.time import SECOND, Duration
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, example, host_option, output_option
+from stackd.cli.core.output import raw_stream
 from stackd.cli.render.formats import document
 from stackd.cli.render.qrcode import format_qr_code
 
@@ -72,5 +73,5 @@ def invite(invocation: Invocation, user: str, stay: Duration) -> None:
         click.echo(document("Invitation", found))
         return
     if sys.stdout.isatty() and (code := format_qr_code(found.url)):
-        click.echo(code)
+        click.echo(code, file=raw_stream())
     click.echo(f"{found.url}\nThe link works once, expires in an hour, and signs in as {user} ({found.role}).")

@@ -12,9 +12,11 @@ import msgspec
 
 from stackd.api.control.service import LOGS, LogsRequest
 from stackd.api.views import LogLineView
+from stackd.base.control_characters import escape_line
 from stackd.base.time import MILLISECOND, Duration
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.core.output import raw_stream
 from stackd.cli.core.reconnect import stream_with_reconnect
 from stackd.cli.core.time_options import SINCE, since_ns
 from stackd.cli.render.formats import json_line
@@ -54,7 +56,7 @@ def logs(
     with invocation.daemon() as daemon:
         for block in _follow_batches(daemon, request) if follow else _stream_batches(daemon, request):
             for is_error, lines in groupby(block, printer.is_error):
-                click.echo("\n".join(map(printer.text, lines)), err=is_error)
+                click.echo("\n".join(map(printer.text, lines)), file=None if invocation.as_json else raw_stream(err=is_error))
 
 
 def _stream_batches(daemon: Daemon, request: LogsRequest) -> Iterator[Sequence[LogLineView]]:
@@ -107,7 +109,7 @@ class _JsonFormatter:
 
 
 class _TextFormatter:
-    """Formats log lines with a task@node prefix, padded to the widest prefix seen so far."""
+    """Formats log lines with a task@node prefix, padded to the widest prefix seen so far. What a task printed stays raw."""
 
     def __init__(self, *, timestamps: bool) -> None:
         self._timestamps = timestamps
@@ -117,9 +119,9 @@ class _TextFormatter:
         return bool(line.warning) or line.stream == "stderr"
 
     def text(self, line: LogLineView) -> str:
-        origin = f"{line.task}@{line.node}" if line.node else line.task
+        origin = escape_line(f"{line.task}@{line.node}" if line.node else line.task)
         self._width = max(self._width, len(origin))
         if line.warning:
-            return f"warning: {origin}: {line.warning}"
+            return f"warning: {origin}: {escape_line(line.warning)}"
         time = f"{line.at} " if self._timestamps else ""
         return f"{time}{origin.ljust(self._width)} | {line.line}"

@@ -22,6 +22,7 @@ from stackd.api.control.service import (
 )
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView
+from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
@@ -180,7 +181,7 @@ def _confirm(
     what = f"This {' and '.join(effects)}."
     if not invocation.interactive:
         raise Refused("apply.confirm", what, hint="use --yes to skip the confirmation")
-    if not click.confirm(f"{what} Continue?", err=True):
+    if not click.confirm(f"{escape_line(what)} Continue?", err=True):  # `input` writes to the terminal directly
         raise Refused("apply.declined", "nothing was changed")
     return True
 

@@ -257,6 +257,13 @@ def test_ca_user_writes_the_context_with_mode_0600_and_never_overwrites(stackd: 
     assert len(stackd.control.requests) == before, "no certificate is issued if the context can't be written"
 
 
+def test_ca_user_issues_no_certificate_if_a_docker_file_exists(stackd: CliRunner, tmp_path: Path) -> None:
+    (tmp_path / "key.pem").touch()
+    ended = stackd("cluster", "ca", "user", "ann", "--role", "viewer", "--docker-certs", str(tmp_path))
+    assert "error[cli.context.not_written]" in ended.err
+    assert not stackd.control.requests
+
+
 def test_ca_users_lists_users_and_ca_user_rm_revokes_one(stackd: CliRunner) -> None:
     stackd.control.user_list = (UserView(name="ann", role="viewer", created_at="2026-05-01T11:55:00.000Z"),)
     assert stackd("cluster", "ca", "users").out == "NAME   ROLE     CREATED\nann    viewer   5 minutes ago\n"
