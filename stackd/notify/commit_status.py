@@ -12,6 +12,7 @@ from urllib.parse import quote, urlsplit
 
 from stackd.base.errors import StackdError
 from stackd.notify.http_post import PostRequest
+from stackd.notify.plain_text import plain_line
 
 MAX_DESCRIPTION_LENGTH = 140
 """Maximum length of a status description on GitHub. Other forges allow more."""
@@ -71,7 +72,7 @@ def build_status_request(forge: Forge, location: str, token: str, source: str, s
     """Build the request that sets a commit's status. `location` is the repository's git URL."""
     base, host, path = _split_git_url(location)
     state = _STATE_NAMES[forge][list(Outcome).index(status.outcome)]
-    name, description = f"stackd/{source}", status.description[:MAX_DESCRIPTION_LENGTH]
+    name, description = f"stackd/{source}", plain_line(status.description)[:MAX_DESCRIPTION_LENGTH]
     if forge is Forge.GITLAB:
         url = f"{base}/api/v4/projects/{quote(path, safe='')}/statuses/{status.commit}"
         return PostRequest(url, {"state": state, "name": name, "description": description}, {"PRIVATE-TOKEN": token})

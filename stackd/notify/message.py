@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from stackd.notify.plain_text import plain_line, plain_text
+
 COMMIT_DIGITS = 12
 
 MAX_LOG_LINES = 5
@@ -32,7 +34,7 @@ class Notification:
 def title(source: str, notifications: Sequence[Notification]) -> str:
     """Return the one-line title of a notification."""
     first, others = notifications[0], len(notifications) - 1
-    return f"[{source}] {first.what}" + (f", and {others} more" if others else "")
+    return plain_line(f"[{source}] {first.what}") + (f", and {others} more" if others else "")
 
 
 def body(notifications: Sequence[Notification]) -> str:
@@ -41,16 +43,18 @@ def body(notifications: Sequence[Notification]) -> str:
 
 
 def _lines(one: Notification, *, with_what: bool) -> list[str]:
-    lines = [one.what] if with_what else []
-    lines += [one.why] if one.why else []
-    lines += [f"> {line}" for line in one.evidence[-MAX_LOG_LINES:]]
-    lines += [f"Next: {one.next}"] if one.next else []
+    lines = [plain_line(one.what)] if with_what else []
+    lines += [plain_text(one.why)] if one.why else []
+    lines += [f"> {plain_line(line)}" for line in one.evidence[-MAX_LOG_LINES:]]
+    lines += [f"Next: {plain_text(one.next)}"] if one.next else []
     lines += [f"Commit: {one.commit[:COMMIT_DIGITS]}"] if one.commit else []
     return lines
 
 
 def document(source: str, notifications: Sequence[Notification]) -> dict[str, Any]:
-    """Return the JSON payload of a webhook notification. Chat services that accept JSON display its `text` field."""
+    """Return the JSON payload of a webhook notification. Chat services that accept JSON display its `text` field, which
+    is made inert; `news` is exact.
+    """
     return {
         "text": "\n".join(filter(None, (title(source, notifications), body(notifications)))),
         "source": source,

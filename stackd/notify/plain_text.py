@@ -1,0 +1,27 @@
+"""Makes text from logs, stack files and commits inert in chat services. No I/O.
+
+A webhook's receiver is unknown, and each service has its own escapes. So the characters that form mentions, links and HTML are
+replaced with similar ones or separated by an invisible one, which works for all of them.
+"""
+
+from __future__ import annotations
+
+import re
+
+from stackd.base.control_characters import escape_controls
+
+_ANGLE_BRACKETS = str.maketrans("<>", "\u2039\u203a")
+"""Replaces angle brackets with single guillemets."""
+
+_MARKUP_START = re.compile(r"@(?!sha256:)(?=\S)|\](?=[(\[:])|&(?=#?\w+;)")
+"""A mention, the target of a Markdown link, or an HTML entity. Image digests stay intact, so that they can be copied."""
+
+
+def plain_text(text: str) -> str:
+    """Return `text` without control characters, mentions, HTML, or links that hide their target."""
+    return _MARKUP_START.sub("\\g<0>\N{ZERO WIDTH SPACE}", escape_controls(text).translate(_ANGLE_BRACKETS))
+
+
+def plain_line(text: str) -> str:
+    """Return `text` as one line of plain text."""
+    return plain_text(" ".join(text.splitlines()))
