@@ -26,6 +26,7 @@ from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import Retry, StackdError
 from stackd.base.records import Record
 from stackd.base.time import SECOND, Instant
+from stackd.base.truncation import truncate_middle
 
 RESTIC = "restic"
 _EXIT_WITH_PARENT = ("setpriv", "--pdeathsig", "INT", "--")
@@ -344,6 +345,11 @@ _MISSING_REPOSITORY_TEXTS = ("no such file or directory", "does not exist", "fil
 unknown access key.
 """
 
+_FULL_DISK_TEXTS = ("no space left on device", "disk quota exceeded")
+"""Error texts of a full disk. restic prints them for each file, and its fatal message only counts the errors."""
+
+_CAUSE_CHARACTERS = 300
+
 
 def _convert_error(code: int, text: str) -> StackdError:
     """Convert restic's exit code and stderr to a StackdError. Before restic 0.17, every failure has exit code 1."""
@@ -358,6 +364,9 @@ def _convert_error(code: int, text: str) -> StackdError:
     ):
         hint = "mount the repository's disk if it isn't mounted, or run `stackd backup target add` to create a repository"
         return StackdError("backup.repository.missing", "no restic repository found", hint=hint)
+    if full := next((line for line in text.splitlines() if any(sign in line.lower() for sign in _FULL_DISK_TEXTS)), ""):
+        hint = "free space on that disk, and try again"
+        return _failure(f"the disk is full: {truncate_middle(full, _CAUSE_CHARACTERS)}", hint)
     if code == _EXIT_UNREADABLE_FILES:
         return _failure(f"some files could not be read: {words}")
     return _failure(words or f"exited with code {code}")
@@ -375,5 +384,5 @@ def _extract_fatal_message(text: str) -> str:
     return last
 
 
-def _failure(words: str) -> StackdError:
-    return StackdError("backup.repository.failed", f"restic: {words}", retry=Retry.LATER)
+def _failure(words: str, hint: str | None = None) -> StackdError:
+    return StackdError("backup.repository.failed", f"restic: {words}", hint=hint, retry=Retry.LATER)
