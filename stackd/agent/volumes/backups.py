@@ -13,7 +13,7 @@ import os
 import shutil
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from pathlib import Path
 from typing import Protocol
 
@@ -41,6 +41,9 @@ PRE_BACKUP_TIMEOUT_SECONDS = 3600.0
 
 OUTPUT_CHARACTERS = 500
 """Maximum length of the pre-backup command's output in an error message."""
+
+_STAGING = ".restoring"
+"""Directory next to a volume's data that receives a snapshot. It exists only while a restore is incomplete."""
 
 
 class ReportProgress(Protocol):
@@ -159,30 +162,46 @@ class VolumeBackupRunner:
 
     async def restore(self, restic: Restic, order: Restore, report: ReportProgress) -> bool:
         """Restore a snapshot. Return True if it replaced existing content, which is then kept in the volume `order.into`."""
-        with self._exclusive(order.over or order.into):
-            if await self._volumes.volume_folder(order.into) is not None:
-                raise StackdError("backup.volume.exists", f"volume {order.into} already exists on this node")
-            is_done = False
+        with self._exclusive(order.into), self._exclusive(order.over) if order.over else nullcontext():
+            await self._check_target(order.into)
+            holds_data = False
+
+            def keep() -> None:
+                nonlocal holds_data
+                holds_data = True
+
             try:
                 folder = await self._volumes.volume_folder(order.into, make=True)
                 assert folder is not None
+                folder.with_name(_STAGING).mkdir(exist_ok=True)
                 report("restoring the snapshot")
                 await _restore_into(restic, order.snapshot, folder)
                 if order.over:
-                    was_empty = await self._exchange(order.over, folder, report)
-                is_done = True
+                    await self._exchange(order.over, folder, report, keep)
+                else:
+                    keep()
             finally:
-                if not is_done:
+                if not holds_data:
                     await self._volumes.remove_volume(order.into)
-            if not order.over:
-                return False
-            if was_empty:
-                await self._volumes.remove_volume(order.into)
-            return not was_empty
+            return holds_data and bool(order.over)
 
-    async def _exchange(self, volume: str, fresh: Path, report: ReportProgress) -> bool:
-        """Swap the directory `fresh` with the volume's content, once its tasks have stopped. Return True if the volume was
-        empty.
+    async def remove_volume(self, name: str) -> None:
+        """Delete a volume. Raises StackdError if it is being backed up or restored."""
+        with self._exclusive(name):
+            await self._volumes.remove_volume(name)
+
+    async def _check_target(self, volume: str) -> None:
+        """Raise StackdError if a volume exists, unless it is the empty, unused remainder of an interrupted restore."""
+        folder = await self._volumes.volume_folder(volume)
+        if folder is None:
+            return
+        if not folder.with_name(_STAGING).exists() or any(folder.iterdir()) or self._tasks.users_of(volume):
+            raise StackdError("backup.volume.exists", f"volume {volume} already exists on this node")
+
+    async def _exchange(self, volume: str, fresh: Path, report: ReportProgress, keep: Callable[[], None]) -> None:
+        """Swap the directory `fresh` with the volume's content, once its tasks have stopped.
+
+        Calls `keep` as soon as `fresh` holds the volume's previous data, so that no later failure deletes it.
         """
         async with self._tasks.lock_volume(volume):
             if self._tasks.users_of(volume):
@@ -190,9 +209,7 @@ class VolumeBackupRunner:
                 await self._tasks.wait_unused(volume)
             present = await self._volumes.volume_folder(volume, make=True)
             assert present is not None
-            was_empty = not any(present.iterdir())
-            _exchange(present, fresh)
-            return was_empty
+            _exchange(present, fresh, keep if any(present.iterdir()) else lambda: None)
 
     @contextmanager
     def _exclusive(self, volume: str) -> Iterator[None]:
@@ -226,8 +243,9 @@ def _result(made: SnapshotResult, added_before: int, held_seconds: float) -> Bac
 
 async def _restore_into(restic: Restic, snapshot: str, folder: Path) -> None:
     """Replace an empty directory with a snapshot's content, including the top directory's owner and mode."""
-    staging = folder.with_name(".restoring")
-    await asyncio.to_thread(shutil.rmtree, staging, ignore_errors=True)
+    staging = folder.with_name(_STAGING)
+    for stale in list(staging.iterdir()):
+        await asyncio.to_thread(shutil.rmtree, stale, ignore_errors=True)
     await restic.restore(snapshot, staging)
     found = list(staging.iterdir())
     if len(found) != 1 or not found[0].is_dir():
@@ -237,12 +255,18 @@ async def _restore_into(restic: Restic, snapshot: str, folder: Path) -> None:
     staging.rmdir()
 
 
-def _exchange(first: Path, second: Path) -> None:
-    """Swap two directories atomically if the file system supports it, else with three renames."""
+def _exchange(present: Path, fresh: Path, on_moved: Callable[[], None]) -> None:
+    """Swap two directories atomically if the file system supports it, else with three renames.
+
+    The content of `present` is always at one of the two paths. `on_moved` is called once it is at `fresh`.
+    """
     try:
-        rename_exchange(str(first), str(second))
+        rename_exchange(str(present), str(fresh))
     except OSError:
-        aside = first.with_name(".exchanging")
-        os.rename(first, aside)
-        os.rename(second, first)
-        os.rename(aside, second)
+        aside = fresh.with_name(".exchanging")
+        os.rename(fresh, aside)
+        os.rename(present, fresh)
+        on_moved()
+        os.rename(aside, present)
+    else:
+        on_moved()

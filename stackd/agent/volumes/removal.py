@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
+from typing import Protocol
 
-from stackd.agent.executor.base import VolumeBackend
 from stackd.api.agent.messages import FromAgent, FromManager, RemoveVolumes, VolumesRemoved
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import StackdError
@@ -12,7 +12,11 @@ from stackd.base.errors import StackdError
 log = logging.getLogger(__name__)
 
 
-async def remove_volumes(volumes: VolumeBackend, request: RemoveVolumes, stream: Stream[FromManager, FromAgent]) -> None:
+class VolumeRemover(Protocol):
+    async def remove_volume(self, name: str) -> None: ...
+
+
+async def remove_volumes(volumes: VolumeRemover, request: RemoveVolumes, stream: Stream[FromManager, FromAgent]) -> None:
     """Delete the volumes, and report those that were deleted. The manager requests the others again in the next session."""
     removed: list[str] = []
     for name in request.names:

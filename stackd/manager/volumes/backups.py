@@ -10,6 +10,8 @@ from contextlib import aclosing
 from itertools import chain, count
 from typing import Protocol
 
+import msgspec
+
 from stackd.api.agent.volumes import BACKUP_FEATURE, BackUp, BackupResult, ListSnapshots, Restore, VolumeReport
 from stackd.backup.repository import Repository
 from stackd.backup.snapshots import Snapshot, restorable_snapshots
@@ -27,6 +29,11 @@ from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 
 _read_repository = decoder(Repository)
+
+_NAME_TAKEN = "backup.volume.exists"
+
+_CLEAN_FAILURES = ("backup.repository.", "backup.restic.", "backup.snapshot.", "backup.volume.busy")
+"""Prefixes of the errors after which the node has removed what a restore created. After any other, volumes may remain."""
 
 
 class Opener(Protocol):
@@ -165,21 +172,70 @@ class VolumeBackups:
             if not beside and copy.node_id != node_id and task_using(view, copy) is not None:
                 hint = "scale the service to 0 first, or restore on that node"
                 raise Refused("volume.in_use", f"volume {name} is in use by a task on {copy.hostname}", hint=hint)
-        into = beside or unused_name(view, f"{name}.before-{snapshot.id}")
-        operation = Restore(snapshot=snapshot.id, into=into, over="" if beside else name)
+        backup = VolumeBackup(target=target.name, at=snapshot.at, snapshot=snapshot.id)
+        record = RecordRestore(name=beside or name, node=node_id, backup=backup, principal=principal)
         kept = ""
-        reports = self.operations(node_id).run(self.unseal(target), operation)
+        reports = self.run_restore(record, target, replaces=not beside)
         async with aclosing(reports):
-            async for report in reports:
+            async for report, into in reports:
                 await self._stop_users(report, name, node_id, "its volume is being restored", principal)
                 if report.step:
                     yield report.step
                 kept = into if report.kept else ""
-        backup = VolumeBackup(target=target.name, at=snapshot.at, snapshot=snapshot.id)
-        await self._command(RecordRestore(name=beside or name, node=node_id, backup=backup, kept=kept, principal=principal))
         if not beside:
             await self._move_affinity(name, node_id, principal)
         yield kept
+
+    async def run_restore(
+        self, record: RecordRestore, target: BackupTarget, *, replaces: bool
+    ) -> AsyncGenerator[tuple[VolumeReport, str]]:
+        """Run and record a restore, yielding each report with the name of the volume that receives the snapshot.
+
+        With `replaces`, the snapshot then replaces the content of the volume `record.name`. A name that is taken on the node
+        belongs to the leftover of an earlier restore, which may be the only copy of its data: it is listed and skipped.
+        """
+        while True:
+            into = unused_name(self._view, f"{record.name}.before-{record.backup.snapshot}") if replaces else record.name
+            operation = Restore(snapshot=record.backup.snapshot, into=into, over=record.name if replaces else "")
+            try:
+                async with aclosing(self._attempt_restore(record, target, operation)) as reports:
+                    async for report in reports:
+                        yield report, into
+                return
+            except StackdError as error:
+                if not replaces or error.code != _NAME_TAKEN or not self._view.copies_of(into):
+                    raise
+
+    async def _attempt_restore(
+        self, record: RecordRestore, target: BackupTarget, operation: Restore
+    ) -> AsyncGenerator[VolumeReport]:
+        """Run one restore. The volumes that it creates are recorded first, so that an interruption leaves none unlisted.
+
+        A name that the user chose is recorded only once the node has accepted it, because it may belong to a foreign volume.
+        """
+        operations, repository = self.operations(record.node), self.unseal(target)
+        names = filter(None, (operation.into, operation.over))
+        created = tuple(name for name in names if self._view.volumes.get(f"{name}@{record.node}") is None)
+        started = msgspec.structs.replace(record, created=created, stage="started")
+        is_listed = bool(operation.over)
+        if is_listed:
+            await self._command(started)
+        kept = ""
+        try:
+            async with aclosing(operations.run(repository, operation)) as reports:
+                async for report in reports:
+                    if not is_listed:
+                        await self._command(started)
+                        is_listed = True
+                    kept = operation.into if report.kept else ""
+                    yield report
+        except StackdError as error:
+            if is_listed and error.code.startswith(_CLEAN_FAILURES):
+                await self._command(msgspec.structs.replace(started, stage="failed"))
+            elif error.code == _NAME_TAKEN and operation.over in created:
+                await self._command(msgspec.structs.replace(started, stage="failed", created=(operation.over,)))
+            raise
+        await self._command(msgspec.structs.replace(record, created=created, kept=kept))
 
     async def _move_affinity(self, name: str, node_id: NodeId, principal: Principal) -> None:
         """Move the volume's affinity to the node that now has the data, so that its tasks run there."""

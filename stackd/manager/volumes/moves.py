@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack, aclosing
 
-from stackd.api.agent.volumes import BackUp, BackupResult, Restore, VolumeReport
+from stackd.api.agent.volumes import BackUp, BackupResult, VolumeReport
 from stackd.base.errors import Refused, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, RestartVolumeUsers
@@ -22,7 +22,7 @@ from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
-from stackd.manager.volumes.backups import VolumeBackups, snapshot_label, unused_name
+from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
 
 
 def volume_group(view: View, copy: Volume) -> tuple[list[Volume], list[Service]]:
@@ -115,12 +115,10 @@ class VolumeMover:
         self, view: View, name: str, made: BackupResult, target: BackupTarget, to: NodeId, principal: Principal
     ) -> None:
         """Restore a volume on the destination. An existing stale copy is kept under another name."""
-        into = unused_name(view, f"{name}.before-{made.snapshot}")
-        operation = Restore(snapshot=made.snapshot, into=into, over=name)
-        report = await self._backups.operations(to).result(self._backups.unseal(target), operation)
         backup = VolumeBackup(target=target.name, at=view.now, snapshot=made.snapshot, size_bytes=made.size_bytes)
-        kept = into if report.kept else ""
-        await self._command(RecordRestore(name=name, node=to, backup=backup, kept=kept, principal=principal))
+        record = RecordRestore(name=name, node=to, backup=backup, principal=principal)
+        async for _ in self._backups.run_restore(record, target, replaces=True):
+            pass
 
 
 async def _until_made(reports: AsyncGenerator[VolumeReport]) -> AsyncIterator[VolumeReport]:

@@ -222,3 +222,24 @@ def test_backup_waits_for_a_locked_repository(tmp_path: Path) -> None:
         assert [one.id for one in await restic.snapshots("data")] == [made.snapshot]
 
     run_scenario(tmp_path, scenario)
+
+
+def test_restore_replaces_an_incomplete_one_and_keeps_old_data_if_interrupted_after_the_swap(tmp_path: Path) -> None:
+    @asynccontextmanager
+    async def interrupted(volume: str) -> AsyncGenerator[None]:
+        yield
+        raise StackdError("backup.failed", "interrupted")
+
+    async def scenario(node: FakeNode, restic: Restic, folder: Path) -> None:
+        await restic.open()
+        made = await node.keeper.back_up(restic, DATA, ignore_progress)
+        (folder / "table").write_text("two")
+        await node.wait_unused("data")
+        for name in ("_data", ".restoring/_data"):
+            (tmp_path / "volumes/before" / name).mkdir(parents=True)
+        node.lock_volume = interrupted  # type: ignore[method-assign]
+        with pytest.raises(StackdError, match="interrupted"):
+            await node.keeper.restore(restic, Restore(snapshot=made.snapshot, into="before", over="data"), ignore_progress)
+        assert ((folder / "table").read_text(), (tmp_path / "volumes/before/_data/table").read_text()) == ("one", "two")
+
+    run_scenario(tmp_path, scenario)

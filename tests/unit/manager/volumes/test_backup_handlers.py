@@ -69,6 +69,7 @@ class Node:
     def __init__(self) -> None:
         self.asked: list[object] = []
         self.failure = ""
+        self.restore_errors: list[str] = []
         self.restoring: Callable[[], object] = lambda: None
         self.works = VolumeOperations(self._hear)
 
@@ -88,6 +89,8 @@ class Node:
                 report = msgspec.structs.replace(report, made=made)
             case ListSnapshots():
                 report = msgspec.structs.replace(report, snapshots=SNAPSHOTS)
+            case Restore() if self.restore_errors:
+                report = msgspec.structs.replace(report, code=self.restore_errors.pop(), error="failed")
             case Restore():
                 self.restoring()
                 self.works.on_message(VolumeReport(number=request.number, step="waits", stops=True))
@@ -225,5 +228,48 @@ def test_volume_moves_with_its_service_and_stays_in_place_on_failure() -> None:
 
     def homes(manager: LiveManager) -> set[str]:
         return {copy.key for copy in manager.view.volumes.values() if copy.holders}
+
+    beside(story)
+
+
+async def restore(manager: LiveManager, name: str = "") -> None:
+    async for _ in manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="shop_data", name=name), ANN):
+        pass
+
+
+def listed(manager: LiveManager) -> set[str]:
+    return {copy.name for copy in manager.view.volumes.values()}
+
+
+@pytest.mark.parametrize(
+    ("code", "left"), [("manager.volume.lost", {"shop_data.before-bbbb"}), ("backup.repository.failed", set())]
+)
+def test_failed_restore_lists_what_may_remain_and_can_be_repeated(code: str, left: set[str]) -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        node.restore_errors = [code]
+        with pytest.raises(StackdError):
+            await restore(manager)
+        assert listed(manager) == {"shop_data", *left}
+        await restore(manager)
+        assert len(listed(manager)) == len(left) + 2
+
+    beside(story)
+
+
+def test_restore_lists_and_skips_an_unrecorded_leftover() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        node.restore_errors = ["backup.volume.exists"]
+        await restore(manager)
+        assert listed(manager) == {"shop_data", "shop_data.before-bbbb", "shop_data.before-bbbb-2"}
+
+    beside(story)
+
+
+def test_restore_under_a_taken_name_does_not_list_the_foreign_volume() -> None:
+    async def story(manager: LiveManager, node: Node) -> None:
+        node.restore_errors = ["backup.volume.exists"]
+        with pytest.raises(StackdError):
+            await restore(manager, "foreign")
+        assert listed(manager) == {"shop_data"}
 
     beside(story)
