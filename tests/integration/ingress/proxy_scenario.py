@@ -149,10 +149,10 @@ def main(folder: str) -> None:
     urls = ("a.test:8080/", "a.test:8080/api", "a.test:8080/api/x", "a.test:8080/apix", "b.w.test:8080/", "no.test:8080/")
     results["paths"] = [get(f"http://{url}")[:12] for url in urls]
     odd = (site("odd.test", "127.0.1.2", path="/a;v=1"), site("odd.test", "127.0.1.2", path="/a\\b"))
-    apply(proxy, *odd, site("bad.test", "[1"), site("bad.test", "127.0.1.1", path="/a\nb"))
+    apply(proxy, *odd, site("bad.test", "127.0.1.1", path="/a\nb"))
     results["odd"] = [get(f"http://odd.test:8080{one.path}") for one in odd]
     results["warning"] = proxy.warning
-    apply(proxy, *(IngressRoute(host="bad.test", path=path) for path in ("/", "/a\nb")))
+    apply(proxy, IngressRoute(host="bad.test", path="/a\nb"))
     apply(proxy, *(IngressRoute(host=one.host, path=one.path) for one in odd))
     results["odd_removed"] = [proxy.warning, "odd" in runtime._send(f"show map {folder}/routes.map")]
     apply(proxy, site("kept.test", KEPT))

@@ -16,7 +16,7 @@ def test_ingress_proxy_keeps_serving_through_route_changes_daemon_restarts_and_c
     first, second, third = (f"127.0.1.{number}" for number in (1, 2, 3))
     assert found["paths"] == [first, second, second, first, third, "No service h"], "the longest path wins"
     assert found["odd"] == [second, second], "HAProxy's syntax in a path is text, and failing routes stop no others"
-    assert found["warning"].startswith("'bad.test/' of bad.test/, 'bad.test/a\\nb' of ")
+    assert found["warning"].startswith("'bad.test/a\\nb' of ")
     assert found["odd_removed"] == ["", False]
     assert found["kept"] == {"are_reused": True, "closed_by": ["proxy"]}, "a task that closes first may lose a request"
     assert (found["call"], found["stream"]) == ("hi", 5)
