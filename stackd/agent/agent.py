@@ -343,7 +343,7 @@ class Agent:
                     if volumes is not None:
                         volumes.handle(message)
                 case RemoveVolumes():
-                    group.create_task(remove_volumes(self._executor.volumes, message, stream))
+                    group.create_task(remove_volumes(self._backups or self._executor.volumes, message, stream))
                 case NodeNetworks(peers=peers):
                     self._executor.networks.apply(message)
                     if peers:

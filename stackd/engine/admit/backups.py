@@ -67,13 +67,21 @@ def report_backup(draft: Draft, given: ReportBackup) -> Applied:
 
 
 def record_restore(draft: Draft, given: RecordRestore) -> Applied:
-    """Record the volumes that a restore created on a node."""
+    """Record the volumes that a restore creates on a node, and forget those that it has removed again."""
     status = draft.node_statuses.get(given.node)
     hostname = status.description.hostname if status is not None else ""
+    for name in given.created:
+        known = draft.volumes.get(f"{name}@{given.node}")
+        if given.stage == "started":
+            draft.put(known or Volume(name=name, node_id=given.node, hostname=hostname, since=draft.now))
+        elif known is not None and not known.holders and (given.stage == "failed" or name not in (given.name, given.kept)):
+            draft.delete(Volume, known.key)
+    if given.stage != "done":
+        return Applied(changed=True, version=draft.next_version)
     for name, backup in ((given.name, given.backup), (given.kept, None)):
         if name:
             copy = draft.volumes.get(f"{name}@{given.node}") or Volume(name=name, node_id=given.node, hostname=hostname)
-            draft.put(msgspec.structs.replace(copy, since=copy.since or draft.now, backup=backup))
+            draft.put(msgspec.structs.replace(copy, since=copy.since or draft.now, backup=backup, removing=False))
     before = f"; the previous data is in {given.kept}" if given.kept else ""
     text = f"restored from snapshot {given.backup.snapshot} on {hostname}{before}"
     draft.event("volume.restored", given.name, text, principal=given.principal)

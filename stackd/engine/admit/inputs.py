@@ -6,7 +6,7 @@ conflict gets a `Rejected` reply and changes nothing. Inputs are not stored, onl
 
 from __future__ import annotations
 
-from typing import Annotated, ClassVar
+from typing import Annotated, ClassVar, Literal
 
 from stackd.base.ids import NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.levels import since
@@ -564,13 +564,18 @@ class ReportBackup(Record):
 
 
 class RecordRestore(Record):
-    """Report that a node restored `backup` into the volume `name`. `kept` is the volume with the previous data, or ""."""
+    """Report that a node restored `backup` into the volume `name`. `kept` is the volume with the previous data, or "".
+
+    `created` names the volumes that the restore creates, some only temporarily. They are recorded when it has started.
+    """
 
     name: str
     node: NodeId
     backup: VolumeBackup
     principal: Principal
     kept: str = ""
+    created: tuple[str, ...] = ()
+    stage: Literal["started", "failed", "done"] = "done"
 
 
 class RestartVolumeUsers(Record):
