@@ -6,17 +6,14 @@ See `docs/design/021-audit-log.md`.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import msgspec
 
 from stackd.base.time import DAY
-from stackd.engine.state.model import AuditEntry, AuditQueue, Event
+from stackd.engine.state.model import AuditEntry, AuditQueue, Event, Row
 from stackd.engine.state.values import PrincipalKind
 from stackd.engine.state.view import View
-
-if TYPE_CHECKING:
-    from stackd.engine.state.draft import Draft
 
 ENTRIES_MAX = 50_000
 """Maximum number of audit entries: 550 a day for 90 days, and about 8 MB of a snapshot."""
@@ -30,8 +27,16 @@ MESSAGE_BYTES, SUBJECT_BYTES = 400, 160
 """Maximum sizes of an entry's texts. They bound the log, and keep a whole ring buffer of entries within one Raft log entry."""
 
 
+class RowWriter(Protocol):
+    """The write operations of a decision's draft. The view that is passed with it must show these writes."""
+
+    def put(self, row: Row, /) -> None: ...
+
+    def delete(self, kind: type[Row], key: str, /) -> None: ...
+
+
 def is_audited(event: Event) -> bool:
-    """Return True if the event records an action of somebody other than stackd itself."""
+    """Return True if the event records an action of a user, a git source or a node, rather than of stackd itself."""
     return event.principal.kind is not PrincipalKind.SYSTEM
 
 
@@ -45,43 +50,43 @@ def audit_events_after(view: View, seq: int) -> list[Event]:
     return [*sorted(older, key=lambda event: event.seq), *recent]
 
 
-def archive(draft: Draft, event: Event) -> None:
+def archive(view: View, writer: RowWriter, event: Event) -> None:
     """Add an event that leaves the ring buffer to the audit log, if it is an audit event within the retention.
 
     If the log is full, the principal with the most entries loses its oldest one.
     """
-    if not is_audited(event) or event.at < _cutoff(draft):
+    if not is_audited(event) or event.at < _cutoff(view):
         return
-    queue = draft.audit_queues.get(str(event.principal)) or AuditQueue(principal=event.principal)
+    queue = view.audit_queues.get(str(event.principal)) or AuditQueue(principal=event.principal)
     subject, message = _shorten(event.subject, SUBJECT_BYTES), _shorten(event.message, MESSAGE_BYTES)
-    draft.put(AuditEntry(number=queue.end, event=msgspec.structs.replace(event, subject=subject, message=message)))
-    draft.put(msgspec.structs.replace(queue, end=queue.end + 1))
-    if len(draft.audit_entries) > ENTRIES_MAX:
-        _drop_oldest(draft, max(draft.audit_queues.values(), key=lambda one: (one.end - one.first, one.key)), 1)
+    writer.put(AuditEntry(number=queue.end, event=msgspec.structs.replace(event, subject=subject, message=message)))
+    writer.put(msgspec.structs.replace(queue, end=queue.end + 1))
+    if len(view.audit_entries) > ENTRIES_MAX:
+        _drop_oldest(writer, max(view.audit_queues.values(), key=lambda one: (one.end - one.first, one.key)), 1)
 
 
-def expire(draft: Draft) -> None:
+def expire(view: View, writer: RowWriter) -> None:
     """Delete audit entries that are older than the retention, at most EXPIRED_MAX of them."""
-    cutoff, budget = _cutoff(draft), EXPIRED_MAX
-    for queue in list(draft.audit_queues.values()):
+    cutoff, budget = _cutoff(view), EXPIRED_MAX
+    for queue in list(view.audit_queues.values()):
         count = 0
-        while count < budget and (entry := draft.audit_entries.get(queue.entry_key(queue.first + count))):
+        while count < budget and (entry := view.audit_entries.get(queue.entry_key(queue.first + count))):
             if entry.event.at >= cutoff:
                 break
             count += 1
         if count:
-            _drop_oldest(draft, queue, count)
+            _drop_oldest(writer, queue, count)
             budget -= count
 
 
-def _drop_oldest(draft: Draft, queue: AuditQueue, count: int) -> None:
+def _drop_oldest(writer: RowWriter, queue: AuditQueue, count: int) -> None:
     first = queue.first + count
     for number in range(queue.first, first):
-        draft.delete(AuditEntry, queue.entry_key(number))
+        writer.delete(AuditEntry, queue.entry_key(number))
     if first < queue.end:
-        draft.put(msgspec.structs.replace(queue, first=first))
+        writer.put(msgspec.structs.replace(queue, first=first))
     else:
-        draft.delete(AuditQueue, queue.key)
+        writer.delete(AuditQueue, queue.key)
 
 
 def _cutoff(view: View) -> int:

@@ -164,8 +164,8 @@ class Draft(Tables):
             return
         if not self._audit_expired:
             self._audit_expired = True
-            audit.expire(self)
-        audit.archive(self, oldest)
+            audit.expire(self, self)
+        audit.archive(self, self, oldest)
 
     def wake(self, at: Instant, service: ServiceId) -> None:
         """Schedule the service to be reconciled again at `at`. The earliest requested time wins."""
