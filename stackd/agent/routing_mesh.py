@@ -15,11 +15,19 @@ import msgspec
 from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.agent.ingress import IngressNode
-from stackd.api.agent.messages import ROUTING_MESH_FEATURE, FromAgent, FromManager, NetworkBarrierAck, NetworkReport
+from stackd.api.agent.messages import (
+    OVERLAY_FEATURE,
+    ROUTING_MESH_FEATURE,
+    FromAgent,
+    FromManager,
+    NetworkBarrierAck,
+    NetworkReport,
+)
 from stackd.api.rpc.stream import Stream
 from stackd.engine.schedule.filters import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription
 from stackd.net.routing_mesh.desired_state import NodeMeshPorts
+from stackd.net.routing_mesh.members import address_feature
 from stackd.net.routing_mesh.reconciler import RoutingMeshReconciler
 
 log = logging.getLogger(__name__)
@@ -61,7 +69,9 @@ class RoutingMeshNode:
         self._mesh = mesh
 
     def add_features(self, description: NodeDescription) -> NodeDescription:
-        """Add the routing mesh feature to the node description if this node takes part in the mesh."""
+        """Add this host's addresses to the node description, and the routing mesh feature if it takes part in the mesh."""
+        if self._mesh is not None or (self._owner is not None and OVERLAY_FEATURE in description.features):
+            description = msgspec.structs.replace(description, features=(*description.features, address_feature()))
         if self._mesh is None or SHARES_PORTS not in description.features or ON_ONE_ADDRESS in description.features:
             return description
         return msgspec.structs.replace(description, features=(*description.features, ROUTING_MESH_FEATURE))

@@ -23,6 +23,7 @@ from stackd.net.bridge import ipam
 from stackd.net.bridge.ipam import BridgeEndpoint
 from stackd.net.kernel import forward_chain, masquerade
 from stackd.net.kernel.conntrack import UdpFlow, delete_flows, is_local
+from stackd.net.kernel.forwarding import OWNER_ALIAS, Forwarding
 from stackd.net.kernel.netlink import Link, Netlink
 from stackd.net.kernel.nftables import NftFailed, RulesetWatcher
 from stackd.net.ports import rules as ports
@@ -32,7 +33,6 @@ from stackd.net.ports.sharing import PortRegistry
 
 log = logging.getLogger(__name__)
 
-_ALIAS = "stackd "
 _ALIAS_BYTES = 240
 """Maximum length of the bridge's alias. The kernel stores at most 255 bytes."""
 
@@ -46,11 +46,12 @@ class BridgeNetwork:
         """Prepare the bridge network of the data directory `owner`. The bridge is created with the first endpoint."""
         self.publishing = detect_port_backend()
         self._nft = self.publishing.nft
-        self._alias = (_ALIAS + str(owner.resolve()))[-_ALIAS_BYTES:]
+        self._alias = (OWNER_ALIAS + str(owner.resolve()))[-_ALIAS_BYTES:]
         self._pools = pools
         self._lock = threading.Lock()
         self._watcher = RulesetWatcher() if self._nft is not None else None
         self._netlink = Netlink()
+        self._forwarding = Forwarding()
         self._bridge: Link | None = None
         self._subnet: IPv4Network | None = None
         self._endpoints: dict[str, BridgeEndpoint] = {}
@@ -190,6 +191,7 @@ class BridgeNetwork:
     def close(self) -> None:
         """Close the netlink sockets and leave the kernel state unchanged."""
         self._netlink.close()
+        self._forwarding.close()
         if self._watcher is not None:
             self._watcher.close()
 
@@ -218,6 +220,7 @@ class BridgeNetwork:
     def _repair_rules(self) -> Iterator[str]:
         assert self._bridge is not None
         yield from (f"sysctl {name}" for name in self._sysctls() if _enable_sysctl(name))
+        yield from self._sync_forwarding()
         if self._watcher is None or not self._watcher.has_changed():
             return
         before = self._listing()
@@ -322,6 +325,16 @@ class BridgeNetwork:
         with self._changing():
             self._load_table()
             forward_chain.allow_forwarding(self._nft, self._bridge.name)
+            self._sync_forwarding()
+
+    def _sync_forwarding(self) -> list[str]:
+        """Enable or disable filtered forwarding, and return a description of each repair."""
+        return self._forwarding.sync() if self._is_filtered else []
+
+    @property
+    def _is_filtered(self) -> bool:
+        """Return True if forwarding can be limited to the bridge. That takes nftables, and an alias that marks it as ours."""
+        return self._nft is not None and self._alias.startswith(OWNER_ALIAS)
 
     def _sysctls(self) -> tuple[str, ...]:
         """Return the sysctls that must be enabled.
@@ -329,7 +342,8 @@ class BridgeNetwork:
         route_localnet lets replies to clients on 127.0.0.1 arrive over the bridge. The table's first chain prevents its abuse.
         """
         assert self._bridge is not None
-        return "net/ipv4/ip_forward", f"net/ipv4/conf/{self._bridge.name}/route_localnet"
+        localnet = f"net/ipv4/conf/{self._bridge.name}/route_localnet"
+        return (localnet,) if self._is_filtered else ("net/ipv4/ip_forward", localnet)
 
     def _load_table(self) -> None:
         """Reload our nftables table with all published ports.
@@ -357,8 +371,8 @@ class BridgeNetwork:
     def _remove_orphans(self) -> None:
         """Remove the bridges of deleted data directories, since no daemon is left to do so."""
         for link in self._netlink.links():
-            directory = link.alias.removeprefix(_ALIAS)
-            if link.alias.startswith(_ALIAS + "/") and not os.path.isdir(directory):
+            directory = link.alias.removeprefix(OWNER_ALIAS)
+            if link.alias.startswith(OWNER_ALIAS + "/") and not os.path.isdir(directory):
                 self._remove(link.name)
 
     def _remove_own(self) -> None:
@@ -376,6 +390,7 @@ class BridgeNetwork:
             masquerade.drop(bridge)
         forward_chain.revoke_forwarding(self._nft, bridge)
         self._netlink.delete(bridge)
+        self._sync_forwarding()
 
 
 def open_loopback(namespace: str) -> None:

@@ -23,6 +23,7 @@ from stackd.net.kernel.nftables import NftFailed
 from stackd.net.overlay import isolation
 from stackd.net.overlay.apply import OverlayKernel, remove_orphans
 from stackd.net.overlay.endpoint import GATEWAY_INTERFACE, OverlayEndpoint
+from stackd.net.overlay.host_filter import HostFilter
 from stackd.net.overlay.isolation import IsolationFilter
 from stackd.net.overlay.load_balancer import LocalTaskStatus, VipBackends, vip_backends, with_local_status
 from stackd.net.overlay.peers import VxlanPeers
@@ -97,6 +98,7 @@ class OverlayReconciler:
         self._kernel = OverlayKernel(owner)
         self._vxlan = VxlanPeers(self._kernel)
         self._encryption = WireGuard(owner)
+        self._filter = HostFilter(self._kernel.directory, self._encryption.device)
         self._peers: tuple[WireGuardPeer, ...] | None = None
         self._key_round = 0
         self._file = NetworkStateFile(owner)
@@ -133,11 +135,14 @@ class OverlayReconciler:
                 log.info("encrypted networks cannot reach other nodes from this node: reason=%s", reason)
             self._desired = self._file.read()
             self._vxlan.set_desired(self._desired)
+            self._filter.set_networks(self._desired)
             for member, namespace in members:
                 self._members[member.id] = member
                 if member.veths or member.isolation:
                     self._open_endpoint(member, namespace)
             remove_orphans()
+            self._filter.remove_orphans()
+            self._filter.load()
             self._check_drift(count_repairs=False)
             self._update_mtu()
         self._next_check_at = time.monotonic() + CHECK_INTERVAL_SECONDS
@@ -151,6 +156,7 @@ class OverlayReconciler:
                 endpoint.close()
             self._endpoints.clear()
             self._kernel.close()
+            self._filter.close()
 
     def submit(self, message: NodeNetworks) -> None:
         """Queue a network update from a manager, without blocking."""
@@ -183,6 +189,7 @@ class OverlayReconciler:
                 return
             try:
                 self._open_endpoint(member, namespace)
+                self._filter.load()
                 if previous is None:
                     self._connect(member)
                 else:
@@ -255,6 +262,8 @@ class OverlayReconciler:
                 return
             if endpoint := self._endpoints.pop(member.name, None):
                 endpoint.close()
+            self._filter.remove_container(member.name)
+            self._filter.load()
             used = self._used()
             for veth in member.veths:
                 if veth.network not in used:
@@ -311,6 +320,8 @@ class OverlayReconciler:
             previous.close()
         try:
             self._endpoints[member.name] = OverlayEndpoint(namespace)
+            if member.isolation and member.isolation.gateway:
+                self._filter.add_container(member.name, namespace, member.isolation.gateway)
         except FileNotFoundError:
             log.info("cannot find the task's network namespace: task=%s", member.id)
 
@@ -370,7 +381,7 @@ class OverlayReconciler:
                 continue
             if count_repairs and was_there:
                 self._count_repair(describe_drift(operation))
-        for repair in self._vxlan.repair():
+        for repair in (*self._filter.repair(), *self._vxlan.repair()):
             self._count_repair(repair)
         self._vxlan.sync(self._used())
         if self._peers:
@@ -419,6 +430,8 @@ class OverlayReconciler:
         self._sync_wireguard()
         if self._desired != before or self._peers != peers:
             self._vxlan.set_desired(self._desired, self._peers or ())
+            self._filter.set_networks(self._desired)
+            self._filter.load()
             if self._vxlan.measure_mtu():
                 self._update_mtu()
 

@@ -3,7 +3,7 @@
 Each bridge has a table with the same name. Each port has a chain that sends a new connection to a random endpoint; existing
 connections keep theirs. A map finds the chain, so changing one port doesn't affect others. Remote clients keep their source
 address. Clients on this host (including 127.0.0.1) or on the same bridge are masqueraded, so that replies take the same path
-back.
+back. Nothing else is forwarded to the bridge except replies, so a neighbour can't reach an endpoint by routing to its address.
 """
 
 from __future__ import annotations
@@ -86,6 +86,15 @@ table ip {bridge} {{
     chain output {{
         type nat hook output priority -100
 {LOOKUPS}\
+    }}
+    chain forward {{
+        type filter hook forward priority filter
+        oifname != "{bridge}" accept
+        ct state established,related accept
+        ct original ip daddr 127.0.0.0/8 drop
+        iifname "{bridge}" accept
+        ct status dnat accept
+        drop
     }}
     chain postrouting {{
         type nat hook postrouting priority srcnat

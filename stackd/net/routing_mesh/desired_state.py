@@ -34,12 +34,16 @@ class NodeMeshPorts(Record, tag="node-entrances"):
 
     `here` is the node's own advertised address, and `hosts` are the addresses of the mesh's nodes. With `complete`, all ports
     are listed; otherwise only the changed ones.
+
+    `senders` are all addresses from which VXLAN is accepted; they are sent only with `complete`. Without any, for example
+    while a node or the leader runs an earlier version, VXLAN is accepted from everywhere.
     """
 
     here: str
     hosts: tuple[str, ...]
     complete: bool
     entrances: tuple[MeshPort, ...] = ()
+    senders: tuple[str, ...] = ()
 
 
 NO_MESH = NodeMeshPorts(here="", hosts=(), complete=True)
@@ -50,4 +54,5 @@ def merge_mesh_update(known: NodeMeshPorts, message: NodeMeshPorts) -> NodeMeshP
     before = {} if message.complete else {str(one): one for one in known.entrances}
     after = {name: one for name, one in (before | {str(one): one for one in message.entrances}).items() if one.shares}
     ordered = tuple(sorted(after.values(), key=lambda one: (one.number, one.protocol)))
-    return msgspec.structs.replace(message, complete=True, entrances=ordered)
+    senders = message.senders if message.complete else known.senders
+    return msgspec.structs.replace(message, complete=True, entrances=ordered, senders=senders)

@@ -13,10 +13,12 @@ from pathlib import Path
 
 from stackd.net.kernel import forward_chain
 from stackd.net.kernel.conntrack import delete_flows
+from stackd.net.kernel.filter_table import NO_FILTER, FilterTable
+from stackd.net.kernel.forwarding import OWNER_ALIAS, Forwarding
 from stackd.net.kernel.nftables import Nft, NftFailed, RulesetWatcher, open_nft
 from stackd.net.overlay.path_mtu import PathMtuCache
 from stackd.net.overlay.tunnel import inner_mtu
-from stackd.net.routing_mesh import rules
+from stackd.net.routing_mesh import members, rules
 from stackd.net.routing_mesh.desired_state import NO_MESH, MeshPort, NodeMeshPorts, merge_mesh_update
 from stackd.net.routing_mesh.routes import MeshRoutes
 from stackd.util.reconciler import ReconcilerThread
@@ -26,7 +28,6 @@ log = logging.getLogger(__name__)
 CHECK_INTERVAL_SECONDS = 2.0
 """Interval between drift checks of the routing mesh."""
 
-_ALIAS = "stackd "
 _ALIAS_BYTES = 240
 _PROBE_HOSTS = ("192.0.2.1", "192.0.2.2")
 """Documentation addresses (RFC 5737), used to probe nftables support."""
@@ -48,12 +49,14 @@ class RoutingMeshReconciler:
         """Number of repairs of external changes so far."""
         self.conflicts: dict[str, str] = {}
         """A description of each port conflict with a host process, by port."""
-        self._alias = (_ALIAS + str(owner.resolve()))[-_ALIAS_BYTES:]
+        self._alias = OWNER_ALIAS + str(owner.resolve())[len(OWNER_ALIAS) - _ALIAS_BYTES :]
         self._find_owners = port_owners
         self._overrides_host = overrides_host
         self._desired = NO_MESH
         self._is_prepared = False
         self._routes = MeshRoutes()
+        self._forwarding = Forwarding()
+        self._members = FilterTable(members.TABLE)
         self._watcher = RulesetWatcher()
         self._nft: Nft | None = None
         self._has_zones = True
@@ -70,7 +73,7 @@ class RoutingMeshReconciler:
         if self._nft is None:
             return "neither libnftables nor the nft command is installed"
         device = self._routes.device()
-        if device is not None and device.alias != self._alias and Path(device.alias.removeprefix(_ALIAS)).is_dir():
+        if device is not None and device.alias != self._alias and Path(device.alias.removeprefix(OWNER_ALIAS)).is_dir():
             return f"another daemon on this host owns the device {rules.DEVICE}"
         try:
             self._nft.run(rules.render_zone_probe())
@@ -110,11 +113,14 @@ class RoutingMeshReconciler:
             self._nft = None
         self._watcher.close()
         self._routes.close()
+        self._forwarding.close()
+        self._members.close()
 
     def remove(self) -> None:
         """Stop the reconciler and remove the mesh's device, routes and rules."""
         self._thread.close()
         self._clear()
+        self._members.load(NO_FILTER)
 
     def _reconcile(self, is_requested: bool) -> None:
         for message in self._thread.drain():
@@ -122,12 +128,20 @@ class RoutingMeshReconciler:
         if self._desired == NO_MESH:
             return
         try:
-            self._apply(count_repairs=not is_requested)
+            try:
+                self._filter_senders()
+            finally:
+                self._apply(count_repairs=not is_requested)
             self._last_error = ""
         except (OSError, NftFailed) as error:
             if self._last_error != str(error):
                 self._last_error = str(error)
                 log.warning("failed to configure the routing mesh, published ports reach only local tasks: error=%s", error)
+
+    def _filter_senders(self) -> None:
+        """Limit VXLAN to the cluster's members. This also protects overlay networks, so it doesn't depend on mesh ports."""
+        self._members.load(members.build_filter(self._desired.senders))
+        self._count_repair("filter for the senders of VXLAN", self._members.repair())
 
     def _apply(self, *, count_repairs: bool) -> None:
         """Apply the desired mesh state to the kernel."""
@@ -147,6 +161,8 @@ class RoutingMeshReconciler:
         if self._routes.sync(hosts):
             self._count_repair("routing mesh route to another host", count_repairs)
         self._load(hosts, self._without_conflicts(desired), desired.here, count_repairs=count_repairs)
+        for what in self._forwarding.sync():
+            self._count_repair(what, count_repairs)
 
     def _load(self, hosts: Sequence[str], ports: Sequence[MeshPort], here: str, *, count_repairs: bool) -> None:
         assert self._nft is not None
@@ -178,6 +194,7 @@ class RoutingMeshReconciler:
             self._nft.run(rules.drop_table())
             forward_chain.revoke_forwarding(self._nft, rules.DEVICE)
             self._routes.clear()
+            self._forwarding.sync()
         self._loaded = self._listing = ""
         self.conflicts = {}
 

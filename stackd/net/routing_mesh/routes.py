@@ -19,9 +19,13 @@ _VNI = 0
 _PRIORITY = 2000
 """Priority of the policy rules: after the local table (0) and before the main table (32766)."""
 
-_SYSCTLS = {"ip_forward": "1", f"conf/{DEVICE}/rp_filter": "2", f"conf/{DEVICE}/route_localnet": "1"}
+_SYSCTLS = {
+    f"ipv4/conf/{DEVICE}/rp_filter": "2",
+    f"ipv4/conf/{DEVICE}/route_localnet": "1",
+    f"ipv6/conf/{DEVICE}/disable_ipv6": "1",
+}
 """Required sysctls. Forwarded clients have arbitrary source addresses, and replies to clients on 127.0.0.1 arrive on this
-device.
+device. IPv6 would bypass the filter in the mesh's table; a host without IPv6 lacks that sysctl.
 """
 
 
@@ -51,8 +55,8 @@ class MeshRoutes(VxlanNetlink):
         """Set up forwarding entries, routes and policy rules for exactly these hosts. Return the number that were missing."""
         index = self.index(DEVICE)
         for name, value in _SYSCTLS.items():
-            path = Path("/proc/sys/net/ipv4", name)
-            if path.read_text().strip() != value:
+            path = Path("/proc/sys/net", name)
+            if path.exists() and path.read_text().strip() != value:
                 path.write_text(value)
         known = {host: _hardware(host) for host in hosts}
         wanted = VxlanEntries({hardware: host for host, hardware in known.items()}, known)

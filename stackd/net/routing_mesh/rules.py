@@ -3,6 +3,8 @@
 A connection is forwarded at most once: traffic from another host always goes to a local task. The connection's mark records the
 other host, so replies return the same way and the task sees the client's address. A client is masqueraded only if its address
 is local to this host or belongs to the target host.
+
+A new connection from another host is accepted only if it is for a mesh port, or if a NAT rule publishes its port.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from ipaddress import IPv4Address
 
+from stackd.net.kernel.filter_table import Filter, render_changes
 from stackd.net.overlay.tunnel import hardware_address
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort
 
@@ -58,6 +61,7 @@ def render_table(hosts: Collection[str], ports: Sequence[MeshPort], here: str, *
     host_chains = "".join(_host_chain(host) for host in hosts)
     port_chains = "".join(forwarded.values())
     elements = ", ".join(map(_element, forwarded))
+    published = ", ".join(sorted(_keys(ports)))
     origins = ", ".join(f"{_hardware(host)} : {mark_of(host):#x}" for host in hosts)
     zones = ", ".join(f"{_hardware(host)} : {zone_of(host)}" for host in hosts)
     return f"""\
@@ -68,6 +72,24 @@ table {TABLE} {{
     map entrances {{
         type inet_proto . inet_service : verdict
 {f"        elements = {{ {elements} }}{chr(10)}" if elements else ""}\
+    }}
+    set published {{
+        type inet_proto . inet_service
+{f"        elements = {{ {published} }}{chr(10)}" if published else ""}\
+    }}
+    chain admit {{
+        ct state established,related accept
+        ct status dnat accept
+        fib daddr type local meta l4proto {{ tcp, udp }} meta l4proto . th dport @published accept
+        drop
+    }}
+    chain input {{
+        type filter hook input priority filter
+        iifname "{DEVICE}" goto admit
+    }}
+    chain forward {{
+        type filter hook forward priority filter
+        iifname "{DEVICE}" goto admit
     }}
     chain martians {{
         type filter hook prerouting priority raw
@@ -112,7 +134,7 @@ def render_update(hosts: Collection[str], before: Sequence[MeshPort], after: Seq
     Replacing the whole table could let a packet miss both the old and the new rules.
     """
     old, new = _port_chains(hosts, before, here), _port_chains(hosts, after, here)
-    text = ""
+    text = render_changes(TABLE, *(Filter(elements={"published": _keys(ports)}) for ports in (before, after)))
     for port in old:
         if port not in new:
             text += f"delete element {TABLE} entrances {{ {port[0]} . {port[1]} }}\n"
@@ -166,6 +188,10 @@ def _hardware(host: str) -> str:
 
 def _host_chain_name(host: str) -> str:
     return f"to_{IPv4Address(host).packed.hex()}"
+
+
+def _keys(ports: Sequence[MeshPort]) -> frozenset[str]:
+    return frozenset(f"{one.protocol} . {one.number}" for one in ports)
 
 
 def _element(port: _Port) -> str:

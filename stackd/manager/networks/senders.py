@@ -1,0 +1,41 @@
+"""The addresses from which the cluster's nodes send VXLAN packets. No I/O."""
+
+from __future__ import annotations
+
+from stackd.api.agent.messages import OVERLAY_FEATURE, ROUTING_MESH_FEATURE
+from stackd.base.ids import NodeId
+from stackd.engine.state.status import NodeStatus
+from stackd.manager.networks.endpoints import address_of
+from stackd.net.routing_mesh.members import reported_addresses
+
+
+class VxlanSenders:
+    """Index of the addresses of the nodes that use VXLAN. Down nodes count, since they may only be cut off from managers."""
+
+    def __init__(self) -> None:
+        self._nodes: dict[NodeId, frozenset[str] | None] = {}
+        self._addresses: tuple[str, ...] | None = None
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """Return all addresses, or none if a node is too old to report its own, or if there is only one node."""
+        if self._addresses is None:
+            known = [own for own in self._nodes.values() if own is not None]
+            is_complete = len(known) == len(self._nodes) > 1
+            self._addresses = tuple(sorted({address for own in known for address in own})) if is_complete else ()
+        return self._addresses
+
+    def update(self, node_id: NodeId, status: NodeStatus | None) -> bool:
+        """Record a node's status, or its removal. Return True if its addresses have changed."""
+        before = node_id in self._nodes, self._nodes.pop(node_id, None)
+        if (
+            status is not None
+            and address_of(status)
+            and {OVERLAY_FEATURE, ROUTING_MESH_FEATURE} & {*status.description.features}
+        ):
+            reported = reported_addresses(status.description.features)
+            self._nodes[node_id] = None if reported is None else reported | {address_of(status)}
+        if before == (node_id in self._nodes, self._nodes.get(node_id)):
+            return False
+        self._addresses = None
+        return True

@@ -1,0 +1,108 @@
+"""An nftables table of packet filters that is kept in its desired state.
+
+Set elements are changed in place. Replacing the whole table could let a packet see the old rules with emptied sets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from stackd.net.kernel.nftables import Nft, NftFailed, RulesetWatcher, open_nft
+
+
+@dataclass(frozen=True, slots=True)
+class Filter:
+    """The contents of a table: the definitions of its sets and chains, and the elements of each set by name."""
+
+    definitions: str = ""
+    elements: Mapping[str, frozenset[str]] = field(default_factory=dict)
+
+
+NO_FILTER = Filter()
+
+
+class FilterTable:
+    """The table with the family and name `table`, such as "inet stackd_members". Not thread-safe."""
+
+    def __init__(self, table: str) -> None:
+        self._table = table
+        self._nft: Nft | None = None
+        self._watcher: RulesetWatcher | None = None
+        self._loaded: Filter | None = None
+        """The filter in the kernel, or None if that is unknown."""
+        self._listing: list[str] = []
+        self._generation = -1
+
+    def load(self, wanted: Filter) -> None:
+        """Load a filter, unless it is loaded already. `NO_FILTER` deletes the table. Raises OSError or NftFailed."""
+        before = self._loaded
+        if wanted == before:
+            return
+        self._loaded = None
+        if before is None and wanted == NO_FILTER and not self._list():
+            self._loaded = wanted
+            return
+        is_current = before is not None and before.definitions == wanted.definitions and not self._has_drifted()
+        self.run(render_changes(self._table, before, wanted) if before and is_current else render_table(self._table, wanted))
+        self._loaded, self._listing, self._generation = wanted, self._list(), self._read_generation()
+
+    def repair(self) -> bool:
+        """Restore the filter after an external change, and return True if there was one. Raises OSError or NftFailed."""
+        loaded = self._loaded
+        if loaded is None or loaded == NO_FILTER or not self._has_drifted():
+            return False
+        self.run(render_table(self._table, loaded))
+        self._generation, self._listing = self._read_generation(), self._list()
+        return True
+
+    def run(self, ruleset: str) -> str:
+        """Apply a ruleset and return its output. Raises NftFailed."""
+        self._nft = self._nft or open_nft()
+        if self._nft is None:
+            raise NftFailed("neither libnftables nor the nft command is installed")
+        return self._nft.run(ruleset)
+
+    def close(self) -> None:
+        """Close the sockets and leave the table in place."""
+        for opened in (self._nft, self._watcher):
+            if opened is not None:
+                opened.close()
+        self._nft = self._watcher = None
+
+    def _has_drifted(self) -> bool:
+        """Return True if the table differs from what was loaded. It is listed only if the host's ruleset has changed."""
+        generation = self._read_generation()
+        if generation == self._generation:
+            return False
+        if self._list() != self._listing:
+            return True
+        self._generation = generation
+        return False
+
+    def _read_generation(self) -> int:
+        self._watcher = self._watcher or RulesetWatcher()
+        return self._watcher.generation()
+
+    def _list(self) -> list[str]:
+        try:
+            return sorted(self.run(f"list table {self._table}").replace(",", " ").split())
+        except NftFailed:
+            return []  # the table doesn't exist
+
+
+def render_table(table: str, wanted: Filter) -> str:
+    """Return the ruleset that replaces a table with a filter, or deletes it for `NO_FILTER`."""
+    created = f"table {table} {{\n{wanted.definitions}}}\n" if wanted.definitions else ""
+    return f"add table {table}\ndelete table {table}\n{created}{render_changes(table, NO_FILTER, wanted)}"
+
+
+def render_changes(table: str, before: Filter, after: Filter) -> str:
+    """Return the ruleset that changes a table's set elements from those of `before` to those of `after`."""
+    text = ""
+    for name, new in after.elements.items():
+        old = before.elements.get(name, frozenset())
+        for verb, elements in (("delete", old - new), ("add", new - old)):
+            if elements:
+                text += f"{verb} element {table} {name} {{ {', '.join(sorted(elements))} }}\n"
+    return text

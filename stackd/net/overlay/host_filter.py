@@ -1,0 +1,140 @@
+"""The filter in the host's namespace that protects one data directory's encrypted networks and Docker containers.
+
+A VXLAN socket listens on all interfaces, so packets with an encrypted network's ID are dropped unless WireGuard delivered them.
+A neighbour can route packets to a container's address, so only replies and connections to published ports are forwarded to it.
+Process tasks have the same rules in their bridge's table (`ports.rules`).
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+
+from stackd.net.desired_state import DesiredNetworks
+from stackd.net.kernel.filter_table import NO_FILTER, Filter, FilterTable, render_table
+from stackd.net.kernel.netlink import Netlink
+from stackd.net.kernel.nftables import NftFailed
+from stackd.net.overlay.endpoint import GATEWAY_INTERFACE
+from stackd.net.overlay.tunnel import PORT, tunnel_of
+
+log = logging.getLogger(__name__)
+
+_PREFIX = "inet stackd_filter_"
+
+
+class HostFilter:
+    """The filter of the networks whose namespaces are in `directory`. Not thread-safe. Errors are logged; `repair` retries."""
+
+    def __init__(self, directory: Path, wireguard_device: str) -> None:
+        self._directory = directory
+        self._device = wireguard_device
+        self._table = FilterTable(_PREFIX + directory.name)
+        self._vnis: frozenset[int] = frozenset()
+        self._containers: dict[str, tuple[str, ...]] = {}
+        self._bridges: dict[str, str] = {}
+        """The name of the Docker bridge that has each gateway address."""
+        self._last_error = ""
+
+    def set_networks(self, desired: DesiredNetworks) -> None:
+        """Record the encrypted networks that span nodes."""
+        self._vnis = frozenset(one.vni for one in desired.values() if one.encrypted and tunnel_of(one))
+
+    def add_container(self, name: str, namespace: str, gateway: str) -> None:
+        """Record the addresses of a container on the Docker bridge that has the address `gateway`. Raises OSError."""
+        if gateway not in self._bridges:
+            with Netlink() as host:
+                indexes = {index for index, address in host.addresses() if str(address.ip) == gateway}
+                self._bridges.update((gateway, link.name) for link in host.links() if link.index in indexes)
+        with Netlink.inside(namespace) as inner:
+            indexes = {link.index for link in inner.links() if link.name == GATEWAY_INTERFACE}
+            found = [address.ip for index, address in inner.addresses() if index in indexes]
+        self._containers[name] = tuple(str(address) for address in found if not address.is_link_local)
+
+    def remove_container(self, name: str) -> None:
+        """Forget a container's addresses, if they were recorded."""
+        self._containers.pop(name, None)
+
+    def load(self) -> None:
+        """Load the filter for what has been recorded. This costs nothing if it is unchanged."""
+        addresses = [address for own in self._containers.values() for address in own]
+        try:
+            self._table.load(build_filter(self._device, self._vnis, addresses, self._bridges.values()))
+        except (OSError, NftFailed) as error:
+            self._log_error(error)
+
+    def repair(self) -> list[str]:
+        """Restore the filter after an external change, and return a description of each repair."""
+        self.load()
+        try:
+            return ["packet filter of encrypted networks and containers"] if self._table.repair() else []
+        except (OSError, NftFailed) as error:
+            self._log_error(error)
+            return []
+
+    def remove_orphans(self) -> None:
+        """Delete the filters of other data directories that have no networks any more. After an error, the next daemon
+        retries.
+        """
+        with suppress(NftFailed):
+            for line in self._table.run("list tables").splitlines():
+                _, is_ours, name = line.partition(_PREFIX)
+                if is_ours and name != self._directory.name and not self._directory.with_name(name).exists():
+                    self._table.run(render_table(_PREFIX + name, NO_FILTER))
+
+    def close(self) -> None:
+        """Close the sockets and leave the filter in place."""
+        self._table.close()
+
+    def _log_error(self, error: Exception) -> None:
+        if self._last_error != str(error):
+            self._last_error = str(error)
+            log.warning("failed to load the packet filter, other hosts may reach tasks directly: error=%s", error)
+
+
+def build_filter(device: str, vnis: Collection[int], containers: Collection[str], bridges: Collection[str]) -> Filter:
+    """Return the filter for the encrypted networks `vnis`, and for the addresses of `containers` on Docker's `bridges`."""
+    if not containers:
+        return Filter(_render_encrypted(device, vnis)) if vnis else NO_FILTER
+    local = "".join(f'        iifname "{bridge}" accept\n' for bridge in sorted(set(bridges)))
+    definitions = f"""\
+{_render_encrypted(device, vnis) if vnis else ""}\
+    set containers4 {{ type ipv4_addr; }}
+    set containers6 {{ type ipv6_addr; }}
+    chain to_container {{
+        ct state established,related accept
+{local}\
+        ct original ip daddr 127.0.0.0/8 drop
+        ct status dnat accept
+        drop
+    }}
+    chain forward {{
+        type filter hook forward priority filter
+        ip daddr @containers4 goto to_container
+        ip6 daddr @containers6 goto to_container
+    }}
+"""
+    v6 = frozenset(address for address in containers if ":" in address)
+    return Filter(definitions, {"containers4": frozenset(containers) - v6, "containers6": v6})
+
+
+def _render_encrypted(device: str, vnis: Collection[int]) -> str:
+    """Return the chains for encrypted networks. The VXLAN ID is 12 bytes into the UDP datagram (RFC 7348, section 5).
+
+    The last rule also drops a first fragment that is too short to have an ID.
+    """
+    return f"""\
+    chain unencrypted {{
+        @th,96,24 != {{ {", ".join(map(str, sorted(vnis)))} }} accept
+        drop
+    }}
+    chain input {{
+        type filter hook input priority filter
+        udp dport {PORT} iifname != "{device}" goto unencrypted
+    }}
+    chain into_tunnel {{
+        type filter hook forward priority filter
+        oifname "{device}" drop
+    }}
+"""

@@ -1,0 +1,81 @@
+"""Limits VXLAN, for overlay networks and the routing mesh, to the members of the cluster.
+
+A node with several addresses may send from any of them, so each node reports all of its addresses as feature flags.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from ipaddress import ip_address
+
+from stackd.net.kernel.filter_table import NO_FILTER, Filter
+from stackd.net.kernel.forwarding import OWNER_ALIAS
+from stackd.net.kernel.netlink import Netlink
+from stackd.net.overlay.tunnel import PORT
+
+TABLE = "inet stackd_members"
+
+ADDRESSES = "addresses="
+"""Prefix of the feature flag that lists a node's addresses, separated by commas."""
+
+MAX_ADDRESSES = 64
+"""Maximum number of addresses that a node reports. The kernel lists each interface's primary addresses first."""
+
+_WIREGUARD = "sdwg"
+_LOCAL_DEVICES = (_WIREGUARD, "docker")
+"""Name prefixes of devices whose addresses aren't used between hosts."""
+
+
+def address_feature() -> str:
+    """Return the feature flag that lists the addresses from which this host may send VXLAN packets. Raises OSError."""
+    with Netlink() as netlink:
+        links, addresses = netlink.links(), netlink.addresses()
+    local = {link.index for link in links if link.alias.startswith(OWNER_ALIAS) or link.name.startswith(_LOCAL_DEVICES)}
+    by_link: dict[tuple[int, int], list[str]] = {}
+    for index, address in addresses:
+        if index not in local and not (address.ip.is_loopback or (address.version == 6 and address.ip.is_link_local)):
+            by_link.setdefault((index, address.version), []).append(str(address.ip))
+    ranked = sorted((rank, key, address) for key, own in by_link.items() for rank, address in enumerate(own))
+    return ADDRESSES + ",".join(sorted({address for _, _, address in ranked[:MAX_ADDRESSES]}))
+
+
+def reported_addresses(features: Iterable[str]) -> frozenset[str] | None:
+    """Return the valid addresses in a node's feature flags, or None if its version reports none."""
+    flag = next((one for one in features if one.startswith(ADDRESSES)), None)
+    if flag is None:
+        return None
+    found = set()
+    for text in flag.removeprefix(ADDRESSES).split(",")[:MAX_ADDRESSES]:
+        with suppress(ValueError):
+            found.add(str(ip_address(ip_address(text).packed)))  # without an IPv6 zone, which may be any text
+    return frozenset(found)
+
+
+def build_filter(members: Collection[str]) -> Filter:
+    """Return the filter that accepts VXLAN only from these addresses and from WireGuard. Without members there is none.
+
+    Tasks can't send VXLAN to members either, because masquerading would give their packets a member's address.
+    """
+    if not members:
+        return NO_FILTER
+    definitions = f"""\
+    set members4 {{ type ipv4_addr; }}
+    set members6 {{ type ipv6_addr; }}
+    chain from_member {{
+        ip saddr @members4 accept
+        ip6 saddr @members6 accept
+        drop
+    }}
+    chain input {{
+        type filter hook input priority filter
+        udp dport {PORT} iifname != "lo" iifname != "{_WIREGUARD}*" goto from_member
+    }}
+    chain forward {{
+        type filter hook forward priority filter
+        udp dport {PORT} ip daddr @members4 goto from_member
+        udp dport {PORT} ip6 daddr @members6 goto from_member
+    }}
+"""
+    v6 = frozenset(address for address in members if ":" in address)
+    return Filter(definitions, {"members4": frozenset(members) - v6, "members6": v6})

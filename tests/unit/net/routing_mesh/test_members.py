@@ -1,0 +1,43 @@
+"""The addresses from which nodes accept VXLAN packets."""
+
+from __future__ import annotations
+
+import msgspec
+
+from stackd.api.agent.messages import OVERLAY_FEATURE
+from stackd.base.ids import NodeId
+from stackd.base.time import Instant
+from stackd.engine.state.status import NodeStatus
+from stackd.engine.state.values import NodeDescription, NodeState
+from stackd.manager.networks.senders import VxlanSenders
+from stackd.net.routing_mesh.desired_state import NO_MESH, merge_mesh_update
+from stackd.net.routing_mesh.members import reported_addresses
+
+
+def report(senders: VxlanSenders, number: int, *features: str) -> bool:
+    description = NodeDescription(hostname=f"n{number}", features=(OVERLAY_FEATURE, *features))
+    status = NodeStatus(
+        id=NodeId(f"n{number}"), state=NodeState.DOWN, at=Instant(0), description=description, address=f"192.0.2.{number}"
+    )
+    return senders.update(status.id, status)
+
+
+def test_senders_are_all_addresses_of_all_nodes_once_every_node_reports_them() -> None:
+    senders = VxlanSenders()
+    assert report(senders, 1, "addresses=10.0.0.1")
+    assert report(senders, 2)
+    assert not senders.addresses
+    assert report(senders, 2, "addresses=")
+    assert not report(senders, 2, "addresses=")
+    assert senders.addresses == ("10.0.0.1", "192.0.2.1", "192.0.2.2")
+    assert senders.update(NodeId("n2"), None)
+    assert not senders.addresses
+
+
+def test_reported_addresses_leave_out_text_that_is_no_address() -> None:
+    assert reported_addresses(["addresses=10.0.0.1,} drop,fd00::1%x;y"]) == {"10.0.0.1", "fd00::1"}
+
+
+def test_partial_mesh_update_keeps_the_senders() -> None:
+    known = msgspec.structs.replace(NO_MESH, senders=("192.0.2.1",))
+    assert merge_mesh_update(known, msgspec.structs.replace(NO_MESH, complete=False)).senders == known.senders
