@@ -65,9 +65,10 @@ class FilterTable:
 
     def close(self) -> None:
         """Close the sockets and leave the table in place."""
-        for opened in (self._nft, self._watcher):
-            if opened is not None:
-                opened.close()
+        if self._nft is not None:
+            self._nft.close()
+        if self._watcher is not None:
+            self._watcher.close()
         self._nft = self._watcher = None
 
     def _has_drifted(self) -> bool:

@@ -45,7 +45,7 @@ def reported_addresses(features: Iterable[str]) -> frozenset[str] | None:
     flag = next((one for one in features if one.startswith(ADDRESSES)), None)
     if flag is None:
         return None
-    found = set()
+    found: set[str] = set()
     for text in flag.removeprefix(ADDRESSES).split(",")[:MAX_ADDRESSES]:
         with suppress(ValueError):
             found.add(str(ip_address(ip_address(text).packed)))  # without an IPv6 zone, which may be any text
