@@ -17,6 +17,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.endpoints import address_of, is_down
+from stackd.manager.networks.senders import VxlanSenders
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort, NodeMeshPorts
 from stackd.spec.stack import PublishMode
 
@@ -43,6 +44,7 @@ class MeshPorts:
         self._ports_by_task: dict[TaskId, frozenset[PortKey]] = {}
         self._tasks: dict[PortKey, dict[TaskId, str]] = {}
         self._services: dict[PortKey, str] = {}
+        self._senders = VxlanSenders()
         for status in view.node_statuses.values():
             self._update_node(status.id)
 
@@ -77,6 +79,7 @@ class MeshPorts:
             here=self._hosts.get(node_id, ""),
             hosts=tuple(sorted(self._hosts.values())),
             complete=complete,
+            senders=self._senders.addresses if complete else (),
             entrances=tuple(map(self._mesh_port, sorted(self._tasks if complete else wanted))),
         )
 
@@ -88,8 +91,9 @@ class MeshPorts:
     def _update_node(self, node_id: NodeId) -> set[PortKey]:
         status = self._view.node_statuses.get(node_id)
         host, down = _host_of(status), is_down(status)
+        has_new_addresses = self._senders.update(node_id, status)
         if (self._hosts.get(node_id, ""), node_id in self._down) == (host, down):
-            return set()
+            return {ALL} if has_new_addresses else set()
         (self._down.add if down else self._down.discard)(node_id)
         if host:
             self._hosts[node_id] = host
