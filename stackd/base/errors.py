@@ -107,4 +107,4 @@ class Unavailable(StackdError):
 
 
 class TaskFault(StackdError):
-    """An executor failed to perform a step of a task. With Retry.LATER, the agent repeats the step."""
+    """A task executor failed at one lifecycle step, such as a pull or start. With Retry.LATER, the agent repeats the step."""

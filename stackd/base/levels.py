@@ -44,7 +44,7 @@ _MEMBER_LEVELS: dict[enum.Enum, int] = {}
 
 
 def members_since(level: int, *members: enum.Enum) -> None:
-    """Register enum members as introduced at feature level `level`."""
+    """Register enum members as introduced at cluster feature level `level`, so that older managers never receive them."""
     _MEMBER_LEVELS.update(dict.fromkeys(members, level))
 
 

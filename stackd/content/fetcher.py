@@ -1,4 +1,4 @@
-"""Downloads content to this node. Concurrent requests share one download, and interrupted downloads are resumed."""
+"""Downloads content-addressed files to this node. Concurrent requests share one download, and interrupted ones resume."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ log = logging.getLogger(__name__)
 
 
 class ContentChunk(NamedTuple):
-    """A chunk of downloaded content, with the total size of the content."""
+    """A chunk of a file that is being downloaded into the content store, with the file's total size."""
 
     data: bytes
     size_bytes: int
@@ -30,7 +30,7 @@ Fetch = Callable[[str, int], AsyncGenerator[ContentChunk]]
 
 
 class ContentFetcher:
-    """Downloads missing content into `store`."""
+    """Downloads files by digest into the node's content-addressed `store` when they are missing."""
 
     def __init__(self, store: ContentStore, fetch: Fetch) -> None:
         self.store = store

@@ -47,7 +47,7 @@ class ContentStore:
         self._directory = directory
 
     def has(self, digest: str) -> bool:
-        """Return True if the content is completely stored, and update its time of last use."""
+        """Return True if the file with this digest is completely stored, and update its time of last use."""
         try:
             os.utime(self._complete_path(digest))
         except FileNotFoundError:
@@ -59,7 +59,7 @@ class ContentStore:
         return not any(self._files())
 
     def path(self, digest: str) -> Path:
-        """Return the path of the content's file. Raises NotFound("content.missing")."""
+        """Return the path of the stored file with this digest. Raises NotFound("content.missing")."""
         if not self.has(digest):
             raise NotFound("content.missing", f"content {digest[:12]} not found on this node")
         return self._complete_path(digest)
@@ -119,7 +119,7 @@ class ContentStore:
             return 0
 
     def remove(self, digest: str) -> None:
-        """Delete the content from the store, if it exists."""
+        """Delete the file with this digest from the content store, if it exists."""
         self._complete_path(digest).unlink(missing_ok=True)
 
     def sweep(self, needed: Container[str], unused_seconds: float) -> list[str]:

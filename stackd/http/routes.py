@@ -41,7 +41,7 @@ class Routes:
         self._not_found_message = not_found_message
 
     async def __call__(self, request: Request) -> Response | Hijack:
-        """Dispatch a request. Raises HttpError: 404, or 405 with the path's allowed methods."""
+        """Dispatch an HTTP request to its route's handler. Raises HttpError: 404, or 405 with the path's allowed methods."""
         method, parts = request.head.method, request.head.path.split("/")
         allowed: list[str] = []
         for route in self._routes:

@@ -126,7 +126,9 @@ class _Listener:
 
     @asynccontextmanager
     async def serving(self, server: asyncio.Server) -> AsyncIterator[None]:
-        """On exit, stop the server, close idle connections, and give in-flight responses `STOP_SECONDS` to finish."""
+        """Keep the HTTP server running. On exit, close idle connections and give in-flight responses `STOP_SECONDS` to
+        finish.
+        """
         try:
             yield
         finally:

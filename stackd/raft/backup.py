@@ -107,7 +107,7 @@ class BackupReader:
     """A sequential reader of a backup file. Call `chunks` and then `entries`, once each."""
 
     def __init__(self, path: Path, file: BinaryIO, sealer: Sealer) -> None:
-        """Read the header and membership.
+        """Read the backup file's header and Raft membership.
 
         Raises StackdError with raft.backup.foreign, .damaged or .other_key, or raft.file.newer_version.
         """

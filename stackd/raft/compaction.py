@@ -26,7 +26,9 @@ class Compaction:
         self._retry_at = 0
 
     def is_due(self, published: int) -> bool:
-        """Return True if the log has grown enough for a new snapshot. `published` is the last published index."""
+        """Return True if the Raft log has grown enough for a new snapshot. `published` is the last index given to the
+        application.
+        """
         if published < self._retry_at:
             return False
         entries = published - self._journal.snapshot.index
@@ -40,7 +42,9 @@ class Compaction:
         return SnapshotJob(self._snapshots, EntryPosition(index, term), encode(self._journal.membership_at(index)))
 
     def backup_content(self, identity: RaftIdentity, view: SnapshotView) -> Content | None:
-        """Return the backup contents for `view`, or None if a snapshot from the leader has replaced its log entry."""
+        """Return the data for a backup of the state `view`, or None if a snapshot from the leader has replaced its log
+        entry.
+        """
         term = self._journal.term_at(view.index)
         if term is None:
             return None

@@ -48,7 +48,7 @@ class ConnectedPeers:
                 self.disconnected(peer)
 
     def replay_connections(self) -> None:
-        """Report every connected peer to pysyncobj again, after its state was reset."""
+        """Report every connected peer to the pysyncobj Raft library again, after the library's state was reset."""
         for peer in self.levels:
             self._raft.connected(peer)
 

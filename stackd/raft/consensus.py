@@ -169,5 +169,7 @@ class Cluster(Consensus, Protocol):
         ...
 
     async def content(self, view: SnapshotView) -> Content:
-        """Return the backup contents for the state `view`. Raises Unavailable("raft.backup.moved")."""
+        """Return the data for a backup of the applied state `view`. Raises Unavailable("raft.backup.moved") if it was
+        compacted.
+        """
         ...

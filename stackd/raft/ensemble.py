@@ -81,14 +81,14 @@ class Ensemble:
         return len(self.entries)
 
     def member(self, name: str) -> EnsembleMember:
-        """Create a new instance of a member, with the disk that its previous instance left."""
+        """Create a new instance of a simulated Raft member, with the disk that its previous instance left."""
         member = self._members[name] = EnsembleMember(self, name)
         return member
 
     # -- Fault injection
 
     def partition(self, name: str) -> None:
-        """Partition a member from all other members."""
+        """Cut a simulated Raft member off from all other members, as a network partition would."""
         self._partitioned.add(name)
         self.advance()
 
@@ -151,7 +151,7 @@ class Ensemble:
         return leader is not None and leader.leads and self.has_quorum(self.leader)
 
     def advance(self) -> None:
-        """Deliver pending commits after a state change, and start an election if there is no leader."""
+        """Deliver pending commits after a change in the simulated Raft cluster, and start an election if there is no leader."""
         for name in self.names:
             if member := self._running_member(name):
                 self._schedule_delivery(member)
@@ -236,7 +236,7 @@ class Ensemble:
 
 
 class EnsembleMember:
-    """A model member that implements `Consensus`, from start to close or crash. `crash` simulates SIGKILL."""
+    """A simulated Raft member that implements `Consensus`, from start to close or crash. `crash` simulates SIGKILL."""
 
     def __init__(self, ensemble: Ensemble, name: str) -> None:
         self.name = name
@@ -342,12 +342,12 @@ class EnsembleMember:
             self.catch_up()
 
     def catch_up(self) -> None:
-        """Store and deliver all committed entries."""
+        """Store all committed Raft entries on this simulated member, and deliver them to its consumer."""
         self._disk.position = self._ensemble.last_index
         self._deliver(self._disk.position)
 
     def resolve_barriers(self) -> None:
-        """Resolve the pending read barriers after the leader regains its quorum."""
+        """Complete the pending linearizable reads (read barriers) after the leader regains its quorum."""
         resolve_futures(self._barriers, self._ensemble.last_index)
 
     def _deliver(self, to: int) -> None:

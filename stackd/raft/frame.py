@@ -64,7 +64,7 @@ class Kind(enum.IntEnum):
     """The type of an on-disk record. The values are part of the file format."""
 
     START = 1
-    """First record of a segment, with the index and term of the preceding entry."""
+    """First record of a write-ahead log segment, with the index and term of the preceding Raft entry."""
     ENTRY = 2
     TRUNCATE = 3
     """Discards the log entries from `index` onward."""

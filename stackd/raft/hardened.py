@@ -90,7 +90,7 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         )
 
     def drive(self) -> None:
-        """Point the library at this node's clock. Call this first whenever another node may have run in this thread."""
+        """Make pysyncobj use this Raft node's clock. Call this first whenever another node may have run in this thread."""
         set_thread_clock(self._context.clock)
 
     # -- Queries
@@ -146,13 +146,13 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         return int(self._SyncObj__raftMatchIndex.get(LibraryNodeId.of(peer), 0))
 
     def record_response(self, peer: str) -> None:
-        """Record a follower's response that the library does not see, such as a snapshot acknowledgement."""
+        """Record a follower's response that pysyncobj does not see, such as a snapshot acknowledgement."""
         self._SyncObj__lastResponseTime[LibraryNodeId.of(peer)] = self._context.clock()
 
     # -- Commands
 
     def append(self, data: bytes, kind: int) -> LogEntry:
-        """Append an entry to the leader's log, bypassing the library's queue, which reports neither index nor term."""
+        """Append an entry to the leader's log, bypassing pysyncobj's command queue, which reports neither index nor term."""
         entry = LogEntry(data, self._journal.last.index + 1, self.term(), kind)
         self._journal.add(*entry)
         return entry
@@ -195,7 +195,7 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         self._context.replicate(True)
 
     def advance(self) -> None:
-        """Run one library tick: campaign, commit, apply and send heartbeats, as each becomes due."""
+        """Run one pysyncobj tick: campaign, commit, apply and send heartbeats, as each becomes due."""
         self._onTick(0.0)
 
     def campaign(self) -> None:
@@ -435,7 +435,7 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
             self._SyncObj__raftElectionDeadline = _IMMEDIATELY
 
     def _handle_vote_response(self, peer: str, message: VoteResponse) -> None:
-        """Count at most one vote per voter and term. The library would count duplicate messages."""
+        """Count at most one Raft vote per voter and term. Unpatched pysyncobj would count duplicate messages."""
         if message.term != self.term() or peer not in self._journal.membership.voter_ids:
             return
         if self._voted[0] != message.term:
@@ -481,10 +481,12 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         self._context.replicate(True)
 
     def _checkCommandsToApply(self) -> None:
-        """Do nothing: entries are added through `append`, not through the library's command queue."""
+        """Do nothing: Raft entries are added through `append`, not through pysyncobj's command queue."""
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """Do nothing: the node writes snapshots in the background. The library would fork, or pickle the state in its tick."""
+        """Do nothing: the Raft node writes snapshots in the background. pysyncobj would fork, or pickle the state in its
+        tick.
+        """
 
     def _SyncObj__setState(self, state: int) -> None:
         """Change the Raft role, and reset a former leader's election deadline, which dates from before its term."""

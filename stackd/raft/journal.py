@@ -34,7 +34,9 @@ write.
 
 
 class Journal:
-    """The log entries after `anchor`, with the member's term and vote. Used only from the node's thread."""
+    """The in-memory Raft log after the compacted prefix (`anchor`), with the term and vote. Used only from the node's
+    thread.
+    """
 
     def __init__(
         self, log: WriteAheadLog, snapshot: EntryPosition, entries: list[LogEntry], membership: Membership, initial: Membership
@@ -50,7 +52,7 @@ class Journal:
         self._memberships = [(snapshot.index, membership), *_memberships_in(entries)]
         self._initial = initial
         self.membership = self._latest_membership()
-        """The latest membership, whether or not it is committed."""
+        """The latest Raft membership in the log, whether or not it is committed."""
         self._commit = max(log.state.commit, snapshot.index)
         self._records: list[FileRecord] = []
         self._unwritten_from = len(self._entries)
@@ -180,7 +182,7 @@ class Journal:
         self._log.sync()
 
     def roll_back(self) -> None:
-        """Undo all changes since the last successful write."""
+        """Undo all in-memory changes to the Raft log since the last successful write to the WAL."""
         del self._entries[self._unwritten_from :]
         # The commit index may refer to the discarded entries; it must not cover the entries restored below.
         self._commit = min(self._commit, self._entries[-1].index)
@@ -236,7 +238,7 @@ class Journal:
         self._unwritten_from, self._truncated = len(self._entries), []
 
     def _drop_through(self, index: int) -> None:
-        """Drop the in-memory entries up to `index`, which becomes the new anchor."""
+        """Drop the in-memory Raft entries up to `index`, which becomes the placeholder (anchor) before the first kept entry."""
         offset = index - self._entries[0].index
         dropped = self._entries[offset]
         self._entries[: offset + 1] = [LogEntry(b"", dropped.index, dropped.term)]

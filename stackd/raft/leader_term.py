@@ -26,7 +26,7 @@ class LeaderTerm:
         """The term in which this member is leader and has applied all earlier entries, or 0."""
         self._announced = 0
         self._waiting: dict[int, Ticket] = {}
-        """Tickets of the entries that are not yet applied, by index."""
+        """Request handles (tickets) of the proposed Raft entries that are not yet applied, by log index."""
         self._unwritten: list[int] = []
 
     @property
@@ -62,7 +62,7 @@ class LeaderTerm:
             self.reject(ticket, NotLeader(leader))
 
     def track(self, index: int) -> Ticket:
-        """Return a ticket for the proposed entry at `index`, which is appended but not yet written."""
+        """Return a request handle (ticket) for the proposed Raft entry at `index`, which is appended but not yet written."""
         self._waiting[index] = ticket = Ticket()
         self._unwritten.append(index)
         return ticket

@@ -83,7 +83,7 @@ class LibraryNodeId(LibraryNode):  # type: ignore[misc]
     @staticmethod
     @functools.cache
     def of(node: str) -> LibraryNodeId:
-        """Return the cached instance for a node ID. Handling each message takes several such lookups."""
+        """Return the cached pysyncobj node object for a node ID. Handling each Raft message takes several such lookups."""
         return LibraryNodeId(node)
 
 
@@ -108,7 +108,7 @@ class NullPoller:
 
 @dataclass(frozen=True, slots=True)
 class RaftContext:
-    """The dependencies and callbacks of `HardenedSyncObj`."""
+    """The dependencies and callbacks that a Raft node passes to `HardenedSyncObj`, its patched pysyncobj core."""
 
     me: str
     journal: Journal

@@ -102,7 +102,7 @@ class ClusterMember:
         self._failed = asyncio.Event()
 
     async def start(self) -> bytes | None:
-        """Implement `Consensus.start`. A sole voter is the leader on return, unless `storage_error` is set.
+        """Open the Raft log and start the member. A sole voter is the leader on return, unless `storage_error` is set.
 
         Raises the errors of `Node.open`.
         """
@@ -118,7 +118,7 @@ class ClusterMember:
         return content
 
     async def propose(self, data: bytes, term: int) -> int:
-        """Implement `Consensus.propose`.
+        """Commit an entry to the Raft log and return its index (see `Consensus.propose`).
 
         Also raises Unavailable with raft.closed or raft.overloaded, or the error that stopped the node, such as LogUnusable or
         raft.member.removed.
@@ -134,7 +134,7 @@ class ClusterMember:
             self._pending_proposals -= 1
 
     async def read_barrier(self) -> int:
-        """Implement `Consensus.read_barrier`. Raises NotLeader and the errors of `propose`."""
+        """Return the log index that a linearizable read must wait for. Raises NotLeader and the errors of `propose`."""
         self._check_running()
         return await self._submit(self._node.read)
 
@@ -193,18 +193,22 @@ class ClusterMember:
         )
 
     async def add(self, member: str, address: str) -> bytes:
-        """Implement `Cluster.add`. Raises NotLeader, StorageFailed, OutcomeUnknown or raft.member.change_pending."""
+        """Add a Raft learner, or change a member's address. Raises NotLeader, StorageFailed, OutcomeUnknown or
+        raft.member.change_pending.
+        """
         self._check_running()
         await self._submit(lambda: self._node.add(member, address))
         return await self._call(lambda: encode(self._node.membership))
 
     async def remove(self, member: str) -> None:
-        """Implement `Cluster.remove`. Raises the errors of `add`, or raft.member.unknown, .leads, .last or .quorum."""
+        """Remove a member from the Raft cluster. Raises the errors of `add`, or raft.member.unknown, .leads, .last or
+        .quorum.
+        """
         self._check_running()
         await self._submit(lambda: self._node.remove(member))
 
     async def transfer_leadership(self, to: str = "") -> None:
-        """Implement `Cluster.transfer_leadership`. Raises NotLeader, raft.transfer.impossible or raft.transfer.failed."""
+        """Transfer Raft leadership to another voter. Raises NotLeader, raft.transfer.impossible or raft.transfer.failed."""
         self._check_running()
         await self._submit(lambda: self._node.transfer_leadership(to))
 
@@ -228,7 +232,9 @@ class ClusterMember:
             self._snapshotting = False
 
     async def content(self, view: SnapshotView) -> Content:
-        """Return the backup contents for the state `view`. Raises Unavailable("raft.backup.moved")."""
+        """Return the data for a backup of the applied state `view`. Raises Unavailable("raft.backup.moved") if it was
+        compacted.
+        """
         self._check_running()
         content = await self._call(lambda: self._node.content(view))
         if content is None:
@@ -291,7 +297,7 @@ class ClusterMember:
         return 0.0 if self._node.is_idle_leader and self._peers.idle(seconds) else seconds
 
     def _run_requests(self) -> None:
-        """Pass queued requests to the node, up to one write batch of proposals."""
+        """Pass queued requests to the Raft node, stopping when the proposals fill one WAL write batch."""
         size = 0
         while self._requests and size < self._settings.batch_bytes:
             request = self._requests.popleft()
@@ -321,7 +327,7 @@ class ClusterMember:
     # -- Runs in the event loop
 
     def _submit(self, request_ticket: Callable[[], Ticket], size: int = 0) -> asyncio.Future[int]:
-        """Queue a request for the node, and return a future that resolves when its ticket is done."""
+        """Queue a request for the Raft node's thread, and return a future that resolves when the request completes."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
         def register() -> None:

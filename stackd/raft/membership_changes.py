@@ -100,7 +100,7 @@ class MembershipChanges:
         return self._append(remaining)
 
     def on_rollback(self) -> None:
-        """Revert to the log's membership after a failed write was rolled back."""
+        """Revert to the Raft membership in the log after a failed log write was rolled back."""
         self._departing, self._depart_at = {}, math.inf
         self.apply_membership()
 

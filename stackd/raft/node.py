@@ -323,15 +323,15 @@ class Node:
         return self._compaction.is_due(self._published_index)
 
     def begin_snapshot(self, index: int) -> SnapshotJob | None:
-        """Return a job that writes a snapshot at the published `index`, or None if an equally recent snapshot exists."""
+        """Return a job that writes a Raft snapshot at the applied `index`, or None if an equally recent snapshot exists."""
         return None if self.failure is not None else self._compaction.begin(index, self._published_index)
 
     def content(self, view: SnapshotView) -> Content | None:
-        """Return the backup contents for `view`, or None if its log entry has been compacted."""
+        """Return the data for a backup of the applied state `view`, or None if its Raft log entry has been compacted."""
         return self._compaction.backup_content(self._identity, view)
 
     def finish_snapshot(self, job: SnapshotJob) -> None:
-        """Compact the log once the job's snapshot is durable. Raises StorageFailed or LogUnusable."""
+        """Compact the Raft log once a newly written snapshot is durable. Raises StorageFailed or LogUnusable."""
         if self.failure is not None:
             return
         try:

@@ -60,7 +60,7 @@ class RecoveredLog:
     """The encoded membership of each membership change entry, by index."""
     segments: list[Segment]
     sealer: Sealer
-    """The sealer that encrypts the last segment."""
+    """The cipher that encrypts the records of the last WAL segment."""
     valid_bytes: int
     """Offset of the end of the last valid record in the last segment. Data after it was never acknowledged."""
     obsolete_segments: list[str]
@@ -120,7 +120,7 @@ class _Recovery:
         self._first_start = 0
 
     def read(self, segment: Segment, *, is_last: bool) -> None:
-        """Read and replay every record of `segment`."""
+        """Read every record of a write-ahead log segment, and replay it into the recovered log state."""
         path = self._disk.path_of(segment.name)
         data = self._disk.read(segment.name)
         header = read_header(path, data, LOG_MAGIC)

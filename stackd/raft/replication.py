@@ -45,7 +45,7 @@ class _SnapshotTransfer:
     reader: SnapshotReader
     chunks: Iterator[bytes]
     next_chunk: bytes | None
-    """The next chunk, read ahead so that the last chunk can be flagged."""
+    """The next snapshot chunk to send, read ahead so that the last chunk can be flagged."""
     acknowledged_at: float
     sent: int = 0
     acknowledged: int = 0
@@ -114,7 +114,7 @@ class Replication:
             self._raft.set_next_index(peer, max(self._raft.match_index(peer), self._journal.anchor.index) + 1)
 
     def begin_term(self) -> None:
-        """Reset every follower to the probe state when this member becomes the leader."""
+        """Mark every follower's log position as unknown (etcd's probe state) when this member becomes the Raft leader."""
         self._followers = {peer: _FollowerProgress() for peer in self._followers}
 
     def send(self, *, heartbeat: bool) -> None:

@@ -53,7 +53,7 @@ def recover(path: Path, keys: Keyring, initial: Membership, address: str = "") -
 
 
 def recover_disk(disk: Disk, keys: Keyring, identity: RaftIdentity, initial: Membership, address: str = "") -> Membership:
-    """Force a single-member cluster, like `recover`, on an already opened directory."""
+    """Force a single-member Raft cluster after quorum loss, working on an already opened Raft directory."""
     history = read_history(disk, keys, identity, initial)
     try:
         recovered = read_log(disk, keys, identity)

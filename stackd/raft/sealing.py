@@ -25,5 +25,5 @@ class Keyring(Protocol):
     def current(self) -> Sealer: ...
 
     def find(self, key_id: str) -> Sealer | None:
-        """Return the sealer for `key_id`, or None if that key is not available."""
+        """Return the cipher for the encryption key `key_id`, or None if that key is not available."""
         ...

@@ -119,7 +119,9 @@ class SnapshotReader:
     """Reads a snapshot file chunk by chunk, without loading all of it into memory."""
 
     def __init__(self, disk: Disk, keys: Keyring, identity: RaftIdentity, index: int, name: str) -> None:
-        """Read the header and membership. Raises StackdError with raft.snapshot.damaged or raft.file.*, or OSError."""
+        """Read the snapshot file's header and membership. Raises StackdError (raft.snapshot.damaged, raft.file.*) or
+        OSError.
+        """
         self._disk = disk
         self._name = name
         self._path = disk.path_of(self._name)
@@ -263,7 +265,7 @@ def _concatenate(chunks: Iterable[bytes]) -> bytes:
 
 
 def rechunk(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the same data in chunks of CHUNK_BYTES."""
+    """Split a stream of snapshot data into chunks of CHUNK_BYTES, and yield them."""
     buffer = bytearray()
     for chunk in chunks:
         buffer += chunk

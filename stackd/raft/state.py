@@ -57,7 +57,7 @@ class LogState:
         return cls(EntryPosition(start.index, start.term), terms[0], opening.term, opening.vote, opening.commit, terms)
 
     def start_record(self) -> FileRecord:
-        """Return the START record for the next segment."""
+        """Return the START record that opens the next WAL segment and summarizes the log state so far."""
         terms = tuple((start.index, start.term) for start in self._terms)
         body = _Opening(term=self.term, vote=self.vote, commit=self.commit, terms=terms)
         return FileRecord(Kind.START, self.last.index, self.last.term, encode(body))

@@ -42,7 +42,7 @@ class StoredHistory:
     membership: Membership
     entries: list[LogEntry]
     initial: Membership
-    """The membership received on joining, which applies until the log catches up with it."""
+    """The Raft membership that this node received on joining the cluster. It applies until the log catches up with it."""
 
     @property
     def position(self) -> EntryPosition:

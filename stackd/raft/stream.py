@@ -50,7 +50,7 @@ class StreamBroken(StackdError):
 
 
 class Phase(enum.Enum):
-    """The setup phase of a stream. Phases only move forward."""
+    """The setup phase of a TLS connection to a Raft peer. Phases only move forward."""
 
     CONNECTING = "connecting"
     HANDSHAKE = "handshake"

@@ -1,4 +1,4 @@
-"""Results of a Raft node: tickets for individual requests, and the batched output of its ticks."""
+"""Results of a Raft node: handles (tickets) for individual requests, and the batched output of its processing ticks."""
 
 from __future__ import annotations
 

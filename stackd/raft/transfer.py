@@ -44,7 +44,9 @@ class LeadershipTransfer:
         return self._deadline if self._ticket else math.inf
 
     def begin(self, to: str, connected: Set[str]) -> Ticket:
-        """Start a transfer to `to`, or to the most up-to-date connected voter. Raises Refused("raft.transfer.impossible")."""
+        """Start a leadership transfer to `to` or the most up-to-date connected voter. Raises
+        Refused("raft.transfer.impossible").
+        """
         voters = self._journal.membership.voter_ids & connected - {self._me}
         target = to or max(sorted(voters), key=self._raft.match_index, default="")
         if not target:
@@ -73,7 +75,7 @@ class LeadershipTransfer:
             self._raft.send_timeout_now(self._target)
 
     def end(self) -> None:
-        """Complete the pending transfer, if any, now that this member is no longer the leader."""
+        """Complete the pending leadership transfer, if any, now that this member is no longer the Raft leader."""
         if self._ticket is not None:
             self._leader_term.resolve(self._ticket, self._journal.last.index)
             self._ticket = None

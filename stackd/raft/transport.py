@@ -345,7 +345,7 @@ class TlsPeers:
         self._deliver(peer, stream)
 
     def _deliver(self, peer: str, stream: Stream) -> None:
-        """Queue events for the received frames, and flush pending output."""
+        """Queue an event for each frame received from a Raft peer, and flush the connection's pending output."""
         try:
             self._events += [Received(peer, frame) for frame in stream.frames(MAX_MESSAGE_BYTES)]
             if stream.error is not None:

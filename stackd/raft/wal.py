@@ -105,7 +105,7 @@ class WriteAheadLog:
 
     @property
     def state(self) -> LogState:
-        """Return the state of the written records, which is durable after `sync`. The caller must not modify it."""
+        """Return the Raft log state after all written records. It is durable after `sync`; the caller must not modify it."""
         return self._state
 
     @property

@@ -31,16 +31,16 @@ class Purpose(enum.StrEnum):
     """The purpose of a derived key. The values are HKDF input: changing one makes existing data unreadable."""
 
     LOG = "log"
-    """Encrypts the log and snapshots of data directories created with a version 1 key file."""
+    """Purpose of the derived key that encrypts the Raft log and snapshots of nodes created with a version 1 key file."""
     BLOB = "blob"
     NAME = "name"
     BACKUP = "backup"
     AUTHORITY = "authority"
-    """Encrypts the CA's private keys and the join token secrets."""
+    """Purpose of the derived key that encrypts the CA's private keys and the join token secrets."""
     FILE_KEY = "file key"
-    """Encrypts the age private keys that decrypt SOPS files."""
+    """Purpose of the derived key that encrypts the age private keys for SOPS files."""
     WRAP = "wrap"
-    """Wraps the other keys in a key file."""
+    """Purpose of the derived key that encrypts (wraps) the other keys in a node's key file."""
 
 
 class RootKey:
@@ -74,7 +74,7 @@ class RootKey:
         return _key_id(self._material)
 
     def sealer(self, purpose: Purpose) -> AesGcmSealer:
-        """Return the sealer for `purpose`. It implements `raft.sealing.Sealer`, and `Keyring` with a single key."""
+        """Return the AES-GCM cipher for `purpose`. It implements `raft.sealing.Sealer`, and `Keyring` with a single key."""
         return AesGcmSealer(self.derive(purpose))
 
     def derive(self, purpose: Purpose) -> bytes:

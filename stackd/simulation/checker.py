@@ -30,25 +30,25 @@ FULL_CHECK_ENTRIES = 4
 _COUNTED_AS_A_WHOLE = ("nodes", "networks", "network_statuses", "endpoints", "guests")
 
 FULL_RECONCILE_ENTRIES = 16
-"""Number of log entries between two checks that a full reconcile pass finds no missed work."""
+"""Number of log entries between two checks that reconciling the whole cluster state finds no work that the engine missed."""
 
 Observer = Callable[[View, View, Changes], None]
 """Callback for each log entry. Receives the previous state, the new state and the changes."""
 
 
 class _Rows(dict[str, Any]):
-    """One table of the previous state."""
+    """One table of the cluster state as it was before the current Raft log entry."""
 
     def values(self) -> Any:
         return iter(tuple(super().values()))
 
 
 _UNUSED = Ledger()
-"""Placeholder ledger: no check reads the resource usage of the previous state."""
+"""Placeholder for the resource usage ledger of the previous cluster state, which no invariant check reads."""
 
 
 class _PreviousView(View):
-    """The state before the current log entry. It is updated incrementally, which is cheaper than a fork for each entry."""
+    """The cluster state before the current Raft log entry. It is updated incrementally, which is cheaper than copying it."""
 
     def __init__(self, start: View) -> None:
         self._buckets: dict[str, dict[str, None]] = {}
@@ -66,7 +66,7 @@ class _PreviousView(View):
         return tuple(self._buckets.get(bucket, ()))
 
     def apply(self, changes: Changes, present: View) -> None:
-        """Apply the changes of one log entry to this view."""
+        """Apply the changes of one Raft log entry to this copy of the previous cluster state."""
         for row in changes.puts:
             self._put(row)
         for table, key in changes.deletes:
@@ -107,7 +107,7 @@ class _FilteredTable:
 
 
 class _FilteredView(View):
-    """A view that iterates only over the given tasks and services, and skips tables that are checked against totals."""
+    """A cluster state view that iterates only over the given tasks and services, and skips tables checked against totals."""
 
     def __init__(self, view: View, tasks: Iterable[str], services: Iterable[str]) -> None:
         self.__dict__.update({name: getattr(view, name) for name in TABLE_OF.values()})
@@ -143,7 +143,7 @@ class Checker:
         self._index = start.index
 
     def check_entry(self, present: Tables, changes: Changes) -> None:
-        """Check a log entry that was just applied to `present`."""
+        """Check the invariants for a Raft log entry that was just applied to the cluster state `present`."""
         if changes.index <= self._index:
             return
         self._index = changes.index
@@ -208,7 +208,7 @@ def _is_substantive_change(view: View, row: Row) -> bool:
 
 
 def _without_message(row: Rollout) -> Rollout:
-    """Return the rollout without its message and scan position."""
+    """Return a rollout record without its status message and its position in the scan of replica slots, for comparison."""
     return msgspec.structs.replace(row, message="", cursor=END_OF_SLOTS, sweep=False)
 
 

@@ -189,11 +189,11 @@ class SimulatedCluster:
         return await self._call_with_retry(lambda writer: writer.submit(command))
 
     async def submit_all(self, commands: Sequence[Input]) -> tuple[Reply, ...]:
-        """Submit commands as one batch, which the engine decides in a single step."""
+        """Submit several commands to the simulated leader as one batch, which the decision engine processes together."""
         return await self._call_with_retry(lambda writer: writer.submit_all(commands))
 
     async def deploy(self, *stacks: StackSpec, label: str = "", prune: tuple[str, ...] = (), reverts: bool = False) -> Reply:
-        """Deploy stacks in the same way as a source sync."""
+        """Deploy stacks to the simulated cluster, as a sync from a git repository would."""
         prepared = prepare([(stack, Owner()) for stack in stacks], self.key)
         command = DeployRevision(
             label=label or f"at {asyncio.get_running_loop().time():.3f}",

@@ -127,7 +127,7 @@ class _CommitTree:
 
 @dataclass
 class ObservedRevision:
-    """The commit label of a revision and, once the revision has finished, its result."""
+    """The commit label of a deployed revision and, once its rollout has finished, its result."""
 
     label: str
     result: RevisionState | None = None
@@ -231,7 +231,7 @@ class CommitSimulation:
                 await asyncio.sleep(RETRY_DELAY_SECONDS)
 
     async def _approve(self) -> None:
-        """Approve the latest commit for all its stacks, and sync it."""
+        """Approve deploying the latest git commit to all its stacks, and sync the cluster to it."""
         commit = self.commits[-1]
         command = ApproveSource(name=NAME, commit=commit.label, principal=SYSTEM)
         while isinstance(await self.cluster.submit(command), Rejected):  # the pending approval was not stored
@@ -302,7 +302,9 @@ class CommitSimulation:
         return next(commit for commit in self.commits if commit.label == label)
 
     def _result_violations(self, view: View, revision: Revision) -> Iterator[str]:
-        """Yield the facts that contradict a revision's result at the time the result is recorded."""
+        """Yield the observations that contradict a deployed revision's result, such as converged, at the time it is
+        recorded.
+        """
         images = self._commit_by_label(revision.label).images
         services = [row for key in revision.services if (row := view.services.get(key)) is not None and not row.removing]
         own = [row for row in services if row.revision == revision.id]
@@ -322,7 +324,7 @@ class CommitSimulation:
                 yield f"{other} is not a final state"
 
     def _history_violations(self, shown: Sequence[RevisionView]) -> Iterator[str]:
-        """Yield the commits that the revision history omits, or wrongly shows as skipped or refused."""
+        """Yield the git commits that the deployment history omits, or wrongly shows as skipped or refused."""
         listed = {one.commit for one in shown}
         for commit in self.commits[-SKIPPED_COMMITS_MAX:]:
             if commit.label not in listed:

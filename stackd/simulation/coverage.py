@@ -72,11 +72,13 @@ class CoverageRecorder:
         )
 
     def add_fenced_moves(self, slots: int) -> None:
-        """Add the number of fenced slots that moved to another host."""
+        """Add to the coverage counts how many fenced replicas (which must never run twice at once) moved to another host."""
         self.counts.update({_FENCED_SLOT_MOVED: slots} if slots else {})
 
     def add_data(self, found_again: int, given_up: int) -> None:
-        """Add the number of slots that started with their own data, and the number that were allowed to start without it."""
+        """Add to the coverage counts how many replicas started with their own volume data, and how many were allowed to
+        without.
+        """
         self.counts.update({_STARTED_WITH_DATA: found_again} if found_again else {})
         self.counts.update({_STARTED_WITHOUT_DATA: given_up} if given_up else {})
 
@@ -93,7 +95,7 @@ class CoverageRecorder:
 
 
 def required_events() -> set[tuple[str, str]]:
-    """Return the events that a large set of runs must cover, other than changes, faults and branches."""
+    """Return the events that a large set of simulation runs must cover, other than user changes, faults and code branches."""
     return {
         *(("task", move) for move in _task_transitions()),
         *(("agent", step.value) for step in Step if step is not Step.NOTHING),

@@ -30,7 +30,7 @@ _GONE = ExitStatus(code=137, error="the container no longer exists")
 
 
 class FakeController:
-    """The controller of one task on a FakeHost."""
+    """Controls the lifecycle of one task's simulated container on a FakeHost."""
 
     def __init__(self, host: FakeHost, context: TaskContext, clock: Clock) -> None:
         self._host = host
@@ -144,7 +144,10 @@ class FakeController:
         return container
 
     def _fenced(self) -> FencedSlot | None:
-        """Return the slot of a fenced task, else None. Global tasks have no slot number, and can only run on their own node."""
+        """Return the replica slot of a task that must never run twice at once (fenced), else None.
+
+        Global tasks have no slot number, and can only run on their own node.
+        """
         assignment = self._context.assignment
         is_fenced = self._context.spec.fence and assignment.slot
         return FencedSlot(assignment.service_id, assignment.slot) if is_fenced else None

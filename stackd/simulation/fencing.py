@@ -1,4 +1,4 @@
-"""Checks that a fenced slot never runs on two hosts at once. It observes the hosts, not the store.
+"""Checks that a fenced replica never runs on two hosts at once. It observes the hosts, not the store.
 
 The engine decides when a lost task has certainly stopped, and the decision checks rely on that same logic. This check is
 independent of it: whenever a process starts in a fenced slot, no process of that slot may be running on another host.
@@ -23,7 +23,10 @@ A host cannot stop anything without both. The time covers the delay before a sto
 
 
 class FencingChecker:
-    """Checks fencing on `hosts`. `findings` lists the violations; `handed_on` counts slots that moved to another host."""
+    """Checks that no fenced (at-most-once) replica runs on two of `hosts` at the same time.
+
+    `findings` lists the violations; `handed_on` counts replica slots that moved to another host.
+    """
 
     def __init__(self, hosts: list[FakeHost]) -> None:
         self.findings: list[str] = []

@@ -31,7 +31,7 @@ SPAN_SECONDS = 60.0
 """Approximate duration of the phase with changes and faults, in virtual time."""
 
 COLLECTABLE_SECONDS = 660.0
-"""Cluster time after which unreferenced content may be garbage-collected."""
+"""Simulated time after which stored specs and blobs that nothing refers to may be garbage-collected."""
 
 SETTLED_SECONDS = 600.0
 NODE_SECONDS = 20.0

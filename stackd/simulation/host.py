@@ -68,7 +68,7 @@ def behaviour_of(image: str) -> ImageBehaviour:
 
 
 class FencedSlot(NamedTuple):
-    """A slot whose tasks must never run on two hosts at once."""
+    """A replica slot of a service whose tasks must never run on two hosts at once."""
 
     service_id: ServiceId
     number: int
@@ -222,7 +222,7 @@ class FakeHost:
         )
 
     def delay(self, specified: float | None, low: float, high: float) -> float:
-        """Return the delay that the image specifies, or else a random delay between `low` and `high`."""
+        """Return the operation delay that a fake image's name specifies, or else a random delay between `low` and `high`."""
         return self._entropy.uniform(low, high) if specified is None else specified
 
     def create(

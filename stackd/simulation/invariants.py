@@ -18,7 +18,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import RestartCondition, ServiceMode
 
 EVICTION_SECONDS = 20
-"""Deadline for evicting a task from a drained or down node. Eviction needs a leader and one decision."""
+"""Deadline for evicting a task from a drained or down node. Eviction needs a leader and one run of the decision engine."""
 
 _Attempts = tuple[ServiceId, int, int, SpecDigest, int]
 """Key by which a restart policy counts attempts: one slot, with one spec, in one rollout."""
@@ -27,7 +27,7 @@ _ENDED_BY_ITSELF = (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
 
 
 class TemporalInvariants:
-    """An observer of `Checker` that passes violations of temporal invariants to `report`."""
+    """Checks invariants that span several Raft log entries, such as eviction deadlines, and passes violations to `report`."""
 
     def __init__(self, report: Callable[[str], None]) -> None:
         self._report = report
@@ -113,7 +113,7 @@ def _tasks_to_evict(view: View, node_id: str) -> list[Task]:
 
 
 def _is_held_by_fence(view: View, status: NodeStatus, task: Task) -> bool:
-    """Return True if the task is fenced and may still be running on a down node whose agent is still connected."""
+    """Return True if a task that must never run twice (fenced) may still run on a down node whose agent is still connected."""
     row = view.specs.get(task.spec)
     return status.state is NodeState.DOWN and bool(status.trouble) and row is not None and row.spec.fence
 
@@ -137,7 +137,7 @@ def _task_violations(past: View, present: View, task: Task) -> Iterator[str]:
 
 
 def _predecessor_may_run(view: View, task: Task) -> bool:
-    """Return True if the predecessor named in the task's start gate may still be running."""
+    """Return True if the earlier task that must stop before this task starts may still be running."""
     gate = task.gate
     predecessor = view.tasks.get(gate.after) if gate is not None and gate.after else None
     if gate is None or predecessor is None:
@@ -157,7 +157,7 @@ def _rollout_violations(before: Rollout | None, after: Rollout) -> Iterator[str]
 
 
 def _revision_violations(before: Revision | None, view: View, after: Revision) -> Iterator[str]:
-    """Yield a violation if a revision is marked as converged while a service that it still owns lacks running replicas."""
+    """Yield a violation if a deployed revision is marked as converged while one of its services lacks running replicas."""
     if after.state is not RevisionState.CONVERGED or (before is not None and before.state is after.state):
         return
     for service_id in after.services:

@@ -1,4 +1,4 @@
-"""A simulated manager: the real writer, store, leader role and dispatcher on a model of consensus."""
+"""A simulated manager: the real state writer loop, store, leader duties and dispatcher on an in-memory model of Raft."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OnDecision = Callable[[Decision], None]
 
 
 class SimulatedManager:
-    """A manager that can be killed and restarted by calling `run` again. Only its disk in the ensemble survives."""
+    """A simulated manager that can be killed, then restarted by calling `run` again. Only its simulated Raft disk survives."""
 
     def __init__(self, name: str, ensemble: Ensemble, rng: random.Random, key: RootKey) -> None:
         self.name = name
@@ -53,7 +53,7 @@ class SimulatedManager:
 
     @property
     def writer(self) -> Writer:
-        """Return the manager's writer. Raises Unavailable while the manager is down."""
+        """Return the manager's writer loop, which commits state changes. Raises Unavailable while the manager is down."""
         if self._writer is None:
             raise Unavailable("simulation.manager.down", f"{self.name} is down")
         return self._writer

@@ -22,7 +22,7 @@ from stackd.simulation.wire import Latency, Wire
 
 
 class _RedirectTrackingStream:
-    """The agent's end of a stream. It records the leader that a `Goodbye` message names."""
+    """The agent's end of its connection to a manager. It records the leader to which a `Goodbye` message redirects it."""
 
     def __init__(self, stream: Stream[FromManager, FromAgent], node: SimulatedNode) -> None:
         self._stream = stream

@@ -31,7 +31,7 @@ NODES = 2
 SEED = 1
 
 GRAIN = 0.25
-"""Timer granularity of the event loop, in seconds. Nearly simultaneous events are decided in one step."""
+"""Timer granularity of the event loop, in seconds. The decision engine handles nearly simultaneous events as one batch."""
 
 DAY_SECONDS = 86_400.0
 
@@ -39,13 +39,13 @@ RESCHEDULE_SECONDS = 30.0
 """Maximum time from a Docker Engine failure until the node's tasks run on another node."""
 
 LEASE_SECONDS = 15.0
-"""Duration of a node's lease in the simulated cluster."""
+"""Duration of a simulated node's lease: how long it may keep running fenced tasks without contact with a manager."""
 
 UNSATISFIABLE = Placement(constraints=("node.labels.disk == tape",))
 IN_ZONE_A = Placement(constraints=("engine.labels.zone == a",))
 
 MANY_SPECS = 2_100
-"""A number of specs that exceeds the limit on records changed by one log entry."""
+"""Number of service specs that is large enough to exceed the limit on records changed by one Raft log entry."""
 
 
 async def drain_replacement_fails_permanently(driver: ScenarioDriver) -> None:
@@ -147,7 +147,7 @@ async def update_fails_in_every_slot(driver: ScenarioDriver) -> None:
 
 
 async def update_pauses_with_prepared_tasks(driver: ScenarioDriver) -> None:
-    """Pause an update while replacement tasks are prepared. Those in slots that still have their old task are removed."""
+    """Pause an update while replacement tasks are created but not started. They are removed where the old task still exists."""
     first = a_service(replicas=4)
     await driver.deploy(first)
     await driver.start_deploy(with_image(first, "img:exits-1-after-2s"))
@@ -295,7 +295,7 @@ async def docker_engine_fails_under_fenced_task(driver: ScenarioDriver) -> None:
 
 
 async def fenced_task_is_partitioned(driver: ScenarioDriver) -> None:
-    """Partition the node of a fenced task. No replacement starts until the lease has expired and the task has stopped."""
+    """Partition the node of a fenced (at-most-once) task. No replacement starts until its lease expires and it has stopped."""
     await driver.deploy(with_task(a_service(image="img:stops-in-8s"), fence=True))
     (lost,) = driver.running
     node = driver.node_of(lost)
@@ -325,7 +325,7 @@ async def fenced_task_is_partitioned_and_agent_restarts(driver: ScenarioDriver) 
 
 
 async def fenced_task_is_partitioned_and_clock_jumps(driver: ScenarioDriver) -> None:
-    """Make the manager's clock jump and restart the manager. Neither may shorten the wait for a partitioned fenced task."""
+    """Make the manager's clock jump, and restart it. Neither may hasten replacing a partitioned at-most-once (fenced) task."""
     await driver.deploy(with_task(a_service(image="img:stops-in-8s"), fence=True))
     (lost,) = driver.running
     node = driver.node_of(lost)
@@ -342,7 +342,9 @@ async def fenced_task_is_partitioned_and_clock_jumps(driver: ScenarioDriver) -> 
 
 
 async def node_of_fenced_task_is_removed(driver: ScenarioDriver) -> None:
-    """Remove the node of a fenced task. The node rejoins immediately, and so learns that it must stop the task."""
+    """Remove the node of an at-most-once (fenced) task. The node rejoins immediately, and so learns that it must stop the
+    task.
+    """
     await driver.deploy(with_task(a_service(image="img:stops-in-8s"), fence=True))
     await asyncio.sleep(STOP_GRACE_SECONDS)
     (lost,) = driver.running
@@ -364,7 +366,9 @@ async def host_reboots_while_task_starts(driver: ScenarioDriver) -> None:
 
 
 async def staged_content_is_never_deployed(driver: ScenarioDriver) -> None:
-    """Stage content that is never deployed. It is kept for a grace period, then collected over several log entries."""
+    """Upload specs that no deployment uses. They are kept for a grace period, then garbage-collected over several log
+    entries.
+    """
     await driver.deploy(a_service(), a_service("other"))
     services = [a_service(f"s{number}", f"img:{number}") for number in range(MANY_SPECS)]
     staged = prepare([(a_stack("never", *services, config=b"never"), Owner())], driver.cluster.key)

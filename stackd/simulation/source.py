@@ -31,15 +31,15 @@ REPOSITORIES = ("here", "there")
 STACK_NAMES = ("infra", "proxy", "cron", "logs")
 
 KINDS = {"commit": 6, "lost stack": 3, "moved": 2, "approval": 1}
-"""Kinds of user actions on the source, with their relative weights."""
+"""Kinds of random user actions on the simulated git repository, with their relative weights."""
 
 PAUSE_SECONDS = 5.0
-"""Mean time between two user actions on the source."""
+"""Mean time between two user actions on the simulated git repository."""
 
 
 class SimulatedSource:
-    """A source that switches between two repository URLs, and acts as its own `Origin`. `counts` records the actions by
-    kind.
+    """A simulated git source that switches between two repository URLs and serves their commits. `counts` tallies its
+    actions.
     """
 
     def __init__(self, cluster: SimulatedCluster) -> None:
@@ -53,7 +53,9 @@ class SimulatedSource:
         cluster.checker.observers.append(self._check_removals)
 
     async def keep_changing(self, seconds: float) -> None:
-        """Change the source at random for `seconds`, starting once the cluster's feature level supports it."""
+        """Make random changes to the simulated git source for `seconds`, starting once the cluster's feature level supports
+        it.
+        """
         time = asyncio.get_running_loop().time
         end = time() + seconds
         while not self._is_upgraded():
@@ -98,7 +100,7 @@ class SimulatedSource:
         await self._cluster.submit(PutSource(source=source, principal=SYSTEM))
 
     async def _sync(self, *, approve: bool) -> None:
-        """Sync the source on the current leader. The runner is new each time, as after a restart."""
+        """Sync the simulated git source on the current leader, with a new sync runner each time, as after a restart."""
         self._is_approved = approve
         while True:
             try:

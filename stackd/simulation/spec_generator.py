@@ -67,7 +67,7 @@ VOLUME_SHARE = 0.25
 SUBNET = "10.9.{}.0/24"
 
 FENCED_SHARE = 0.5
-"""Fraction of stop-first services that are fenced. With start-first, two tasks of a slot overlap on purpose."""
+"""Fraction of generated stop-first services that are fenced (a replica never runs twice). Start-first overlaps on purpose."""
 
 _RESTARTS = (RestartCondition.ANY,) * 6 + (RestartCondition.ON_FAILURE,) * 3 + (RestartCondition.NONE,)
 _CONDITIONS_OF_SERVICES = (DependencyCondition.STARTED, DependencyCondition.HEALTHY)

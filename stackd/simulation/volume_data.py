@@ -19,7 +19,7 @@ from stackd.engine.state.view import TABLE_OF, View
 from stackd.simulation.host import Container, FakeHost
 
 WRITTEN_SECONDS = 1.0
-"""Time after which a running task has committed a row, and the managers can have received its status."""
+"""Time after which a simulated task has written data to its volume, and the managers can have received its status."""
 
 
 class _SlotVolume(NamedTuple):
@@ -45,7 +45,9 @@ class VolumeDataChecker:
         """Tasks that may still start or write to a released volume on an unreachable host, by host and slot volume."""
         self._tracks_volumes = False
         self._untracked: frozenset[str] = frozenset()
-        """Tasks whose node was already lost when the cluster began to track volumes. No record can pin their slots."""
+        """Tasks whose node was already lost when the cluster began to track volumes, so nothing ties their replicas to that
+        node.
+        """
         for host in hosts:
             host.watchers.append(self._check_start)
 

@@ -41,10 +41,12 @@ from stackd.spec.stack import ServiceSpec, StackSpec
 STACK_NAMES = ("shop", "blog", "mail", "wiki")
 
 BURSTS = (1, 2, 4, 240)
-"""Choices for the maximum burst size. Small bursts give each change time to finish or fail; large ones change everything."""
+"""Choices for the maximum number of user changes in a burst. Small bursts let each change finish; large ones change
+everything.
+"""
 
 BURST_INTERVAL_SECONDS = 2.5
-"""The mean pause between two bursts."""
+"""Mean pause between two bursts of simulated user changes."""
 
 FINAL_DEPLOYMENT = "last word"
 
@@ -54,7 +56,9 @@ UNBATCHED_SHARE = 0.2
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One user action and the inputs that are submitted to the manager for it. The last input is the command."""
+    """One simulated user action and the requests that are submitted to the manager for it. The last one is the command
+    itself.
+    """
 
     kind: str
     inputs: tuple[Input, ...]

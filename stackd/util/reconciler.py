@@ -14,7 +14,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 RETRY_SECONDS = 2.0
-"""Delay before the next pass after `idle` has raised an exception."""
+"""Delay before the next reconcile pass after the `idle` callback has raised an exception."""
 
 
 class ReconcilerThread(Generic[T]):
@@ -38,12 +38,12 @@ class ReconcilerThread(Generic[T]):
         self._thread.start()
 
     def submit(self, update: T) -> None:
-        """Queue an update for the next pass, without blocking."""
+        """Queue an update for the background thread's next reconcile pass, without blocking."""
         self._updates.append(update)
         self.wake()
 
     def wake(self) -> None:
-        """Request a pass without an update."""
+        """Wake the background thread for a reconcile pass, without queueing an update."""
         self._wakeup.set()
 
     def drain(self) -> list[T]:

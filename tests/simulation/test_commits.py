@@ -14,7 +14,7 @@ SHORT = 60
 
 
 @pytest.mark.parametrize("seed", [1, 2], ids=lambda seed: f"seed-{seed}")
-def test_last_commit_runs_and_revision_history_is_correct_under_faults(seed: int) -> None:
+def test_cluster_runs_the_last_git_commit_and_has_a_correct_deploy_history_under_faults(seed: int) -> None:
     counts = run(simulate_commits(seed, SHORT), grain=0.25)
     assert all(counts[kind] for kind in ("good", "bad", "half-broken", "reverted")), counts
     assert sum(counts[kind] for kind in KINDS) == SHORT

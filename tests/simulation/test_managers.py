@@ -44,7 +44,7 @@ def test_update_result_is_the_same_whenever_the_leader_is_killed() -> None:
         assert run(updated(1, hundredths / 100)) == expected
 
 
-def test_follower_and_partitioned_leader_make_no_decisions() -> None:
+def test_follower_and_partitioned_leader_do_not_change_the_cluster_state() -> None:
     async def scenario() -> None:
         async with SimulatedCluster(1, managers=3).running() as cluster:
             await cluster.deploy(a_stack("shop", a_service(image="img:exits-1-after-2s", replicas=3)))

@@ -52,7 +52,7 @@ def test_cluster_converges_after_every_random_simulation_run(seed: int, played: 
 
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_every_scripted_scenario_reaches_its_case_and_converges(name: str, played: list[RunResult]) -> None:
+def test_every_scripted_scenario_reaches_its_intended_corner_case_and_converges(name: str, played: list[RunResult]) -> None:
     (outcome,) = [one for one in played if one.corner == name]
     assert not outcome.error, outcome.error
 

@@ -144,7 +144,7 @@ class EncryptedFile:
         return decrypted
 
     def _value(self, cipher: ValueCipher, leaf: Leaf) -> tuple[Value | None, bool]:
-        """Return a leaf's plaintext value, and whether it is stored encrypted."""
+        """Return the plaintext of one value in a SOPS file, and whether it is stored encrypted."""
         stored = leaf.value
         if stored is None or not self._must_be_encrypted(leaf):
             return stored, False

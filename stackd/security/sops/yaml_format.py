@@ -43,7 +43,7 @@ class _OpenCollection:
 
 @dataclass(frozen=True, slots=True)
 class _Token:
-    """The span of a key or value, with the path of its mapping. A comment is assigned to the mapping of an adjacent token."""
+    """The text span of a YAML key or value, with its mapping's path. Comments are assigned to an adjacent token's mapping."""
 
     start: int
     end: int

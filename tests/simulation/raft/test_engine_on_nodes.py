@@ -15,7 +15,7 @@ SEEDS = range(10)
 
 
 @pytest.mark.parametrize("seed", SEEDS, ids=lambda seed: f"seed-{seed}")
-def test_engine_simulation_converges_on_real_raft_nodes(
+def test_simulated_cluster_converges_on_the_real_raft_implementation(
     seed: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("CRITICAL")  # the injected faults produce many warnings

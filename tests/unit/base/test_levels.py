@@ -71,7 +71,7 @@ def test_downgrade_resets_fields_above_the_target_feature_level():
     assert downgrade(whole, 3) is whole
 
 
-def test_newer_enum_member_raises_the_required_level_and_survives_downgrade():
+def test_newer_enum_member_raises_the_required_feature_level_and_is_not_reset_by_downgrade():
     spiky = Shaped(shapes=(Shape.ROUND, Shape.SPIKY))
     assert required_level(spiky) == LevelRequirement(3, "spiky")
     assert required_level(Shaped(shapes=(Shape.ROUND,))) == LevelRequirement(1)

@@ -8,7 +8,7 @@ from stackd.base.numbers import whole_number
 
 
 @pytest.mark.parametrize("text", ["", "0", "81", "-1", "+1", " 1", "1_0", "1.0", "²", pytest.param("8" * 4301, id="long")])
-def test_whole_number_is_none_for_other_text_or_a_value_out_of_range(text: str) -> None:
+def test_whole_number_returns_none_for_non_digit_text_or_a_value_out_of_range(text: str) -> None:
     assert whole_number(text, 1, 80) is None
 
 

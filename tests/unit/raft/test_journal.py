@@ -106,7 +106,7 @@ def test_journal_membership_comes_from_the_last_membership_entry() -> None:
     assert journal.membership.learner_ids == {"member2"}
 
 
-def test_journal_uses_the_join_membership_until_the_log_catches_up() -> None:
+def test_raft_log_uses_the_membership_received_on_joining_until_it_catches_up() -> None:
     join_membership = ALONE.with_member("member9", "member9:1").at_index(3)
     journal = open_storage(a_disk_with_a_log(), SEALER, US, join_membership).journal
     for index, member in ((1, "member2"), (2, "member3")):
@@ -142,7 +142,7 @@ def test_journal_batch_is_limited_in_bytes_and_contains_only_written_entries() -
     assert journal.written_index == 5
 
 
-def test_journal_first_of_term_never_returns_a_committed_index() -> None:
+def test_search_for_the_first_raft_entry_of_a_term_never_returns_a_committed_index() -> None:
     journal = a_journal(a_disk_with_a_log(), 6)
     assert journal.first_of_term(6) == 1
     journal.setRaftCommitIndex(4)

@@ -256,7 +256,7 @@ def test_message_from_an_older_term_gets_a_stale_term_response() -> None:
     assert StaleTerm(epoch=0, term=1) in map(decode_message, leader.sent)
 
 
-def test_raft_node_ignores_messages_from_another_epoch() -> None:
+def test_raft_node_ignores_messages_from_another_quorum_recovery_epoch() -> None:
     nodes = Nodes("abc")
     leader = nodes.wait_for_leader()
     nodes.run(0.2)

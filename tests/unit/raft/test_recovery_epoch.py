@@ -35,7 +35,7 @@ def test_member_recovered_from_quorum_loss_becomes_leader_with_its_whole_log() -
     assert alone.data == [b"1", b"2", b"3"]
 
 
-def test_old_epoch_members_neither_depose_the_recovered_member_nor_get_its_entries() -> None:
+def test_members_from_before_quorum_recovery_neither_depose_the_new_leader_nor_get_entries() -> None:
     nodes = Nodes("abc")
     nodes.write(b"1")
     nodes.run(0.3)

@@ -118,7 +118,7 @@ def test_certificate_from_a_cross_signed_ca_is_trusted_by_the_old_and_new_roots(
     assert by_new.issuer_key == new.root.public_key_id != authority.root.public_key_id
 
 
-def test_certificate_from_the_old_root_is_trusted_only_while_that_root_is(
+def test_certificate_from_the_old_root_ca_is_valid_only_while_that_root_is_trusted(
     authority: CertificateAuthority, key: NodeKey
 ) -> None:
     new = CertificateAuthority.create(NOW)

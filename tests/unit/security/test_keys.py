@@ -12,7 +12,7 @@ KEY = RootKey(b"k" * 32)
 OTHER = RootKey(b"o" * 32)
 
 
-def test_sealer_round_trips_data() -> None:
+def test_encrypted_data_decrypts_to_the_original() -> None:
     sealer = KEY.sealer(Purpose.LOG)
     for data in (b"", b"x", b"x" * 100_000):
         assert KEY.sealer(Purpose.LOG).open(sealer.seal(data, b"place"), b"place") == data
@@ -40,7 +40,7 @@ def test_decryption_fails_for_modified_or_truncated_ciphertext() -> None:
         assert refused.value.code == "security.seal.broken"
 
 
-def test_sealer_never_reuses_a_nonce() -> None:
+def test_aes_gcm_encryption_never_reuses_a_nonce() -> None:
     sealer = KEY.sealer(Purpose.LOG)
     assert len({sealer.seal(b"same", b"")[:12] for _ in range(10_000)}) == 10_000
 

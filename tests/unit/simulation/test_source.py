@@ -26,9 +26,9 @@ async def findings_after(command: DeployRevision | RemoveStack) -> list[str]:
         return found
 
 
-def test_simulated_source_detects_an_unauthorized_prune() -> None:
+def test_git_source_simulation_reports_a_stack_pruned_without_a_commit_or_approval() -> None:
     assert run(findings_after(PRUNE)) == ["stack infra was removed without a commit or an approval"]
 
 
-def test_simulated_source_accepts_a_manual_stack_removal() -> None:
+def test_git_source_simulation_does_not_report_a_manual_stack_removal_as_a_violation() -> None:
     assert run(findings_after(BY_HAND)) == []

@@ -20,7 +20,7 @@ class TestWire(StreamContract):
         return closing(wire.agent_end, wire.manager_end)
 
 
-def test_wire_delays_messages_but_keeps_their_order() -> None:
+def test_simulated_connection_delays_messages_but_keeps_their_order() -> None:
     async def main() -> None:
         delays = iter([5.0, 1.0])
         wire = Wire(lambda: next(delays))
@@ -34,7 +34,7 @@ def test_wire_delays_messages_but_keeps_their_order() -> None:
     run(main())
 
 
-def test_a_stalled_wire_delivers_nothing_until_it_is_resumed() -> None:
+def test_stalled_simulated_connection_delivers_nothing_until_it_is_resumed() -> None:
     async def main() -> None:
         wire = Wire(lambda: 0.0)
         wire.stall()
@@ -48,7 +48,7 @@ def test_a_stalled_wire_delivers_nothing_until_it_is_resumed() -> None:
     run(main())
 
 
-def test_cut_wire_drops_messages_in_flight() -> None:
+def test_cutting_a_simulated_connection_drops_messages_in_flight() -> None:
     async def main() -> None:
         wire = Wire(lambda: 1.0)
         await wire.agent_end.send(Heartbeat())

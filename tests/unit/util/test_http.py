@@ -83,7 +83,7 @@ def get(url: str, redirects: Redirects = Redirects.NEVER, *, ca_pem: str = "", u
         (Redirects.ALWAYS, True, False, True),
     ],
 )
-def test_opener_follows_only_the_redirects_that_its_policy_allows(
+def test_http_client_follows_only_the_redirects_that_its_policy_allows(
     tmp_path: Path, policy: Redirects, from_tls: bool, to_tls: bool, is_followed: bool
 ) -> None:
     ca = Authority(tmp_path)
@@ -95,7 +95,7 @@ def test_opener_follows_only_the_redirects_that_its_policy_allows(
 
 
 @pytest.mark.parametrize("policy", [Redirects.NO_DOWNGRADE, Redirects.ALWAYS])
-def test_opener_drops_credentials_on_a_redirect_to_another_origin(policy: Redirects) -> None:
+def test_http_client_drops_credentials_on_a_redirect_to_another_origin(policy: Redirects) -> None:
     with serve() as source, serve() as target:
         source.location = f"{target.url}/"
         assert get(f"{source.url}/moved", policy) == 200
@@ -104,7 +104,7 @@ def test_opener_drops_credentials_on_a_redirect_to_another_origin(policy: Redire
     assert headers["Accept"] == "text/plain"
 
 
-def test_opener_keeps_credentials_on_a_redirect_within_the_origin() -> None:
+def test_http_client_keeps_credentials_on_a_redirect_within_the_origin() -> None:
     with serve() as server:
         server.location = "/new"
         assert get(f"{server.url}/moved", Redirects.NO_DOWNGRADE) == 200
@@ -113,7 +113,7 @@ def test_opener_keeps_credentials_on_a_redirect_within_the_origin() -> None:
     assert CREDENTIALS.items() <= headers.items()
 
 
-def test_opener_trusts_a_private_ca_only_if_it_is_given(tmp_path: Path) -> None:
+def test_http_client_trusts_a_private_ca_only_if_its_certificate_is_passed_in(tmp_path: Path) -> None:
     ca = Authority(tmp_path)
     with serve(ca.issue("server")) as server:
         with pytest.raises(urllib.error.URLError) as untrusted:
@@ -123,7 +123,7 @@ def test_opener_trusts_a_private_ca_only_if_it_is_given(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("use_proxy", [True, False])
-def test_opener_uses_the_environment_proxy_only_if_enabled(monkeypatch: pytest.MonkeyPatch, use_proxy: bool) -> None:
+def test_http_client_uses_the_environment_proxy_only_if_enabled(monkeypatch: pytest.MonkeyPatch, use_proxy: bool) -> None:
     for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
         monkeypatch.delenv(name)
     with serve() as proxy, serve() as server:

@@ -44,7 +44,7 @@ def test_reconciler_distinguishes_timed_passes_from_requested_ones() -> None:
         assert passes.get(timeout=TIMEOUT_SECONDS) is True
 
 
-def test_reconciler_barrier_does_not_wait_for_the_following_idle_step() -> None:
+def test_waiting_for_reconciled_updates_does_not_wait_for_the_idle_callback() -> None:
     reconciled, resume = threading.Event(), threading.Event()
 
     def idle() -> None:
@@ -72,7 +72,7 @@ def test_reconciler_logs_exceptions_and_keeps_running(caplog: pytest.LogCaptureF
     assert "failed to run the idle step" in caplog.text
 
 
-def test_closed_reconciler_runs_no_pass() -> None:
+def test_closed_reconciler_thread_does_not_reconcile_again() -> None:
     passes: list[bool] = []
     thread = ReconcilerThread[int]("test", passes.append, lambda: None)
     thread.start()
