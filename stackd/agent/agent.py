@@ -144,7 +144,7 @@ class Agent:
         self._heartbeat_due = asyncio.Event()
         self._connection_task: asyncio.Task[None] | None = None
         self._disconnect_reason = "not connected yet"
-        """The reason why the agent has no session, or "" while it has one."""
+        """The reason why the agent has no session with a manager, or "" while it has one."""
 
     @property
     def message(self) -> str:
@@ -232,7 +232,7 @@ class Agent:
             await asyncio.sleep(backoff.next_delay())
 
     async def _run_session(self, tasks: TaskSet, lease: LeaseKeeper) -> str:
-        """Run one session and return the reason why it ended. Errors are returned, not raised, so that the caller
+        """Run one session with the manager and return why it ended. Errors are returned, not raised, so that the caller
         reconnects.
         """
         try:

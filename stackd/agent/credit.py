@@ -6,7 +6,9 @@ import asyncio
 
 
 class Credit:
-    """The number of units (lines or bytes) that may still be sent. It starts at `window` and never exceeds it."""
+    """A flow-control window: how many lines or bytes of output may still be sent. It starts at `window` and never exceeds
+    it.
+    """
 
     def __init__(self, window: int) -> None:
         self._window = window
@@ -14,12 +16,12 @@ class Credit:
         self._granted = asyncio.Event()
 
     def grant(self, amount: int) -> None:
-        """Add credit for units that the reader has consumed."""
+        """Return flow-control credit for the lines or bytes that the reader has consumed."""
         self._available = min(self._window, self._available + amount)
         self._granted.set()
 
     async def take(self, minimum: int, maximum: int) -> int:
-        """Wait until `minimum` units are available, then take up to `maximum`. Return the number taken."""
+        """Wait for `minimum` units of flow-control credit, then take up to `maximum`. Return the number taken."""
         while self._available < minimum:
             self._granted.clear()
             await self._granted.wait()

@@ -29,7 +29,7 @@ CHUNK_BYTES = 32 * 1024
 
 
 class _ExecState:
-    """Input queue and output credit of one exec session that is running or starting."""
+    """Input queue and flow-control window of one exec session that is running or starting."""
 
     def __init__(self) -> None:
         self.inputs: asyncio.Queue[CommandInput] = asyncio.Queue()
@@ -57,7 +57,7 @@ class ExecHandler:
         state.task.add_done_callback(lambda _: self._sessions.pop(request.number, None))
 
     def handle(self, message: CommandInput) -> None:
-        """Pass input, credit or a cancellation to an exec session. Messages for finished sessions are ignored."""
+        """Pass input, flow-control credit or a cancellation to an exec session. Messages for finished sessions are ignored."""
         state = self._sessions.get(message.number)
         if state is None or state.task is None:
             return

@@ -54,17 +54,17 @@ class IngressNode:
         self._proxy.submit(message)
 
     async def wait_applied(self) -> None:
-        """Wait until the proxy serves every update received so far."""
+        """Wait until the ingress proxy has applied every route and certificate update received so far."""
         if self._proxy is not None:
             await asyncio.wrap_future(self._proxy.barrier())
 
     async def remove(self) -> None:
-        """Stop the proxy and remove its state. Used when the node leaves its cluster."""
+        """Stop the ingress proxy and remove its state. Used when the node leaves its cluster."""
         proxy = self._proxy or IngressReconciler(_ProxyHost(self._networks))
         await asyncio.to_thread(proxy.remove)
 
     async def close(self) -> None:
-        """Stop managing the proxy, and leave it running."""
+        """Stop supervising the ingress proxy process, and leave it running."""
         if self._proxy is not None:
             await asyncio.to_thread(self._proxy.close)
 

@@ -39,7 +39,7 @@ class LogStreams:
         self._open: dict[int, tuple[asyncio.Task[None], Credit]] = {}
 
     def handle(self, request: LogRequest) -> None:
-        """Open a log stream, grant it more credit, or cancel it."""
+        """Handle a manager's request to open a log stream, extend its flow-control window, or cancel it."""
         known = self._open.get(request.request)
         if request.cancel:
             if known:

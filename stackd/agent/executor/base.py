@@ -98,14 +98,14 @@ class AdoptedTask:
 
 
 class Controller(Protocol):
-    """The lifecycle operations of one task on one executor."""
+    """The interface through which the agent prepares, starts, stops and removes one task's container or process."""
 
     async def adopt(self) -> AdoptedTask | None:
         """Return the task's existing state on the host, for example after an agent restart, or None if there is none."""
         ...
 
     async def prepare(self) -> TaskHandle:
-        """Do everything that can be done before the start: pull the image, create the container, set up files and networks."""
+        """Prepare the task to start: pull the image, create the container, and set up its files and networks."""
         ...
 
     async def prestart(self) -> None:
@@ -167,7 +167,7 @@ class Controller(Protocol):
 
 
 class NetworkBackend(Protocol):
-    """An executor's side of the cluster networks."""
+    """The interface through which the agent configures cluster networks for an executor's containers or processes."""
 
     @property
     def repair_count(self) -> int:
@@ -199,7 +199,7 @@ class NetworkBackend(Protocol):
 
 
 class VolumeBackend(Protocol):
-    """An executor's named volumes."""
+    """The interface for locating and deleting the named volumes of an executor (Docker or process)."""
 
     async def remove_volume(self, name: str) -> None:
         """Delete a named volume and its contents, if it exists. Raises TaskFault."""
@@ -214,7 +214,7 @@ class VolumeBackend(Protocol):
 
 
 class ImageBackend(Protocol):
-    """An executor's image sources."""
+    """The interface to an executor's registry credentials, and to the images that users pushed directly to the cluster."""
 
     @property
     def logins(self) -> RegistryLogins:
@@ -227,7 +227,7 @@ class ImageBackend(Protocol):
         ...
 
     async def load_pushed(self, image: PushedImage, /) -> None:
-        """Load a pushed image before any task needs it. Raises StackdError."""
+        """Load an image that a user pushed to the cluster, before any task needs it. Raises StackdError."""
         ...
 
 
@@ -235,7 +235,7 @@ class MigrationBackend(Protocol):
     """An executor's part in migrating stacks from Docker Swarm (the feature `SWARM_MIGRATION_FEATURE`)."""
 
     async def run_step(self, request: SwarmRequest, /) -> SwarmView:
-        """Run one migration step, as defined in `api.control.swarm_migration`. Raises StackdError."""
+        """Run one step of a migration from Docker Swarm, as defined in `api.control.swarm_migration`. Raises StackdError."""
         ...
 
     def is_redirected(self, service: str) -> bool:
@@ -244,11 +244,11 @@ class MigrationBackend(Protocol):
 
 
 class Executor(Protocol):
-    """A runtime for the tasks of this host."""
+    """The interface of a runtime that runs this host's tasks, either as Docker containers or as plain processes."""
 
     @property
     def name(self) -> str:
-        """Return `docker` or `process`."""
+        """Return the executor's name: `docker` or `process`."""
         ...
 
     async def start(self) -> None:

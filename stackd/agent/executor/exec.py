@@ -39,7 +39,9 @@ class CommandFailed(StackdError):
 
 
 class ExecSession(Protocol):
-    """A running command, or a streamed response whose output starts with a head (see `api.agent.task_request`)."""
+    """A command running in a task, or a streamed API response that starts with its status and headers
+    (`api.agent.task_request`).
+    """
 
     def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
         """Yield (stream name, data) pairs until all output streams are closed."""

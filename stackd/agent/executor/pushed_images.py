@@ -14,7 +14,7 @@ from stackd.images.reference import normalize_image_name
 
 
 class PushedImages:
-    """The pushed images that the manager has announced to this node. Call `connect` before fetching any."""
+    """The images that users pushed directly to the cluster, as listed by the manager. Call `connect` before fetching any."""
 
     def __init__(self) -> None:
         self._known: dict[str, PushedImage] = {}
@@ -23,8 +23,8 @@ class PushedImages:
         self._is_manager: Callable[[], bool] = lambda: False
 
     def connect(self, carrier: ContentFetcher, is_manager: Callable[[], bool]) -> None:
-        """Set the `carrier` that fetches archives. On a manager, archives are kept because other nodes fetch them from
-        there.
+        """Set the `carrier` that downloads image archives. A manager keeps the archives, because other nodes fetch them from
+        it.
         """
         self._carrier, self._is_manager = carrier, is_manager
 
@@ -34,7 +34,7 @@ class PushedImages:
         return tuple(one for one in images if before.get(one.name) != one)
 
     def find(self, name: str) -> PushedImage | None:
-        """Return the pushed image with this name, or None."""
+        """Return the image that was pushed to the cluster under this name, or None."""
         try:
             return self._known.get(normalize_image_name(name)) if self._known and self._carrier is not None else None
         except StackdError:

@@ -130,7 +130,7 @@ class TaskDirectory:
         write_atomic(self.path / "record", encode(record))
 
     def monitor_pid(self) -> int:
-        """Return the PID of the task's monitor, or 0 if it has exited. This is safe against PID reuse."""
+        """Return the PID of the task's monitor process, or 0 if it has exited. This is safe against PID reuse."""
         try:
             known = (self.path / "monitor").read_text()
             pid = int(known.split()[0])
@@ -168,13 +168,13 @@ class TaskDirectory:
             return exit_of(KILLED_CODE, at=Instant(0), cause="the task's exit record is corrupt")
 
     def write_lost(self, at: Instant) -> ExitStatus:
-        """Record and return an exit status for a task whose monitor died without writing one."""
+        """Record and return an exit status for a task whose monitor process died without writing one."""
         cause = "the task's monitor was killed or the host went down"
         write_atomic(self.path / "exit", f"code={KILLED_CODE}\noom=0\nat={at}\nerror={cause}\n".encode())
         return exit_of(KILLED_CODE, at=at, cause=cause)
 
     def monitor_error(self) -> str:
-        """Return the last line of the monitor's own error output, or ""."""
+        """Return the last line that the task's monitor process wrote to its own stderr, or ""."""
         try:
             lines = (self.path / "faults").read_text(errors="replace").split("\n")
         except OSError:

@@ -1,1 +1,1 @@
-"""The tasks of a node: their state machines, on-disk state, status reports, mounted files and the lease."""
+"""The tasks of a node: their state machines, on-disk state, status reports, mounted files, and fencing during a partition."""

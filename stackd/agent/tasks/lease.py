@@ -19,12 +19,14 @@ UNLIMITED = Duration(2**63 - 1)
 """The remaining time of a lease that never expires."""
 
 _EXPIRED = (Duration(-1), Duration(1))
-"""Start and duration of a lease that had already expired at boot."""
+"""Start and duration that mark the node's fencing lease as already expired at boot."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseRecord:
-    """A lease as saved for the next agent process: the boot ID, the start time, and the duration (0 for unlimited)."""
+    """The node's fencing lease as saved for an agent restart: the boot ID, the start time, and the duration (0 for
+    unlimited).
+    """
 
     boot: str
     since: Duration
@@ -32,10 +34,12 @@ class LeaseRecord:
 
 
 class Lease:
-    """The lease of one node. `record` is its current state, for saving to disk."""
+    """The time for which a node may run fenced tasks without hearing from a manager. `record` is the state to save to disk."""
 
     def __init__(self, boot: str, saved: LeaseRecord | None = None) -> None:
-        """Create a lease for the boot ID `boot`. The `saved` record is used only if it is from the same boot."""
+        """Create the node's fencing lease for the boot ID `boot`. The `saved` lease is used only if it is from the same
+        boot.
+        """
         self.record = saved if saved is not None and saved.boot == boot != "" else LeaseRecord(boot, *_EXPIRED)
         self._sent_at: dict[int, Duration] = {}
         self._number = 0
@@ -61,7 +65,7 @@ class Lease:
         self._sent_at = {other: at for other, at in self._sent_at.items() if other > number}
 
     def remaining(self, now: Duration) -> Duration:
-        """Return the time until the lease expires, or 0 if it has expired."""
+        """Return the time until the node's lease expires and its fenced tasks must stop, or 0 if it has expired."""
         if not self.record.duration:
             return UNLIMITED
         return Duration(max(0, self.record.since + self.record.duration - now))

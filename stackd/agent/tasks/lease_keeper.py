@@ -1,4 +1,4 @@
-"""Enforces the node's lease: fences tasks when it expires, and saves it for the next agent process."""
+"""Stops tasks with `x-stackd.fence` when the node's heartbeat lease expires, and saves the lease for an agent restart."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ POLL_INTERVAL_SECONDS = 1.0
 
 
 class LeaseKeeper:
-    """Owns the node's lease. If no valid lease is on disk, the tasks are fenced as soon as this object is created."""
+    """Stops fenced tasks when the node's heartbeat lease expires. Without a valid lease on disk, it stops them when created."""
 
     def __init__(self, node_id: NodeId, store: TaskStateStore, clock: SteadyClock, tasks: TaskSet) -> None:
         self._node_id = node_id
@@ -32,7 +32,7 @@ class LeaseKeeper:
             tasks.fence()
 
     async def run(self) -> None:
-        """Fence the tasks each time the lease expires, until cancelled."""
+        """Stop the tasks with `x-stackd.fence` each time the node's heartbeat lease expires, until cancelled."""
         while True:
             while remaining := self._remaining():
                 seconds = remaining / SECOND

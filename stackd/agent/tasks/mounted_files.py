@@ -24,29 +24,29 @@ from stackd.spec.stack import TaskSpec
 log = logging.getLogger(__name__)
 
 UNUSED_SECONDS = 3600.0
-"""Age after which a node deletes a download that no task needs any more."""
+"""Age after which a node deletes downloaded bind-mount files that no task needs any more."""
 
 
 class MountedFiles(Protocol):
     """The interface through which the agent obtains the files that stacks from git mount."""
 
     def with_local_paths(self, spec: TaskSpec) -> TaskSpec:
-        """Return the spec with the sources of its stack file mounts replaced by paths on this node."""
+        """Return the spec with its bind mounts of files from the stack's git repository pointing to the copies on this node."""
         ...
 
     async def fetch(self, spec: TaskSpec) -> None:
-        """Fetch all stack files that the spec mounts. Raises StackdError, usually with Retry.LATER."""
+        """Download the files from the stack's git repository that the spec mounts. Raises StackdError, usually with
+        Retry.LATER.
+        """
         ...
 
     async def prune(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
-        """Delete the fetched files that none of the `needed` specs mounts."""
+        """Delete the downloaded bind-mount files that none of the `needed` task specs uses."""
         ...
 
 
 class FetchedFiles:
-    """Stack files that are fetched from a manager. On a manager, archives are kept because other nodes fetch them from
-    there.
-    """
+    """Downloads the git repository files that tasks bind-mount. A manager keeps the archives, to serve them to other nodes."""
 
     def __init__(self, directory: Path, carrier: ContentFetcher, is_manager: Callable[[], bool]) -> None:
         self._directory = directory
@@ -102,7 +102,7 @@ class FetchedFiles:
 
 
 class NoFiles:
-    """A `MountedFiles` for nodes that can't fetch stack files. The scheduler doesn't place tasks that need them there."""
+    """A `MountedFiles` for nodes that can't download bind-mounted git files. The scheduler places no such tasks there."""
 
     def with_local_paths(self, spec: TaskSpec) -> TaskSpec:
         return spec

@@ -78,7 +78,7 @@ class TaskRunner:
         self.is_volume_locked: Callable[[], bool] = lambda: False
         """Returns True while a volume that the task needs is locked for a backup, restore or move."""
         self.fetch_files: Operation = _nothing
-        """Fetches the stack files that the task mounts."""
+        """Downloads the files from the stack's git repository that the task bind-mounts."""
         self._task = task
         self._context = context
         self._store = store
@@ -129,18 +129,18 @@ class TaskRunner:
 
     @property
     def needs_lease(self) -> bool:
-        """Return True if the task is unfinished and may run only while the node has a lease."""
+        """Return True if the task is unfinished and must stop when the node's heartbeat lease expires (`x-stackd.fence`)."""
         return self._task.spec.fence and not is_terminal(self.status.state)
 
     def fence(self) -> None:
-        """Stop the task, or block its start, if it requires a lease. Called when the lease expires."""
+        """Stop the task or block its start, if it has `x-stackd.fence`. Called when the node's heartbeat lease expires."""
         if self.needs_lease:
             self._fenced = True
             self._fenced_off = self._fenced_off or self.status.state >= TaskState.STARTING
             self.reconsider()
 
     def unfence(self) -> None:
-        """Allow the task to start again after the lease was renewed.
+        """Allow a fenced task to start again, after a manager has renewed the node's heartbeat lease.
 
         A task that was already being fenced still stops, because its replacement may have started.
         """
@@ -148,7 +148,7 @@ class TaskRunner:
         self.reconsider()
 
     def reconsider(self) -> None:
-        """Cancel the current operation if a different one is now due."""
+        """Cancel the task's current lifecycle step (such as prepare or start) if its desired state now calls for another."""
         if self._running is not None and self._scope is not None and self._running != self._operation():
             self._running = None
             self._scope.reschedule(asyncio.get_running_loop().time())
@@ -170,7 +170,7 @@ class TaskRunner:
         self.reconsider()
 
     def _operation(self) -> Operation:
-        """Return the operation that is due in the current state."""
+        """Return the lifecycle step (such as prepare, start or stop) that the task's current and desired states call for."""
         if not self._host_known:
             return self._adopt
         if self._fenced_off and not is_terminal(self.status.state) and self.assignment.desired <= TaskState.COMPLETE:
@@ -205,13 +205,17 @@ class TaskRunner:
         return self._await_dependencies if self._missing() else operation
 
     def _operation_when_finished(self) -> Operation:
-        """Return the operation for a finished task. Its container and logs are kept until the manager deletes the task."""
+        """Return the next lifecycle step of a finished task. Its container and logs are kept until the manager deletes the
+        task.
+        """
         if self.assignment.desired == TaskState.REMOVE and not self._removed:
             return self._remove
         return self._forget if self._discarded else self._idle
 
     async def _perform(self, operation: Operation) -> None:
-        """Run `operation`, retrying transient errors, until it finishes or a different operation is due."""
+        """Run one lifecycle step of the task, retrying transient errors until it finishes or the desired state calls for
+        another.
+        """
         self._running = operation
         try:
             async with asyncio.timeout(None) as self._scope:
@@ -223,7 +227,7 @@ class TaskRunner:
 
     @property
     def _always_retried(self) -> tuple[Operation, ...]:
-        """Return the operations that are retried even after permanent errors. A task that can't be stopped may still be
+        """Return the lifecycle steps that are retried even after permanent errors. A task that can't be stopped may still be
         running.
         """
         return self._adopt, self._stop, self._fence_off, self._remove
@@ -349,7 +353,7 @@ class TaskRunner:
         self._released = True
 
     async def _idle(self) -> None:
-        """Wait until this operation is cancelled by a change of the desired state."""
+        """Do nothing until a change of the task's desired state cancels this wait."""
         await asyncio.get_running_loop().create_future()
 
     async def _finish(self, ended: ExitStatus, handle: TaskHandle | None = None) -> None:
@@ -458,7 +462,7 @@ class TaskRunner:
 
 
 async def _nothing() -> None:
-    """Do nothing. This is the default for tasks that mount no stack files."""
+    """Do nothing. This is the default download step, for tasks that mount no files from a git repository."""
 
 
 def _fault_of(error: Exception) -> TaskFault:

@@ -55,7 +55,9 @@ class StoredTask(Record):
 
 
 class TaskStateStore(Protocol):
-    """Persistent storage for the agent's tasks, lease, paused tasks and outgoing volumes."""
+    """Persistent storage for the agent's tasks, its fencing lease, and the lists of paused tasks and volumes being moved
+    away.
+    """
 
     def load(self) -> tuple[StoredTask, ...]:
         """Return all saved tasks."""
@@ -74,11 +76,11 @@ class TaskStateStore(Protocol):
         ...
 
     def load_lease(self) -> LeaseRecord | None:
-        """Return the saved lease, or None if it is missing or unreadable."""
+        """Return the node's saved fencing lease, or None if it is missing or unreadable."""
         ...
 
     def save_lease(self, note: LeaseRecord) -> None:
-        """Save the lease. Raises OSError."""
+        """Save the node's fencing lease, so that it survives an agent restart. Raises OSError."""
         ...
 
     def load_paused(self) -> tuple[TaskId, ...]:
@@ -94,7 +96,9 @@ class TaskStateStore(Protocol):
         ...
 
     def save_leaving(self, volumes: tuple[str, ...]) -> None:
-        """Replace the list of outgoing volumes. Raises OSError, but saving an empty list works even on a full disk."""
+        """Save the list of volumes that are moving to another node. Raises OSError, but an empty list works even on a full
+        disk.
+        """
         ...
 
 

@@ -94,7 +94,9 @@ class TaskSet:
         return {task_id: runner.status for task_id, runner in self._runners.items()}
 
     def waiting(self) -> list[str]:
-        """Return, for each task that is blocked on a manager, a description of what it needs."""
+        """Return, for each task that is waiting for something from a manager (such as a secret), a description of what it
+        needs.
+        """
         return [what for runner in self._runners.values() if (what := runner.waits_for)]
 
     def users_of(self, volume: str) -> list[TaskRunner]:
@@ -154,13 +156,13 @@ class TaskSet:
         return any(runner.needs_lease for runner in self._runners.values())
 
     def fence(self) -> None:
-        """Stop all tasks that require a lease, and block new ones. Called when the lease expires."""
+        """Stop all tasks with `x-stackd.fence`, and block new ones. Called when the node's heartbeat lease expires."""
         self._fenced = True
         for runner in self._runners.values():
             runner.fence()
 
     def unfence(self) -> None:
-        """Allow tasks that require a lease to start again. Called when the lease is renewed."""
+        """Allow tasks with `x-stackd.fence` to start again. Called when a manager renews the node's heartbeat lease."""
         self._fenced = False
         for runner in self._runners.values():
             runner.unfence()
@@ -248,14 +250,14 @@ class TaskSet:
         return own, others
 
     def _departed(self, message: Assignments) -> list[TaskId]:
-        """Return the local tasks that the message removes, explicitly or by omission from a complete set."""
+        """Return the local tasks that an assignments message removes, explicitly or by leaving them out of a full list."""
         if not message.complete:
             return [task_id for task_id in message.removed if task_id in self._runners]
         staying = {assignment.id for assignment in message.tasks}
         return [task_id for task_id in self._runners if task_id not in staying]
 
     def _wake_runners(self) -> None:
-        """Make every runner check whether it can continue."""
+        """Make every task's state machine check whether what it was waiting for is now available."""
         for runner in self._runners.values():
             runner.reconsider()
 

@@ -34,7 +34,9 @@ from stackd.engine.state.task_state import TaskState
 log = logging.getLogger(__name__)
 
 FINAL_PASS_TIMEOUT_SECONDS = 60.0
-"""Time limit for the second backup pass. After it, the tasks resume and the backup fails."""
+"""Time limit for a backup's final pass, while the volume's tasks are paused or stopped. After it, they resume and the backup
+fails.
+"""
 
 PRE_BACKUP_TIMEOUT_SECONDS = 3600.0
 """Time limit for the pre-backup command."""
@@ -47,7 +49,7 @@ _STAGING = ".restoring"
 
 
 class ReportProgress(Protocol):
-    """A callback that reports the current step. `stops` asks the manager to stop the tasks that use the volume."""
+    """A callback that reports the progress of a backup or restore. `stops` asks the manager to stop the volume's tasks."""
 
     def __call__(self, step: str, *, stops: bool = False) -> None: ...
 

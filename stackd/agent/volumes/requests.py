@@ -47,7 +47,9 @@ class VolumeRequestHandler:
         """One event per volume move, set once the manager has reassigned the volume's tasks."""
 
     def handle(self, request: VolumeRequest) -> None:
-        """Start an operation. A request without `work` confirms a move or cancels the operation."""
+        """Start the requested volume operation. A request without `work` instead confirms a volume move or cancels the
+        operation.
+        """
         number = request.number
         if request.work is None:
             if confirmed := self._move_confirmed.get(number):
@@ -73,7 +75,7 @@ class VolumeRequestHandler:
         await self._stream.send(report)
 
     async def _work(self, request: VolumeRequest) -> VolumeReport:
-        """Run the requested operation, and return its final report."""
+        """Run the requested volume operation, such as a backup or restore, and return its final report for the manager."""
 
         def report_progress(step: str, *, stops: bool = False) -> None:
             progress = VolumeReport(number=number, step=step, stops=stops)

@@ -40,7 +40,7 @@ async def wait_for_output(task: Controller) -> None:
         await asyncio.sleep(0.02)
 
 
-def test_prestarted_container_runs_its_program_only_when_the_task_is_started(bench: DockerHarness, run: Run) -> None:
+def test_container_started_early_runs_its_program_only_when_its_task_is_started(bench: DockerHarness, run: Run) -> None:
     context = desired_ready(a_context(BEGIN))
 
     def state() -> dict[str, object]:

@@ -43,7 +43,9 @@ def dockerd() -> Iterator[PrivateDockerd]:
         yield engine
 
 
-def test_docker_executor_applies_or_rejects_every_setting_in_the_key_table(dockerd: PrivateDockerd, tmp_path: Path) -> None:
+def test_docker_executor_applies_or_rejects_every_documented_stack_file_setting(
+    dockerd: PrivateDockerd, tmp_path: Path
+) -> None:
     wrong: list[str] = []
     version = json.loads(dockerd.docker("version", "--format", "{{json .Server}}"))
     major, _, minor = version["ApiVersion"].partition(".")

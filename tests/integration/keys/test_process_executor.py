@@ -27,7 +27,9 @@ def table(tmp_path: Path) -> Iterator[tuple[Key, ...]]:
         yield keys(place)
 
 
-def test_process_executor_applies_or_rejects_every_setting_in_the_key_table(tmp_path: Path, table: tuple[Key, ...]) -> None:
+def test_process_executor_applies_or_rejects_every_documented_stack_file_setting(
+    tmp_path: Path, table: tuple[Key, ...]
+) -> None:
     inside = tmp_path / "state/volumes/shop_plain/_data/inside"
     inside.mkdir(parents=True)
     (inside / "mark").touch()

@@ -191,7 +191,7 @@ def test_restarted_daemon_removes_links_and_rules_of_dead_tasks(tmp_path: Path) 
     drive(tmp_path, script)
 
 
-def test_reused_pid_is_not_mistaken_for_the_monitor(tmp_path: Path) -> None:
+def test_reused_pid_is_not_mistaken_for_a_tasks_monitor_process(tmp_path: Path) -> None:
     (tmp_path / "monitor").write_text(f"{os.getpid()} 1 some-other-boot")
     assert TaskDirectory(tmp_path).monitor_pid() == 0
 

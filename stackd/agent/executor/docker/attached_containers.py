@@ -39,7 +39,9 @@ _WATCHED = ("start", "die", "destroy")
 
 
 class AttachedContainers:
-    """The attached containers of one Docker Engine. Not thread-safe: use it only from the event loop."""
+    """Keeps standalone Docker containers connected to the cluster networks they were attached to. Use only from the event
+    loop.
+    """
 
     def __init__(self, containers: ForeignContainers, networks: ContainerNetworks) -> None:
         self.report: Callable[[TaskStatus], None] = lambda _status: None
@@ -66,7 +68,7 @@ class AttachedContainers:
         await asyncio.wait([self._loop_task])
 
     def apply(self, message: NodeNetworks) -> None:
-        """Apply the manager's list of attached containers."""
+        """Apply the manager's list of the standalone containers that are attached to cluster networks."""
         if message.guests is not None:
             before, self._desired = self._desired, {attached.id: attached for attached in message.guests}
             self._enqueue((*before, *self._desired, *self._networks.attached_containers()))

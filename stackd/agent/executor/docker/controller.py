@@ -75,7 +75,7 @@ class DockerController:
         self._stop_reason = ""
         """The reason why stackd stopped the container, which is added to its exit error."""
         self._may_prestart = False
-        """True if the container may be prestarted and held at the start gate."""
+        """True if the container may be started early, with its program blocked until the task is due to start."""
         self._prestart_task: asyncio.Task[None] | None = None
         self._started_container: ContainerInfo | None = None
         """The container's inspect data from its last start or prestart. Its PID and addresses stay valid while it runs."""
@@ -131,8 +131,8 @@ class DockerController:
         return TaskHandle(container_id=self._container.id)
 
     async def _adopt_offered(self, context: TaskContext, files: Sequence[FileMount]) -> TaskHandle | None:
-        """Adopt the container that was offered for this task, if it matches. It joins Docker networks, as it has no start
-        gate.
+        """Adopt the existing container marked for this task, if it matches. It is already running, so it joins Docker's
+        networks.
         """
         joined = await self._host.networks.join(context)
         body = create_body(context, self._host.data_id, files, joined)
@@ -144,14 +144,16 @@ class DockerController:
         return TaskHandle(container_id=adopted)
 
     async def prestart(self) -> None:
-        """Prestart the container if possible. A prestart is never cancelled: later operations wait for it to finish."""
+        """Start the container early with its program blocked, if possible. This is never cancelled: later operations wait for
+        it.
+        """
         if self._may_prestart and self._fresh:
             await self._wait_pending()
             self._prestart_task = asyncio.get_running_loop().create_task(self._prestart())
             await asyncio.shield(self._prestart_task)
 
     async def _prestart(self) -> None:
-        """Start the container, hold it at the start gate, and connect it to its networks."""
+        """Start the container with its program blocked by the entrypoint wrapper (start gate), and connect its networks."""
         try:
             await self._recheck_host()
             container = await self._start()
@@ -183,7 +185,7 @@ class DockerController:
         return container.handle
 
     def _waiting_at_gate(self) -> ContainerInfo | None:
-        """Return the container if it was prestarted and is known to be still waiting at the start gate, else None."""
+        """Return the container if it was started early and its program is known to be still blocked, else None."""
         watched = self._host.watch.track(self._container.id) if self._started_container is not None else None
         return self._started_container if watched is not None and not (watched.stale or watched.ended) else None
 
@@ -194,7 +196,7 @@ class DockerController:
         await self._host.container_networks.announce(self._context.id)
 
     async def _reserve_and_start(self, container: ContainerInfo | None) -> ContainerInfo | None:
-        """Start the container, unless it is already waiting at the start gate.
+        """Start the container, unless it was already started early with its program blocked.
 
         Its ports are reserved first, so that a port conflict is detected before its program runs.
         """
@@ -267,7 +269,7 @@ class DockerController:
         return await self._exit(watched)
 
     async def _kill_prestarted(self, container: ContainerInfo | None) -> None:
-        """Kill a prestarted container that is no longer needed."""
+        """Kill a container that was started early with its program blocked, and is no longer needed."""
         if container is not None and container.started:
             await self._container.kill(self._host.watch.track(container.id))
             await self._host.container_networks.withdraw(self._context.id)
@@ -342,13 +344,13 @@ class DockerController:
         return container.pid if container is not None else 0
 
     async def _wait_pending(self) -> None:
-        """Wait for any prestart or Docker call that a cancelled operation left in flight."""
+        """Wait for any early container start or Docker call that a cancelled operation left in flight."""
         if self._prestart_task is not None and not self._prestart_task.done():
             await asyncio.wait([self._prestart_task])
         await self._container.wait_pending()
 
     async def _recheck_host(self) -> None:
-        """Recheck the host policy, and write the config and secret files again.
+        """Recheck the task's host access against the allowlist, and write the config and secret files again.
 
         Docker resolves symlinks only at container start, and they may have changed since `prepare`. A reboot loses the secret
         files, and a different daemon process may have prepared the task.

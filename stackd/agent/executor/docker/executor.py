@@ -77,7 +77,9 @@ class DockerExecutor:
         self._orphan_warning: str | None = None
         """The last warning about orphaned containers, or None if they have to be listed again."""
         self._holds_ports: bool | None = None
-        """True if containers hold ports that prevent port sharing, or None if this has to be checked again."""
+        """True if Docker itself publishes some task's ports, so that replicas can't share them. None if this must be checked
+        again.
+        """
         self._reached = asyncio.Event()
         foreign, watch, ports = ForeignContainers(self._engine), ContainerWatch(), SharedPorts(state_dir, data_id)
         self.adoption = Adoption(foreign, AdoptionStore(state_dir / "taken.json"), data_id)

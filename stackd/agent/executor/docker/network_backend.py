@@ -1,4 +1,4 @@
-"""Cluster networks of the Docker executor, as the agent uses them."""
+"""The Docker executor's implementation of `NetworkBackend`, through which the agent configures cluster networks."""
 
 from __future__ import annotations
 

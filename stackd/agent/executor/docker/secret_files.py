@@ -31,7 +31,7 @@ class ContainerFiles:
         self._secrets = memory
 
     def write(self, context: TaskContext, node: NodeDescription) -> tuple[FileMount, ...]:
-        """Write any missing config and secret files of an expanded task, and return their mounts.
+        """Write any missing config and secret files of a task whose templates are expanded, and return their mounts.
 
         Raises TaskFault, with Retry.LATER if the manager hasn't sent a file's content yet.
         """

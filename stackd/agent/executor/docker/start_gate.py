@@ -18,25 +18,25 @@ from pathlib import Path
 from stackd.agent.executor.docker.engine.container_config import START_GATE_DIR, START_GATE_PATH, Body, FileMount
 
 ARRIVAL_SECONDS = 30.0
-"""Timeout for a started container to reach the start gate, allowing for a loaded machine."""
+"""Timeout for a started container to begin waiting in its entrypoint wrapper (start gate), allowing for a loaded machine."""
 
 _EXEC_SECONDS = 10.0
-"""Timeout for the start gate to execute the container's program."""
+"""Timeout for the entrypoint wrapper (start gate) to execute the container's program once it is released."""
 
 _PROGRAMS = Path(__file__).with_name("gate_binaries")
 _OPEN, _REFUSED = "open", "refused"
 _POLL_SECONDS = (0.0005, 0.01)
-"""Initial and maximum interval between checks whether a container has reached the start gate."""
+"""Initial and maximum interval between checks whether a container is waiting in its entrypoint wrapper (start gate)."""
 
 
 def gate_binary() -> Path | None:
-    """Return the start gate binary for this host's architecture, or None if there is none."""
+    """Return the binary of the entrypoint wrapper (start gate) for this host's architecture, or None if there is none."""
     path = _PROGRAMS / f"enter-{platform.machine()}"
     return path if path.exists() else None
 
 
 def create_gate(directory: Path) -> FileMount:
-    """Create the start gate's binary and FIFOs for one container, and return their mount. Raises OSError."""
+    """Create one container's entrypoint wrapper (start gate) and its FIFOs, and return their mount. Raises OSError."""
     source = gate_binary()
     if source is None:
         raise OSError(errno.ENOEXEC, os.strerror(errno.ENOEXEC), platform.machine())
@@ -53,7 +53,7 @@ def create_gate(directory: Path) -> FileMount:
 
 
 def with_start_gate(body: Body, image: Body) -> Body:
-    """Return a copy of `body` with the start gate before the entrypoint.
+    """Return a copy of the create request `body` with an entrypoint wrapper (start gate) that delays the program.
 
     The entrypoint and command default to the image's. As in Docker, the image's command is used only with the image's
     entrypoint.
@@ -67,7 +67,7 @@ def with_start_gate(body: Body, image: Body) -> Body:
 
 
 def open_gate(directory: Path, is_alive: Callable[[], bool], on_open: Callable[[], None] = lambda: None) -> int:
-    """Open the start gate, and block until the container has executed its program. Idempotent.
+    """Release a container that waits in its entrypoint wrapper, and block until the container has executed its program. Idempotent.
 
     Return 0 on success or if the container has exited, else the errno of the failed exec. `on_open` is called just before the
     gate opens.
@@ -92,7 +92,7 @@ def open_gate(directory: Path, is_alive: Callable[[], bool], on_open: Callable[[
 
 
 def abort_gate(directory: Path) -> None:
-    """Make a container that waits at the start gate exit. Does nothing if none is waiting."""
+    """Make a container exit if it is still waiting in its entrypoint wrapper (start gate) to run its program."""
     try:
         os.close(os.open(directory / _OPEN, os.O_WRONLY | os.O_NONBLOCK))
     except OSError:
@@ -100,7 +100,7 @@ def abort_gate(directory: Path) -> None:
 
 
 def _wait_for_reader(directory: Path, is_alive: Callable[[], bool]) -> int | None:
-    """Wait until the container reads from the gate's FIFO, and return the write end. Return None on exit or timeout."""
+    """Wait until the container's entrypoint wrapper opens its FIFO, and return the write end, or None on exit or timeout."""
     deadline = time.monotonic() + ARRIVAL_SECONDS
     pause, longest = _POLL_SECONDS
     while True:

@@ -1,4 +1,5 @@
-"""The DNS keeper: one process per data directory that holds the DNS sockets of Docker containers, which have no monitor.
+"""The DNS keeper: a helper process that answers the DNS queries of Docker containers while the stackd daemon is down.
 
-It serves their queries while the daemon is down, and imports only lightweight modules.
+There is one per data directory, because containers have no task monitor to hold their sockets. It imports only lightweight
+modules.
 """

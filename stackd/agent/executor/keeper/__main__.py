@@ -1,4 +1,7 @@
-"""Entry point of the DNS keeper: `python -I -S .../executor/keeper/__main__.py DIRECTORY`. Stdin is the control socket."""
+"""Entry point of the helper that serves container DNS while the daemon is down.
+
+Usage: `python -I -S .../executor/keeper/__main__.py DIRECTORY`. Stdin is the control socket.
+"""
 
 import socket
 import sys

@@ -31,7 +31,7 @@ _POLL_TIMEOUT_SECONDS = 10.0
 
 
 def main(control: socket.socket) -> None:
-    """Run the keeper until no containers remain."""
+    """Run the helper process that keeps containers' DNS sockets open, until no containers remain."""
     for number in (signal.SIGHUP, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
     keeper = DnsKeeper(control)
@@ -40,7 +40,9 @@ def main(control: socket.socket) -> None:
 
 
 class DnsKeeper:
-    """Event loop of the DNS keeper. It tracks containers by task directory and reads the daemon's requests from `control`."""
+    """Event loop of the helper that serves container DNS while the daemon is down. It reads the daemon's requests from
+    `control`.
+    """
 
     def __init__(self, control: socket.socket) -> None:
         self._control = control

@@ -1,4 +1,4 @@
-"""Entry point of the monitor fork server: `python -I -S .../monitor/__main__.py PLACEHOLDER`. See zygote.py."""
+"""Entry point of the server that forks task monitor processes: `python -I -S .../monitor/__main__.py PLACEHOLDER`."""
 
 import sys
 

@@ -34,7 +34,7 @@ class DnsSocketHolder:
         self._daemon: socket.socket | None = None
 
     def lend(self, daemon: socket.socket, sockets: list[socket.socket], resolvers: Sequence[str]) -> None:
-        """Keep the sockets passed by the daemon, and close any earlier ones."""
+        """Keep open the task's DNS sockets that the daemon has passed, and close any earlier ones."""
         from stackd.net.dns.fallback import FallbackDnsServer  # import now: the package may be gone once the daemon exits
 
         self._fallback_class = FallbackDnsServer
@@ -45,7 +45,7 @@ class DnsSocketHolder:
         _send_response(daemon, b"held\n", ())
 
     def borrow(self, daemon: socket.socket) -> None:
-        """Pass the DNS sockets to a new daemon."""
+        """Pass the task's DNS sockets back to a restarted daemon, so that it can serve queries on them again."""
         self._hand_over_to(daemon)
         _send_response(daemon, b"held\n" if self._sockets else b"none\n", self._sockets)
 

@@ -1,4 +1,4 @@
-"""Unbuffered I/O for small files. The built-in `open` would dirty many copy-on-write pages in every monitor."""
+"""Unbuffered I/O for small files. The built-in `open` would dirty many copy-on-write pages in every forked task monitor."""
 
 from __future__ import annotations
 

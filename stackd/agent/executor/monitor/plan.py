@@ -134,6 +134,8 @@ class MonitorPlan:
 
 
 def encode_plan(plan: MonitorPlan) -> bytes:
-    """Encode a plan as its length in decimal, a newline and the marshalled fields."""
+    """Encode a task's runtime configuration for its monitor process: the decimal length, a newline and the marshalled
+    fields.
+    """
     body = marshal.dumps(asdict(plan))
     return b"%d\n%s" % (len(body), body)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class PortReservations:
-    """Host ports reserved for one task. They are released when the monitor exits."""
+    """Host ports reserved for one task by binding them. They are released when the task's monitor process exits."""
 
     def __init__(self, plans: tuple[PortPlan, ...]) -> None:
         self._plans = plans

@@ -43,11 +43,11 @@ _READ_BYTES = 65536
 _REQUEST_BYTES = 1024
 _RECORD_BYTES = 4096
 _KILL_TIMEOUT_SECONDS = 10.0
-"""Time that the init has to carry out a `kill` command before the monitor kills the init itself."""
+"""Time that a task's init process has to carry out a `kill` command before it is killed itself."""
 
 
 def main(directory: str) -> None:
-    """Receive a plan and supervise its task until the task exits. Never returns."""
+    """Receive a task's runtime configuration from the daemon, and supervise the task until it exits. Never returns."""
     os.umask(0o077)
     os.chdir(directory)
     daemon = socket.socket(fileno=0)
@@ -66,7 +66,7 @@ def main(directory: str) -> None:
 
 
 def receive_plan(daemon: socket.socket) -> MonitorPlan | None:
-    """Read the plan from the daemon. Return None if the connection closes before the plan is complete."""
+    """Read the task's runtime configuration from the daemon. Return None if the connection closes before it is complete."""
     start = b""
     while b"\n" not in start:
         if not (data := daemon.recv(_READ_BYTES)):
@@ -84,7 +84,7 @@ def receive_plan(daemon: socket.socket) -> MonitorPlan | None:
 
 
 def _with_attributes(value: object) -> object:
-    """Convert nested dicts to objects with attributes. Importing the plan's dataclasses would use too much memory."""
+    """Convert nested dicts to objects with attributes. Importing the real dataclasses would cost every task too much memory."""
     if isinstance(value, dict):
         return SimpleNamespace(**{key: _with_attributes(item) for key, item in value.items()})
     return tuple(map(_with_attributes, value)) if isinstance(value, tuple) else value
@@ -125,7 +125,7 @@ class TaskSupervisor:
             self._watch(descriptor, partial(self._copy, descriptor, stream))
 
     def serve(self) -> None:
-        """Handle events until the init exits, then write the exit record."""
+        """Handle events until the task's init process exits, then write its exit status to disk."""
         while self._init_pid:
             for descriptor, _ in self._poll.poll(self._poll_timeout_ms()):
                 if descriptor in self._handlers:
@@ -199,7 +199,9 @@ class TaskSupervisor:
         self._watch(client.fileno(), partial(self._serve, client))
 
     def _serve(self, client: socket.socket) -> None:
-        """Handle one request, which fits in a single packet. Responses to `start` and `probe` wait for the init's report."""
+        """Handle one single-packet request from the daemon. Responses to `start` and `probe` wait for the task's init
+        process.
+        """
         self._unwatch(client.fileno())
         try:
             request, sockets = receive_with_sockets(client, _REQUEST_BYTES)
@@ -328,7 +330,7 @@ class TaskSupervisor:
             pass
 
     def _record_exit(self) -> None:
-        """Write the exit record, unless the task never started."""
+        """Write the task's exit status to its state directory, unless the task never started."""
         if self._code is None:
             return
         oom = self._code == 128 + signal.SIGKILL and _oom_kills(self._plan.oom_counter) > 0

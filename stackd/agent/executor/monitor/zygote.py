@@ -47,9 +47,7 @@ def main(placeholder: str) -> None:
 
 
 def _send_pidfd(child: int, descriptor: int) -> None:
-    """Send the new monitor's PID and pidfd to the daemon. A send error means that the daemon has disconnected, and is
-    ignored.
-    """
+    """Send the PID and pidfd of a new task monitor process to the daemon. Ignore errors, which mean that the daemon is gone."""
     try:
         process = os.pidfd_open(child)
     except ProcessLookupError:
@@ -65,7 +63,7 @@ def _send_pidfd(child: int, descriptor: int) -> None:
 
 
 def _become_monitor(directory: bytes, descriptors: list[int], title: tuple[int, int]) -> None:
-    """Run the monitor in the forked child. Never returns."""
+    """Turn the forked child into a task's monitor process. Never returns."""
     try:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         os.setsid()

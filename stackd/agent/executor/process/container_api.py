@@ -1,4 +1,4 @@
-"""Docker container API endpoints (archive, attach, stats, top, kill, wait) for process tasks."""
+"""Emulates Docker's container API (archive, attach, stats, top, kill, wait) for tasks that run without Docker."""
 
 from __future__ import annotations
 

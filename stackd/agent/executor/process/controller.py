@@ -122,7 +122,7 @@ class ProcessController:
         return TaskHandle()
 
     async def prestart(self) -> None:
-        """Do nothing, because after `prepare` the monitor already holds the task at the start gate."""
+        """Do nothing: `prepare` has already set up the task's process, which only waits for the request to run its program."""
 
     async def start(self) -> TaskHandle:
         monitor = self._monitor()
@@ -314,7 +314,7 @@ class ProcessController:
         )
 
     async def _raise_task_ended(self, monitor: MonitorClient) -> NoReturn:
-        """Raise TaskEnded with the task's exit status, after the monitor disconnected during the start."""
+        """Raise TaskEnded with the task's exit status, after its monitor process disconnected during the start."""
         await monitor.ended()
         raise TaskExitedError(await self._exit())
 
@@ -388,7 +388,7 @@ class ProcessController:
                 return
 
     async def _terminate(self, monitor: MonitorClient, request: str, timeout_seconds: float) -> None:
-        """Send a stop or kill request to the monitor, and kill the monitor if it doesn't exit in time."""
+        """Ask the task's monitor process to stop or kill the task, and kill the monitor if it doesn't exit in time."""
         try:
             async with asyncio.timeout(timeout_seconds):
                 await monitor.request(request)
@@ -414,7 +414,7 @@ class ProcessController:
         return ended
 
     async def _record_lost(self) -> ExitStatus:
-        """Return the exit status after the monitor has died, recording the task as lost if there is no exit record."""
+        """Return the exit status of a task whose monitor process has died. If none was saved, record the task as lost."""
         ended = self._directory.exit() or self._directory.write_lost(Instant(time.time_ns()))
         await self._withdraw_ports()
         return ended
@@ -426,13 +426,13 @@ class ProcessController:
     # Status
 
     def _monitor(self) -> MonitorClient | None:
-        """Return the task's monitor, or None if it is not running."""
+        """Return a client for the monitor process that supervises the task, or None if that process is not running."""
         if self._cached_monitor is None or not self._cached_monitor.running:
             self._cached_monitor = MonitorClient.find(self._directory)
         return self._cached_monitor
 
     async def _query_status(self, monitor: MonitorClient) -> tuple[str, int]:
-        """Return the monitor's state ("gone" if it has just exited) and the task's PID (0 if the task is not running)."""
+        """Ask the task's monitor process for its state ("gone" if it has just exited) and the task's PID (0 if not running)."""
         try:
             state, _, pid = (await monitor.request("status")).split(" ")
         except MonitorGone:

@@ -27,7 +27,7 @@ _END_SECONDS = 5.0
 
 
 class ProcessExecSession:
-    """A command running inside a process task. Implements `Running`."""
+    """A command that `stackd exec` runs inside a task of the process executor. Implements `ExecSession`."""
 
     def __init__(self, process: asyncio.subprocess.Process, control: socket.socket) -> None:
         self._process = process
@@ -38,7 +38,7 @@ class ProcessExecSession:
 
     @classmethod
     async def begin(cls, pid: int, plan: MonitorPlan, rows: int, columns: int) -> ProcessExecSession:
-        """Start the plan's command in the namespaces of process `pid`. Raises CommandFailed."""
+        """Start the command described by `plan` in the namespaces of process `pid`. Raises CommandFailed."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setblocking(False)
         pipes = [] if plan.terminal or plan.detached else [os.pipe(), os.pipe(), os.pipe()]
@@ -89,7 +89,7 @@ class ProcessExecSession:
             self._input = await _writer(os.dup(self._terminal))
 
     async def _receive_message(self) -> tuple[str, list[int]]:
-        """Return the helper's next control message and any passed file descriptors. The message is "" at EOF."""
+        """Return the next control message from the exec helper process ("" at EOF), and any file descriptors passed with it."""
         loop, arrived = asyncio.get_running_loop(), asyncio.Event()
         loop.add_reader(self._control, arrived.set)
         try:
@@ -142,7 +142,7 @@ class ProcessExecSession:
         return int(code) if keyword == "exited" else 137
 
     async def close(self) -> None:
-        """Close the session. Closing the control socket terminates the command; closing stdin ends a helper that has no plan
+        """Close the exec session. Closing the control socket ends the command; closing stdin ends a helper that has no command
         yet.
         """
         self._control.close()

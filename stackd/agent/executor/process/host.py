@@ -157,7 +157,9 @@ class ProcessHost:
         self._relays.reopen()
 
     def close(self) -> None:
-        """Close the daemon's sockets and helpers. Monitors keep running and the network stays configured."""
+        """Close the daemon's sockets and helpers. Tasks and their monitor processes keep running, and the network stays
+        configured.
+        """
         self.networks.close()
         self.resolver.close()
         self._relays.close()
@@ -243,7 +245,7 @@ class ProcessHost:
         return self._network
 
     def reserve_ports(self, task_id: TaskId) -> frozenset[str]:
-        """Reserve a prepared task's ports, except for binding those that its monitor will hold.
+        """Reserve a prepared task's published ports, without binding those that its monitor process will bind.
 
         Returns the monitor's ports that are shared with other tasks, such as `8080/tcp`. Raises TaskFault if a port is in use
         and cannot be shared.

@@ -74,7 +74,7 @@ class ProcessImages:
         return await asyncio.to_thread(self.store.find, container.image)
 
     async def load_pushed(self, pushed: PushedImage) -> None:
-        """Preload a pushed image, if this node can run images. Raises StackdError."""
+        """Preload an image that a user pushed to the cluster, if this node can run images. Raises StackdError."""
         if not await asyncio.to_thread(image_support_error, self._state_dir):
             await self._load(pushed)
 

@@ -145,7 +145,7 @@ class _InotifyWatcher:
         os.close(self._descriptor)
 
     async def next(self, monitor: MonitorClient) -> None:
-        """Wait until a file in the directory is written or the monitor exits."""
+        """Wait until a file in the log directory is written, or the task's monitor process exits."""
         waits = [asyncio.ensure_future(self._written.wait()), asyncio.ensure_future(monitor.ended())]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)

@@ -21,11 +21,11 @@ _RESPONSE_BYTES = 4096
 
 
 class MonitorGone(Exception):
-    """The monitor has exited. The task's exit status is in the task directory."""
+    """The monitor process that supervised a task has exited. The task's exit status is in its state directory."""
 
 
 class MonitorClient:
-    """Handle for a running monitor process, either newly started or adopted."""
+    """Client for the monitor process that supervises one task, whether this daemon or a previous one started it."""
 
     def __init__(self, directory: TaskDirectory, pidfd: int) -> None:
         self._directory = directory
@@ -35,7 +35,7 @@ class MonitorClient:
 
     @classmethod
     async def spawn(cls, zygote: Zygote, directory: TaskDirectory, plan: MonitorPlan) -> tuple[MonitorClient, str]:
-        """Start a monitor, send it the plan, and return the monitor with its response.
+        """Start a task's monitor process, send it the task's configuration, and return a client and the response.
 
         The response is `ready PID`, `refused TEXT`, `no-room TEXT` (disk full, retry later), or "" if the monitor died. Raises
         OSError if no monitor can be started.
@@ -54,7 +54,7 @@ class MonitorClient:
 
     @classmethod
     def find(cls, directory: TaskDirectory) -> MonitorClient | None:
-        """Return the running monitor of a task directory, or None if it has exited."""
+        """Return a client for the monitor process of the task in this directory, or None if that process has exited."""
         pid = directory.monitor_pid()
         if not pid:
             return None
@@ -72,7 +72,7 @@ class MonitorClient:
         return not self._ended.is_set()
 
     async def request(self, request: str) -> str:
-        """Send a request to the monitor and return the response. Raises MonitorGone."""
+        """Send a request to the task's monitor process and return the response. Raises MonitorGone if it has exited."""
         try:
             with control_address(self._directory.path) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
                 client.setblocking(False)
@@ -85,17 +85,17 @@ class MonitorClient:
         return response
 
     async def ended(self) -> None:
-        """Wait until the monitor exits."""
+        """Wait until the task's monitor process exits."""
         await self._ended.wait()
 
     def kill(self) -> None:
-        """Kill the monitor as a last resort. Its task dies with it, and no exit record is written."""
+        """Kill the task's monitor process as a last resort. The task dies with it, and no exit status is saved."""
         if self.running:
             with contextlib.suppress(ProcessLookupError):  # it exited before the event loop noticed
                 signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
 
     def close(self) -> None:
-        """Stop watching the monitor, which keeps running."""
+        """Stop watching the task's monitor process, and leave it running."""
         if self._pidfd >= 0:
             asyncio.get_running_loop().remove_reader(self._pidfd)
             os.close(self._pidfd)
@@ -107,7 +107,7 @@ class MonitorClient:
 
 
 async def _pidfd_from(client: socket.socket) -> int:
-    """Receive the pidfd of the monitor that the zygote has forked."""
+    """Receive the pidfd of the task monitor process that the fork server has just created."""
     loop = asyncio.get_running_loop()
     arrived = asyncio.Event()
     loop.add_reader(client, arrived.set)

@@ -15,8 +15,8 @@ _DELETED_SUFFIX = " (deleted)"
 
 
 def stop_orphans(tasks: Path) -> int:
-    """Send SIGTERM to each monitor whose directory under `tasks` was deleted, so that it stops its task. Return their
-    number.
+    """Send SIGTERM to each task monitor process whose directory under `tasks` was deleted, to stop its task. Return the
+    count.
     """
     found = 0
     for entry in Path("/proc").glob("[0-9]*"):

@@ -34,7 +34,7 @@ from stackd.spec.stack import NetworkAttachment, PublishMode, TaskSpec
 T = TypeVar("T")
 
 _LOOPBACK = "127.0.0.1"
-"""Address at which relays reach tasks that have no network namespace."""
+"""Address at which the port-forwarding relay processes reach tasks that have no network namespace."""
 
 
 async def prepare_task(
@@ -103,7 +103,7 @@ async def _address(host: ProcessHost, context: TaskContext) -> BridgeEndpoint | 
 async def _spawn(
     host: ProcessHost, directory: TaskDirectory, context: TaskContext, node: NodeDescription, allocation: TaskAllocation
 ) -> tuple[MonitorClient, str]:
-    """Start the task's monitor and return it with the PID of the task's init."""
+    """Start the monitor process that supervises the task, and return it with the PID of the task's init process."""
     plan = await in_thread(lambda: make_plan(context, node, allocation))
     monitor, response = await MonitorClient.spawn(host.zygote, directory, plan)
     status, _, rest = response.partition(" ")

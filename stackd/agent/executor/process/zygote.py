@@ -13,14 +13,14 @@ from stackd.agent.executor import monitor
 _SCRIPT = str(Path(monitor.__file__).with_name("__main__.py"))
 
 _NAME_PLACEHOLDER = "-" * 64
-"""Placeholder argument that reserves space for the task directory's name in a monitor's command line."""
+"""Placeholder argument that reserves space in a task monitor's command line, later overwritten with its directory's name."""
 
 _TIMEOUT_SECONDS = 10.0
-"""Timeout for sending a request to the zygote, and for waiting for it to exit."""
+"""Timeout for sending a request to the server that forks task monitor processes, and for waiting for it to exit."""
 
 
 class Zygote:
-    """Handle for the fork server that creates monitors for the task directories under `tasks`."""
+    """Handle for the fork server that creates one monitor process for each task directory under `tasks`."""
 
     def __init__(self, tasks: Path) -> None:
         self._tasks = tasks
@@ -28,7 +28,9 @@ class Zygote:
         self._requests: socket.socket | None = None
 
     def fork(self, directory: Path, daemon: socket.socket, faults: int) -> None:
-        """Fork a monitor that communicates over the socket `daemon`, where its PID is the first message. Raises OSError."""
+        """Fork a task monitor process that communicates over the socket `daemon`, where its PID is the first message. Raises
+        OSError.
+        """
         request = os.fsencode(directory)
         descriptors = [daemon.fileno(), faults]
         if self._requests is not None:
@@ -40,7 +42,7 @@ class Zygote:
         socket.send_fds(self._start(), [request], descriptors)
 
     def close(self) -> None:
-        """Stop the zygote. The monitors keep running."""
+        """Stop the fork server. The task monitor processes that it created keep running."""
         if self._requests is not None:
             self._requests.close()
         if self._process is not None:

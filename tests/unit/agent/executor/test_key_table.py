@@ -39,29 +39,29 @@ FOLLOWS = {"ContainerSpec.digest"}
 
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda record: record.__name__)
-def test_key_table_lists_every_spec_field_that_reaches_an_executor(record: type[Record]) -> None:
+def test_table_of_supported_settings_lists_every_spec_field_that_reaches_an_executor(record: type[Record]) -> None:
     fields = {f"{record.__name__}.{field.name}" for field in msgspec.structs.fields(record)} - FOLLOWS
     listed = {key.field for key in TABLE if key.field.startswith(f"{record.__name__}.")}
     assert listed == fields
 
 
-def test_key_table_lists_every_mount_type() -> None:
+def test_table_of_supported_settings_lists_every_mount_type() -> None:
     kinds = {key.written.partition(": ")[2] for key in TABLE if key.field == "Mount.type"}
     assert kinds == {kind.value for kind in stack.MountType}
 
 
-def test_key_table_uses_only_checks_that_each_executor_supports() -> None:
+def test_table_of_supported_settings_uses_only_checks_that_each_executor_can_run() -> None:
     """The Docker executor has no plan, and the process executor has no inspect data."""
     assert not [key.field for key in TABLE if isinstance(key.docker, Planned | Limit)]
     assert not [key.field for key in TABLE if isinstance(key.process, Inspect | Network)]
 
 
-def test_every_probed_group_of_the_key_table_deploys_a_setting() -> None:
+def test_every_tested_group_in_the_table_of_supported_settings_deploys_a_setting() -> None:
     """A probe without its own value checks a setting that another key of its group deploys."""
     deployed = {key.group for key in TABLE if key.container or key.task or key.network}
     assert {key.group for key in TABLE if isinstance(key.docker, Probe) or isinstance(key.process, Probe)} <= deployed
 
 
-def test_executor_documentation_contains_the_current_key_table() -> None:
+def test_executor_documentation_contains_the_current_table_of_supported_settings() -> None:
     """To update the documentation, print `page(keys(Path("/host")))` from `tests.support.contracts.key_table`."""
     assert render_table(TABLE) in DOCUMENT.read_text()

@@ -83,7 +83,7 @@ def test_abandoned_partial_download_of_stack_files_is_removed(tmp_path: Path) ->
     assert not part.exists()
 
 
-def test_stack_files_are_deleted_when_no_task_mounts_them(tmp_path: Path) -> None:
+def test_downloaded_bind_mount_files_are_deleted_when_no_task_mounts_them(tmp_path: Path) -> None:
     node = Node(tmp_path)
     old, new = node.spec("old"), node.spec("new")
 

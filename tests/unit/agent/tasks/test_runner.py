@@ -104,7 +104,7 @@ def test_runner_moves_a_task_through_every_state_in_order() -> None:
     scenario(main)
 
 
-def test_runner_holds_a_task_whose_desired_state_is_ready() -> None:
+def test_task_whose_desired_state_is_ready_is_prepared_but_not_started() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, desired=TaskState.READY) as bench:
             await asyncio.sleep(100)

@@ -62,7 +62,9 @@ class ContainerMatch:
 
 
 class Adoption:
-    """Decides which existing containers tasks adopt or replace. Controllers consult it before they change a container."""
+    """Decides which existing Compose or Swarm containers are adopted or replaced by tasks. Task controllers consult it
+    first.
+    """
 
     def __init__(self, containers: ForeignContainers, store: AdoptionStore, data_id: str) -> None:
         self.store = store
@@ -119,7 +121,7 @@ class Adoption:
         return (*differences(body, container, image), *(key for key, refs in files if refs))
 
     def offer(self, matches: Iterable[ContainerMatch]) -> None:
-        """Offer these containers to the next tasks in their slots, replacing all earlier offers."""
+        """Mark existing containers as adoptable by the next tasks in their slots, replacing all earlier such offers."""
         now = time.time()
         slots = {_slot(one.service, one.slot): one.container for one in matches if one.slot is not None}
         self.store.offer({slot: ContainerOffer(container=container, at=now) for slot, container in slots.items()})
@@ -127,12 +129,14 @@ class Adoption:
     # Used by task controllers
 
     def applies_to(self, task: TaskContext) -> bool:
-        """Return True if the task has adopted a container, or a container is offered for its slot."""
+        """Return True if the task has adopted an existing container, or one is marked for adoption by its slot."""
         slot = _slot(task.assignment.service, task.assignment.slot)
         return self.store.adopted_by(task.id) is not None or self.store.offered(slot) is not None
 
     async def adopt(self, task: TaskContext, body: Body, joined: Sequence[NetworkEndpoint]) -> str:
-        """Adopt the offered container and return its ID, or return "" if the task needs a new container. Raises TaskFault."""
+        """Adopt the existing container marked for this task and return its ID, or "" if it needs a new one. Raises
+        TaskFault.
+        """
         with adoption_errors():
             async with self._lock:
                 adopted = self.store.adopted_by(task.id) or await self._choose(task, body)
@@ -144,7 +148,7 @@ class Adoption:
         return adopted.container
 
     async def _choose(self, task: TaskContext, body: Body) -> AdoptedContainer | None:
-        """Record the offered container as adopted if it still matches the task, or else as replaced by the task."""
+        """Record an existing container as adopted if it still matches the task's spec, or else as replaced by the task."""
         assignment = task.assignment
         slot = _slot(assignment.service, assignment.slot)
         offered = self.store.offered(slot)

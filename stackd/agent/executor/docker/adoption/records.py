@@ -15,14 +15,14 @@ from stackd.base.ids import TaskId
 from stackd.util.files import write_atomic
 
 OFFER_SECONDS = 600.0
-"""Lifetime of an offer. An offer is meant for the tasks of the current command, and a later update must not use it."""
+"""How long a container stays marked for adoption. The mark is for the current command's tasks, not for a later update."""
 
 DockerRestartPolicy = dict[str, str | int]
 """A Docker restart policy, as JSON."""
 
 
 class ContainerOffer(msgspec.Struct, frozen=True, kw_only=True):
-    """A container that a task may adopt or replace. The offer expires OFFER_SECONDS after `at`."""
+    """An existing Compose or Swarm container that a task may adopt or replace, until OFFER_SECONDS after `at`."""
 
     container: str
     at: float
@@ -61,7 +61,9 @@ class _AdoptionRecords(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AdoptionStore:
-    """The adoption records in the JSON file at `path`. Offers are keyed by task slot, such as `shop_web.1`."""
+    """The JSON file at `path` that records adoptable, adopted and replaced containers. Task slots are named like
+    `shop_web.1`.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -72,7 +74,7 @@ class AdoptionStore:
         return found if found is not None and 0 <= time.time() - found.at < OFFER_SECONDS else None
 
     def offer(self, offers: dict[str, ContainerOffer]) -> None:
-        """Replace all current offers with `offers`."""
+        """Replace the list of existing containers that tasks may adopt with `offers`."""
         self._write(msgspec.structs.replace(self._records, offers=offers))
 
     def adopted_by(self, task: TaskId) -> AdoptedContainer | None:
@@ -94,12 +96,12 @@ class AdoptionStore:
         return frozenset(one.container for one in self.adopted) | {one.container for one in self._records.replaced}
 
     def record_adopted(self, slot: str, taken: AdoptedContainer) -> None:
-        """Record that the task in `slot` has adopted the offered container."""
+        """Record that the task in `slot` has adopted the existing container that was marked for it."""
         records = msgspec.structs.replace(self._records, taken={**self._records.taken, taken.task: taken})
         self._write(_without_offer(records, slot))
 
     def record_replaced(self, slot: str, replaced: ReplacedContainer) -> None:
-        """Record that the task in `slot` replaces the offered container."""
+        """Record that the task in `slot` replaces the existing container that was marked for it, instead of adopting it."""
         records = msgspec.structs.replace(self._records, replaced=(*self._records.replaced, replaced))
         self._write(_without_offer(records, slot))
 

@@ -58,7 +58,9 @@ class SwarmMigration:
         ports.listen_mode = self.listen_mode
 
     def listen_mode(self, service: str) -> ListenMode:
-        """Return the ports on which the relay listens for a service: its own, alternate ones, or both."""
+        """Return where the port-forwarding relay listens for a migrating service: on its published ports, alternate ones, or
+        both.
+        """
         migration = self._migrations.get(service)
         return migration.listening if migration is not None else ListenMode.OWN
 
@@ -66,7 +68,9 @@ class SwarmMigration:
         return self.listen_mode(service) is not ListenMode.OWN
 
     async def run_step(self, request: SwarmRequest) -> SwarmView:
-        """Run one migration step and return the resulting state. Raises TaskFault with Docker's error message."""
+        """Run one step of a migration from Swarm and return the resulting state. Raises TaskFault with Docker's error
+        message.
+        """
         with adoption_errors():
             match request.step:
                 case "take":
@@ -191,7 +195,7 @@ class SwarmMigration:
         )
 
     def _record(self, stacks: Sequence[str], chosen: dict[str, ListenMode]) -> None:
-        """Record the services as migrating. A service that already holds its own ports keeps them."""
+        """Record the services as migrating from Swarm. A service that has already taken over its published ports keeps them."""
         migrations = dict(self._migrations)
         for service, mode in chosen.items():
             stack = max((one for one in stacks if service.startswith(f"{one}_")), key=len, default="")

@@ -33,8 +33,8 @@ otherwise Docker. Containers from older stackd versions don't have it.
 SHARED, ALONE = "shared", "alone"
 
 START_GATE_DIR = "/.stackd"
-"""Mount point of the start gate inside a container (see `start_gate`). It is at the root, like Docker's /.dockerenv, where it
-doesn't collide with a service's mounts.
+"""Where a container mounts the entrypoint wrapper that delays its program (see `start_gate`). It is at the root, like Docker's
+/.dockerenv, where it doesn't collide with a service's mounts.
 """
 START_GATE_PATH = f"{START_GATE_DIR}/enter"
 

@@ -30,7 +30,9 @@ class WatchedContainer:
     _next: asyncio.Event = field(default_factory=asyncio.Event)
 
     def next_change(self) -> asyncio.Event:
-        """Return an event that is set at the next change. Call this before reading the state, so that no change is missed."""
+        """Return an event that is set when the container's state next changes. Call it before reading the state, to miss
+        nothing.
+        """
         return self._next
 
     def notify(self) -> None:

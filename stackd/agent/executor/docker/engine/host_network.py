@@ -66,7 +66,7 @@ def _gateway_of(pool: Mapping[str, str]) -> str:
 
 
 def supports_start_gate(info: Mapping[str, Any], data_dir: Path) -> bool:
-    """Return True if containers may execute a program from `data_dir`, provided that Docker can see it. SELinux forbids
+    """Return True if containers may run stackd's entrypoint wrapper from `data_dir`, if Docker can see it. SELinux forbids
     this.
     """
     confined = any("selinux" in option for option in info.get("SecurityOptions") or ())

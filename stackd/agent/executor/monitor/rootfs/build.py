@@ -195,7 +195,7 @@ def _copy_owner_and_mode(path: str, model: os.stat_result | None) -> None:
 
 
 def _make_skeleton() -> str:
-    """Create the lower directory of a task that sees only the host paths in `shown`, and return its path."""
+    """Create the overlayfs lower directory for a task that may see only the host paths in `shown`, and return its path."""
     for name, mode in _SKELETON.items():
         os.mkdir(f"skeleton/{name}")
         os.chmod(f"skeleton/{name}", mode)

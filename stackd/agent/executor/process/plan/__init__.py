@@ -1,1 +1,1 @@
-"""Validation of a task spec and its translation into a monitor plan: mounts, privileges, seccomp and image defaults."""
+"""Validates a task spec and translates it into a runtime configuration: mounts, privileges, seccomp and image defaults."""

@@ -1,4 +1,4 @@
-"""Translation of a task spec into a monitor plan for this host. `unsupported` rejects the settings that cannot be translated.
+"""Translates a task spec into its runtime configuration. `unsupported` rejects the settings that cannot be translated.
 
 The only I/O is reading host files that become part of a plan (hosts, resolv.conf).
 """
@@ -70,7 +70,7 @@ class TaskAllocation:
 
 
 def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAllocation) -> MonitorPlan:
-    """Build the plan for a task whose templates are expanded and that has passed `check_supported`.
+    """Build the runtime configuration of a task whose templates are expanded and that has passed `check_supported`.
 
     Raises TaskFault, with Retry.LATER if a config or secret has not arrived yet.
     """
@@ -218,8 +218,8 @@ def _hosts_mount(container: ContainerSpec, allocation: TaskAllocation) -> tuple[
 
 
 def _ports(spec: TaskSpec, allocation: TaskAllocation) -> tuple[PortPlan, ...]:
-    """Return the ports that the monitor reserves: those that nftables forwards into the task's network. Relays bind the
-    others.
+    """Return the host ports that nftables forwards to the task, which its monitor process reserves. Userspace proxies bind the
+    rest.
     """
     return tuple(
         PortPlan(port.published, port.protocol, port.host_ip, shared=port.mode is PublishMode.INGRESS)

@@ -1,6 +1,6 @@
 """Masking of home directories and credentials for tasks that run on the host's root filesystem.
 
-This is the view of a service that has `host`; `system_paths` has the narrower view of the others.
+This applies if the service's deployer has the `host` permission; `system_paths` restricts other services further.
 
 /root and /home appear empty. A home directory is visible only if the service refers to it: by a path in its command, health
 check, environment or working directory, by `~`, or by running as its owner. Subdirectories of a home that contain programs on

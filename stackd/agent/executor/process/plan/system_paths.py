@@ -1,6 +1,7 @@
-"""The host paths that a task on the host's files sees if its deployer lacks `host`: the system's programs and the allowlist.
+"""Limits what a task without an image sees of the host: only the system's programs and the allowlisted paths.
 
-Nothing in the service's spec widens this view. Program directories come from the daemon's PATH, never from the task's.
+This applies if its deployer lacks the `host` permission. Nothing in the service's spec widens this view. Program directories
+come from the daemon's PATH, never from the task's.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ services ssl/cert.pem ssl/certs ssl/openssl.cnf terminfo timezone
 _ACCOUNTS = ("/etc/passwd", "/etc/group")
 
 _BESIDE_PROGRAMS = ("lib", "lib64", "libexec", "pyvenv.cfg")
-"""Entries next to a `bin` directory that its programs need."""
+"""Files and directories next to a `bin` directory, such as `lib`, that its programs need."""
 
 _BESIDE_SHIMS = ("installs", "libexec", "plugins", "pyenv.d", "version", "versions")
 """Entries next to the `shims` directory of a version manager that its programs need."""
@@ -36,12 +37,14 @@ _REPLACED = ("/proc", "/sys", "/dev", "/run", "/tmp")
 
 
 def is_confined(allowed: tuple[str, ...]) -> bool:
-    """Return True if the allowlist covers less than the host's whole filesystem."""
+    """Return True if the task may see only part of the host's filesystem, according to the allowlist of host paths."""
     return HOST not in allowed and "/" not in allowed
 
 
 def visible_paths(allowed: tuple[str, ...], daemon_path: str) -> tuple[str, ...]:
-    """Return the existing host paths that a confined task sees, with parent directories resolved. Some are symlinks."""
+    """Return the existing host paths visible to a task that an allowlist restricts. Parents are resolved; some paths are
+    symlinks.
+    """
     settings = (path for pattern in _PUBLIC_SETTINGS.split() for path in glob.glob(f"/etc/{pattern}"))
     wanted = (*_PROGRAMS, *settings, *_installed_programs(daemon_path.split(":")), *outermost_allowed_paths(allowed))
     steps = {step for path in wanted for step in symlink_chain(path)}
@@ -56,7 +59,9 @@ def account_files() -> Iterator[FilePlan]:
 
 
 def _installed_programs(folders: Iterable[str]) -> Iterator[str]:
-    """Yield the installations outside the system's directories whose programs are in `folders` or linked from there."""
+    """Yield the directories of software installed outside the system paths, whose programs are in `folders` or linked from
+    there.
+    """
     for folder in dict.fromkeys(os.path.realpath(one) for one in folders if one.startswith("/")):
         if not os.path.isdir(folder) or folder in ("/usr/bin", "/usr/sbin", "/bin", "/sbin"):
             continue

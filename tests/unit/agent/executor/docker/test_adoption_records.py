@@ -38,13 +38,13 @@ def test_adoption_records_survive_a_daemon_restart(tmp_path: Path) -> None:
         assert (known.offered("shop_web.1"), known.offered("shop_db.1")) == (None, None)
 
 
-def test_adoption_offer_expires(tmp_path: Path) -> None:
+def test_container_marked_for_adoption_is_no_longer_adoptable_after_a_timeout(tmp_path: Path) -> None:
     store = AdoptionStore(tmp_path / "taken.json")
     store.offer({"shop_web.1": ContainerOffer(container="c1", at=time.time() - OFFER_SECONDS)})
     assert store.offered("shop_web.1") is None
 
 
-def test_releasing_a_stack_affects_only_its_own_adopted_containers(tmp_path: Path) -> None:
+def test_handing_adopted_containers_back_affects_only_the_given_stack(tmp_path: Path) -> None:
     store = AdoptionStore(tmp_path / "taken.json")
     store.record_adopted("shop_web.1", WEB)
     store.release("other", True)

@@ -33,7 +33,7 @@ def shared_ports_of(tmp_path: Path, found: EngineNetwork | None) -> SharedPorts:
     return front
 
 
-def test_only_numbered_tcp_and_udp_ingress_ports_are_shared(tmp_path: Path) -> None:
+def test_replicas_share_only_tcp_and_udp_ingress_ports_with_a_published_number(tmp_path: Path) -> None:
     front = shared_ports_of(tmp_path, EngineNetwork())
     unnumbered, sctp = Port(target=82), Port(target=83, published=8083, protocol="sctp")
     assert front.ports_to_share(a_spec(WEB, ADMIN, unnumbered, sctp)) == (WEB,)
@@ -59,7 +59,7 @@ def test_shared_port_gets_a_loopback_binding_only_if_docker_uses_nat_rules(
     assert body["Labels"]["stackd.ports"] == "shared"
 
 
-def test_container_without_shared_ports_is_labelled_alone() -> None:
+def test_container_is_labelled_as_not_sharing_ports_if_it_has_no_shared_ones() -> None:
     before = create_body(a_context(task={"ports": (ADMIN,)}), "data1", ())
     body = with_shared_ports(before, [], forwarded=True)
     assert body["HostConfig"] == before["HostConfig"]
@@ -143,7 +143,7 @@ def test_container_addresses_are_parsed_from_its_network_settings() -> None:
     assert parse_container(inspected).addresses == (("10.1.0.2/16", "10.1.0.1"),)
 
 
-def test_start_gate_is_unsupported_on_podman_and_with_selinux(tmp_path: Path) -> None:
+def test_entrypoint_wrapper_is_unsupported_on_podman_and_with_selinux(tmp_path: Path) -> None:
     assert host_network.supports_start_gate({"OSType": "linux"}, tmp_path)
     assert not host_network.supports_start_gate({"OSType": "linux", "BuildahVersion": "1.28.2"}, tmp_path)
     assert not host_network.supports_start_gate(

@@ -42,12 +42,12 @@ def test_start_gate_wraps_the_entrypoint_and_command_that_docker_would_run(
     assert (body["Entrypoint"], body["Cmd"]) == expected
 
 
-def test_start_gate_is_not_added_to_a_container_without_a_command() -> None:
+def test_entrypoint_wrapper_is_not_added_to_a_container_without_a_command() -> None:
     assert with_start_gate({}, {}) == {}
 
 
 @pytest.mark.parametrize("reason", [0, 2])
-def test_opening_the_start_gate_releases_the_container_and_returns_its_exec_errno(tmp_path: Path, reason: int) -> None:
+def test_releasing_the_entrypoint_wrapper_runs_the_program_and_returns_its_exec_errno(tmp_path: Path, reason: int) -> None:
     create_gate(tmp_path)
 
     def container() -> None:
@@ -67,13 +67,13 @@ def test_opening_the_start_gate_releases_the_container_and_returns_its_exec_errn
     thread.join()
 
 
-def test_opening_the_start_gate_returns_at_once_if_the_container_has_exited(tmp_path: Path) -> None:
+def test_releasing_the_entrypoint_wrapper_returns_at_once_if_the_container_has_exited(tmp_path: Path) -> None:
     create_gate(tmp_path)
     assert open_gate(tmp_path, lambda: False) == 0
     abort_gate(tmp_path)
 
 
-def test_removing_a_task_makes_a_container_at_its_start_gate_exit(tmp_path: Path) -> None:
+def test_removing_a_task_ends_a_container_that_still_waits_to_run_its_program(tmp_path: Path) -> None:
     networks, task = ContainerNetworks(tmp_path), a_context()
     (mount,) = networks.create_start_gate(task)
     gate = os.open(Path(mount.source) / "open", os.O_RDONLY | os.O_NONBLOCK)
@@ -85,7 +85,7 @@ def test_removing_a_task_makes_a_container_at_its_start_gate_exit(tmp_path: Path
     os.close(gate)
 
 
-def test_start_gate_reports_exec_errors_in_dockers_wording() -> None:
+def test_entrypoint_wrapper_reports_exec_errors_in_dockers_wording() -> None:
     assert exec_error_message(2, ["serve"]) == 'exec: "serve": executable file not found in $PATH'
     assert exec_error_message(13, ["/serve"]) == 'exec: "/serve": permission denied'
 

@@ -225,7 +225,7 @@ def test_monitor_serves_dns_only_while_no_daemon_is_connected() -> None:
         one.close()
 
 
-def test_monitor_tolerates_a_daemon_that_disconnects_while_borrowing_dns_sockets() -> None:
+def test_task_monitor_tolerates_a_daemon_that_disconnects_while_taking_over_dns_sockets() -> None:
     monitor = FakeEventLoop()
     daemon, ours = socket.socketpair()
     daemon.close()

@@ -8,7 +8,7 @@ from stackd.agent.executor.network import previous_ports
 from stackd.agent.executor.network.previous_ports import PreviousPorts
 
 
-def test_previous_ports_survive_a_daemon_restart(tmp_path: Path) -> None:
+def test_record_of_the_ports_that_services_last_used_survives_a_daemon_restart(tmp_path: Path) -> None:
     ports = PreviousPorts(tmp_path)
     assert ports.get("shop_web") == frozenset()
     ports.record("shop_web", {443, 80})
@@ -24,7 +24,7 @@ def test_corrupt_previous_ports_file_is_ignored(tmp_path: Path) -> None:
     assert PreviousPorts(tmp_path).get("shop_web") == frozenset()
 
 
-def test_previous_ports_keeps_only_the_most_recent_services(tmp_path: Path) -> None:
+def test_record_of_last_used_ports_keeps_only_the_most_recent_services(tmp_path: Path) -> None:
     ports = PreviousPorts(tmp_path)
     for number in range(previous_ports.MAX_SERVICES + 1):
         ports._read()[f"s{number}"] = [80]

@@ -38,7 +38,7 @@ def plan(context: TaskContext, place: TaskAllocation = PLACE) -> MonitorPlan:
     return make_plan(context, NODE, place)
 
 
-def test_plan_argv_is_the_entrypoint_followed_by_the_command() -> None:
+def test_task_argv_is_the_entrypoint_followed_by_the_command() -> None:
     assert plan(a_task("b", "c", entrypoint=("a",))).argv == ("a", "b", "c")
 
 
@@ -76,7 +76,7 @@ def test_relative_config_and_secret_targets_use_the_docker_default_directories()
     ]
 
 
-def test_plan_resolves_mounts_to_source_paths_on_the_host(tmp_path: Path) -> None:
+def test_task_mounts_are_resolved_to_source_paths_on_the_host(tmp_path: Path) -> None:
     mounts = (
         Mount(type=MountType.BIND, source=str(tmp_path), target="/a", read_only=True),
         Mount(type=MountType.VOLUME, source="shop_db", target="/b"),
@@ -139,7 +139,7 @@ def test_unknown_stop_signal_is_rejected(name: str) -> None:
         stop_signal(name)
 
 
-def test_encoded_plan_can_be_unmarshalled_and_its_repr_hides_secrets() -> None:
+def test_encoded_task_configuration_can_be_unmarshalled_and_its_repr_hides_secrets() -> None:
     context = a_task("a", secrets=(FileRef(source="s", target="k", digest=BlobDigest("s")),), files={"s": b"\0\xff"})
     size, _, body = encode_plan(plan(context)).partition(b"\n")
     assert int(size) == len(body)

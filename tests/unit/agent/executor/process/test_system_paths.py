@@ -25,7 +25,7 @@ def seen(host: Path, *allowed: str) -> set[str]:
     return {path.removeprefix(f"{host}/") for path in paths if is_within(path, str(host))}
 
 
-def test_visible_paths_are_the_allowlist_and_programs_without_their_home(host: Path) -> None:
+def test_task_sees_allowlisted_paths_and_programs_but_not_the_home_directory_around_them(host: Path) -> None:
     assert seen(host, "srv") == {"srv", "ann/.local/bin", "ann/.local/lib"}
 
 
