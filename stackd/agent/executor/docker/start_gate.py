@@ -67,7 +67,7 @@ def with_start_gate(body: Body, image: Body) -> Body:
 
 
 def open_gate(directory: Path, is_alive: Callable[[], bool], on_open: Callable[[], None] = lambda: None) -> int:
-    """Release a container that waits in its entrypoint wrapper, and block until the container has executed its program. Idempotent.
+    """Release a container that waits in its entrypoint wrapper, and block until it has executed its program. Idempotent.
 
     Return 0 on success or if the container has exited, else the errno of the failed exec. `on_open` is called just before the
     gate opens.
