@@ -63,7 +63,7 @@ MOVED_MODULES = {
     "stackd.spec.taken": "stackd.spec.merge_tags",
     "stackd.spec.yamltext": "stackd.spec.yaml_writer",
 }
-"""The current module for each former module path."""
+"""Maps each module path of an earlier release to the module's current path."""
 
 NOW_PACKAGES = {"stackd.api.control": "stackd.api.control.service"}
 """Former modules that are packages now, with the module that holds their content."""
@@ -187,13 +187,13 @@ RENAMED: dict[str, dict[str, str]] = {
 
 
 def install() -> None:
-    """Register the import hook that resolves the aliases, unless it is registered already."""
+    """Register the import hook that keeps old module paths and names importable, unless it is registered already."""
     if not any(isinstance(finder, _AliasFinder) for finder in sys.meta_path):
         sys.meta_path.insert(0, _AliasFinder())
 
 
 class _AliasFinder:
-    """Import hook for the modules in the tables above. All other imports take their normal path."""
+    """Import hook for the stackd modules that have moved or contain renamed names. All other imports take their normal path."""
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
         if name in MOVED_MODULES:
@@ -206,7 +206,7 @@ class _AliasFinder:
 
 
 class _MovedModuleLoader:
-    """Loader that makes a former path refer to the same module object as the current path."""
+    """Import loader that makes a moved module's old path refer to the same module object as its current path."""
 
     def create_module(self, spec: ModuleSpec) -> None:
         return None
@@ -222,7 +222,7 @@ def _with_former_names(name: str) -> ModuleType:
 
 
 def _resolve(module: str, name: str) -> Any:
-    """Return the object that `module` used to offer as `name`. Raises AttributeError."""
+    """Return the object that an earlier release exported from `module` as `name`. Raises AttributeError."""
     if current := RENAMED.get(module, {}).get(name):
         return pkgutil.resolve_name(current if ":" in current else f"{module}:{current}")
     if module in NOW_PACKAGES and name == "__all__":

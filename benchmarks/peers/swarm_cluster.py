@@ -61,7 +61,7 @@ class Swarm:
         raise LookupError("the swarm has no leader")
 
     def deploy(self, release: str, *, parallelism: int = 1, order: str = "stop-first", asked: int = 0, **update: Any) -> None:
-        """Create or update the service. `update` accepts `monitor` (in seconds) and `failure_action`."""
+        """Create or update the benchmark's Swarm service. `update` accepts `monitor` (in seconds) and `failure_action`."""
         client = self._engines.clients[asked]
         spec = self._spec(release, parallelism, order, **update)
         if not self._service:
@@ -85,7 +85,7 @@ class Swarm:
         client.update_node(node["ID"], node["Version"]["Index"], spec)
 
     def write(self, via: int) -> bool:
-        """Send a write to the given manager. Return True if it was accepted."""
+        """Send a write request to the given Swarm manager. Return True if it was accepted."""
         client = self._engines.clients[via]
         self._round += 1
         try:

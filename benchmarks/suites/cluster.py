@@ -95,7 +95,7 @@ class Scenarios:
         self._record("form_ready", wait(lambda: self._orchestrator.ready() == HOSTS, began))
 
     def _deploy(self, **settings: Any) -> float:
-        """Deploy the next release, and return the monotonic start time."""
+        """Deploy the next version of the benchmark service, and return the monotonic start time."""
         self._release = str(next(self._releases))
         began = time.monotonic()
         self._orchestrator.deploy(self._release, **settings)

@@ -60,10 +60,10 @@ SMALL_NETWORK = NetworkSpec(name="bench_default", pools=(Pool(subnet="10.0.0.0/2
 """A network with a subnet of the default size."""
 
 PER_REVISION = 1_000
-"""Maximum number of services deployed in one revision."""
+"""Maximum number of services that the benchmark deploys in one revision (one deployment)."""
 
 REPORTS = 200
-"""Number of status reports over which the cost of a small decision is averaged."""
+"""Number of task status reports over which the CPU cost of handling one report is averaged."""
 
 
 @dataclass(frozen=True)
@@ -94,7 +94,9 @@ FULL = (
 
 
 class EngineHarness:
-    """A decision engine with its store. `longest` is the CPU time of its slowest step, in seconds."""
+    """The orchestration engine and its state store, set up for benchmarks. `longest` is the CPU time of the slowest engine
+    step, in seconds.
+    """
 
     def __init__(self, nodes: int) -> None:
         self.store = Store()
@@ -107,7 +109,7 @@ class EngineHarness:
             self._apply(Transaction(now=NOW, puts=tuple(rows)))
 
     def decide(self, inputs: Sequence[Input]) -> None:
-        """Run engine steps and apply their transactions until no deferred work remains."""
+        """Run the orchestration engine and apply its transactions to the store until no deferred work remains."""
         while inputs:
             begin = time.process_time()
             decision = step(self.store.view, inputs, NOW, self._entropy)
@@ -236,7 +238,9 @@ def measure_exit_in_update() -> None:
 
 
 def _next_to_fail(bench: EngineHarness, image: str) -> Task | None:
-    """Return a running task of `image`, or None. For the first image, return None until all four replicas are running."""
+    """Return the next task for the benchmark to fail: a running task of `image`, or None. For the first image, return None
+    until all four replicas are running.
+    """
     view = bench.store.view
     running = [
         task
@@ -296,7 +300,7 @@ def measure_unplaceable(replicas: int) -> None:
 def measure_apply(replicas: int) -> None:
     """Measure the leader's CPU time for `stackd apply` of one changed image, until the change is stored.
 
-    The baseline is the same deployment with a full forecast, which older clients still request.
+    The baseline is the same deployment with a full simulation of the rollout, which older clients still request.
     """
     bench = EngineHarness(10)
     key = RootKey(bytes(32))

@@ -120,8 +120,8 @@ def measure_pushes(node: Manager) -> None:
 
 
 def measure_single_stack_change(node: Manager) -> None:
-    """Measure the time from fetch to store: the duration of a poll that finds a commit, minus that of a poll that finds
-    none.
+    """Measure the time from fetching a commit to storing it: the duration of a git poll that finds a commit, minus that of one
+    that finds none.
     """
     times = []
     for number in range(100, 100 + PUSHES):
@@ -145,7 +145,9 @@ def measure_rollbacks(node: Manager) -> None:
 
 
 def measure_polls(node: Manager) -> None:
-    """Measure the CPU time of one poll that finds no commit: the daemon's use at one poll per second, minus its idle use."""
+    """Measure the CPU time of one git poll that finds no new commit: the daemon's use at one poll per second, minus its idle
+    use.
+    """
     node.client.call(PUT_SOURCE, PutSourceRequest(name="main", interval_ns=SECOND))
     node.client.call(SYNC, SyncRequest(source="main"))
     polling = _cpu_seconds_while_polling(node)

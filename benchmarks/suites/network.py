@@ -67,7 +67,7 @@ def network_update(services: Sequence[NetworkService]) -> NodeNetworks:
 
 
 def attach(networks: OverlayReconciler, namespaces: Sequence[str]) -> list[float]:
-    """Attach each namespace to the network, and return the seconds that each attachment took."""
+    """Attach each network namespace to the benchmark's task network, and return the seconds that each attachment took."""
     took: list[float] = []
     for number, file in enumerate(namespaces):
         name = f"sdbench{number}"

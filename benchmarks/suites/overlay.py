@@ -39,7 +39,7 @@ from tests.support.hosts.namespaces import Host
 
 REQUESTS = 20_000
 CLIENTS = 8
-"""Number of concurrent clients at each location."""
+"""Number of concurrent HTTP clients at each location that the benchmark sends requests from."""
 
 DEADLINE_SECONDS = 120
 CHANGES = 150

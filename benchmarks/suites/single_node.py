@@ -334,7 +334,7 @@ def measure_on_docker(compare: Callable[[str, str, float], None]) -> None:
 
 
 def measure_briefly_on_docker(compare: Callable[[str, str, float], None]) -> None:
-    """Measure only creation and a serial update, on Docker's bridge network and on a stack network."""
+    """Measure only service creation and a one-task-at-a-time update, on Docker's bridge network and on a stack network."""
     create_and_roll(compare, "", BRIDGE_NETWORK)
     create_and_roll(compare, "networks_", "")
 

@@ -26,7 +26,7 @@ from tests.support.hosts.cross_node_load import (
 )
 
 CLIENTS = 2
-"""Number of concurrent clients at each location. More clients would starve starting tasks of CPU."""
+"""Number of concurrent HTTP clients at each location that sends requests. More clients would starve starting tasks of CPU."""
 
 Change = Callable[[Cluster, str], None]
 

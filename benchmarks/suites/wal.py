@@ -56,7 +56,9 @@ def append_one_by_one(path: Path) -> None:
 
 
 def measure_raw_sync(path: Path) -> None:
-    """Measure a plain write and fsync of the same size, as the lower bound for the append latency."""
+    """Measure a plain write and fsync of the size of a log entry, as the lower bound for the write-ahead log's append
+    latency.
+    """
     path.mkdir()
     file = SystemDisk(path).create("floor")
     seconds = []
@@ -99,7 +101,7 @@ async def propose(path: Path) -> None:
 
 
 def main(arguments: Sequence[str] = ()) -> int:
-    """Run the log benchmark in a temporary directory, created under the first argument if there is one."""
+    """Run the write-ahead log benchmark in a temporary directory, created under the first argument if there is one."""
     with tempfile.TemporaryDirectory(dir=arguments[0] if arguments else None) as directory:
         path = Path(directory)
         measure_raw_sync(path / "floor")

@@ -189,8 +189,8 @@ class AcmeClient:
         return self._directory
 
     def _post(self, url: str, payload: dict[str, Any] | None) -> tuple[dict[str, Any], Any]:
-        """Send a signed request and return the response's JSON and headers. A None payload sends a POST-as-GET (RFC 8555,
-        6.3).
+        """Send a signed request to the ACME server and return the response's JSON and headers. A None payload sends a
+        POST-as-GET (RFC 8555, 6.3).
         """
         for attempt in range(1, _TRIES + 1):
             try:

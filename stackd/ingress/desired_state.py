@@ -81,7 +81,9 @@ NO_INGRESS = NodeIngress(ports=None)
 
 
 def merge_ingress_update(known: NodeIngress, message: NodeIngress) -> NodeIngress:
-    """Merge `message` into the node's desired state. The result is complete and sorted."""
+    """Merge a manager's update `message` into the ingress node's desired routes and certificates. The result is complete and
+    sorted.
+    """
     sites = {} if message.complete else {site.key: site for site in known.sites}
     chains = {} if message.complete else {chain.host: chain for chain in known.chains}
     sites |= {site.key: site for site in message.sites}

@@ -82,7 +82,7 @@ def _addresses_of(name: str, resolvers: Sequence[str]) -> Iterator[str]:
 
 
 def _resolve(name: str, kind: int, resolvers: Sequence[str]) -> list[DnsRecord]:
-    """Return the records from the first resolver that responds."""
+    """Query the DNS resolvers in turn, and return the records from the first one that responds."""
     return next((found for server in resolvers if (found := _query(server, name, kind)) is not None), [])
 
 

@@ -59,7 +59,9 @@ a command, ten times as long on a busy host.
 """
 
 CERTIFICATES_PER_BATCH = 100
-"""Number of certificates loaded per connection. The responses aren't read meanwhile, so they must fit the socket's buffer."""
+"""Number of certificates loaded into HAProxy per connection. The responses aren't read meanwhile, so they must fit the socket's
+buffer.
+"""
 
 _SUCCESS_RESPONSES = ("", "New server registered.")
 """HAProxy's responses to a successful command."""
@@ -68,7 +70,7 @@ _WORD_BYTES = 2_000
 """Maximum length of an argument, so that a command fits HAProxy's buffer even if every character is escaped."""
 
 _NAMED_ROUTES = 3
-"""Number of failing routes that a warning names."""
+"""Maximum number of HTTP routes that are listed by name in a warning about routes that HAProxy can't serve."""
 
 
 class CommandRejected(StackdError):
@@ -112,12 +114,12 @@ class HaproxyRuntime:
         self._folder = folder
         self._state = HaproxyState()
         self._pems: dict[str, bytes] = {}
-        """The certificates of the previous `apply`, by host."""
+        """The TLS certificates (PEM) that were passed to the previous `apply`, by host name."""
         self._rejected: dict[str, bytes] = {}
 
     @property
     def is_draining(self) -> bool:
-        """Return True if any server is draining: it gets no new requests, but may still have active ones."""
+        """Return True if any HAProxy backend server is draining: it gets no new requests, but may still have active ones."""
         return bool(self._state.draining)
 
     def info(self) -> dict[str, str]:
@@ -228,7 +230,7 @@ class HaproxyRuntime:
     # These methods yield commands and record them as applied. If HAProxy rejects one, its state is read again.
 
     def _add_servers(self, backend_id: str, named: Mapping[str, str]) -> Iterator[str]:
-        """Yield the commands that add the missing servers of a backend."""
+        """Yield the HAProxy commands that add the missing servers of a backend."""
         present = self._state.servers.setdefault(backend_id, set())
         for name, address in named.items():
             if name in present:
@@ -244,7 +246,7 @@ class HaproxyRuntime:
             present.add(name)
 
     def _drain_servers(self, servers: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
-        """Yield the commands that drain the servers that are no longer wanted."""
+        """Yield the HAProxy commands that drain the backend servers that are no longer wanted."""
         for backend_id, present in self._state.servers.items():
             for name in present - servers.get(backend_id, {}).keys():
                 yield f"set server {backend_id}/{name} state drain"
@@ -265,7 +267,7 @@ class HaproxyRuntime:
     # Certificates
 
     def _load_new_certificates(self, chains: Mapping[str, bytes]) -> None:
-        """Load new certificates in batches. The caller retries rejected ones individually."""
+        """Load new TLS certificates into HAProxy in batches. The caller retries rejected ones individually."""
         hosts = [host for host, pem in chains.items() if self._rejected.get(host) != pem]
         for first in range(0, len(hosts) if len(hosts) > 1 else 0, CERTIFICATES_PER_BATCH):
             batch = hosts[first : first + CERTIFICATES_PER_BATCH]
@@ -280,7 +282,7 @@ class HaproxyRuntime:
             self._state.fingerprints |= {host: fingerprint_of(chains[host]) for host in taken}
 
     def _try_put_certificate(self, host: str, pem: bytes) -> None:
-        """Load one certificate. A rejection is only logged, so that it doesn't block other hosts."""
+        """Load one TLS certificate into HAProxy. A rejection is only logged, so that it doesn't block other hosts."""
         try:
             self._put_certificate(host, pem)
         except CommandRejected as rejected:
@@ -327,7 +329,7 @@ class HaproxyRuntime:
         self._expect(end, "Success")
 
     def _load_commands(self, crt_list: str, path: str, pem: bytes, *, is_new: bool) -> tuple[str, str]:
-        """Return the two commands that upload and commit a certificate."""
+        """Return the two HAProxy commands that upload and commit a TLS certificate."""
         text = "\n".join(line for line in pem.decode().splitlines() if line)  # an empty line would end the payload
         begin = f"{f'new ssl cert {path}; ' if is_new else ''}set ssl cert {path} <<\n{text}\n"
         return begin, f"commit ssl cert {path}{f'; add ssl crt-list {self._folder}/{crt_list} {path}' if is_new else ''}"
@@ -337,7 +339,7 @@ class HaproxyRuntime:
         self._send(f"del ssl cert {path}")
 
     def _abort_load(self, path: str, *, is_new: bool) -> None:
-        """Abort the transaction of a rejected certificate, and delete the certificate if it is new."""
+        """Abort HAProxy's update transaction for a certificate that it rejected, and delete the certificate if it is new."""
         self._send(f"abort ssl cert {path}")
         if is_new:
             self._send(f"del ssl cert {path}")
@@ -359,7 +361,9 @@ class HaproxyRuntime:
     # Runtime socket
 
     def _run_commands(self, commands: Iterable[str]) -> str:
-        """Run all commands in order, batched into as few lines as possible. Return the first error response, or ""."""
+        """Send all commands to HAProxy in order, batched into as few lines as possible. Return the first error response, or
+        "".
+        """
         line, size, errors = "", 0, list[str]()
         for command in (*commands, ""):
             if line and (not command or size + len(command.encode()) > _LINE_BYTES):
@@ -370,7 +374,9 @@ class HaproxyRuntime:
         return errors[0] if errors else ""
 
     def _expect(self, command: str, word: str) -> None:
-        """Run a command, and raise CommandRejected unless its response contains `word`. "" expects an empty response."""
+        """Run an HAProxy command, and raise CommandRejected unless its response contains `word`. "" expects an empty
+        response.
+        """
         response = self._send(command).strip()
         if word not in response or (not word and response):
             raise CommandRejected(command.partition("\n")[0], response)
@@ -389,7 +395,7 @@ class HaproxyRuntime:
 
 
 def _is_word(text: str) -> bool:
-    """Return True if `text` can be an argument of a command and be read back from a map.
+    """Return True if `text` can be an argument of an HAProxy command and be read back from a map.
 
     No escape exists for a line ending, for the `#` that refers to a map entry, or for the `<<` that starts a payload.
     """
@@ -398,12 +404,12 @@ def _is_word(text: str) -> bool:
 
 
 def _escape(word: str) -> str:
-    """Escape a word (see `_is_word`) as one argument of a command."""
+    """Escape a string that `_is_word` accepts, so that HAProxy reads it as one command argument."""
     return word.replace("\\", "\\\\").replace(";", "\\;")
 
 
 def _describe_failure(sites: Sequence[IngressRoute], reason: str) -> str:
-    """Return `reason`, preceded by the first few of the routes that it affects."""
+    """Format a warning about HTTP routes that can't be served: the first few routes, followed by `reason`."""
     names = [f"{site.key[:100]!r} of {site.service}" for site in sites[:_NAMED_ROUTES]]
     names += [f"{len(sites) - _NAMED_ROUTES} more"] if len(sites) > _NAMED_ROUTES else []
     return f"{', '.join(names)} (other routes are served): {reason}" if names else reason
@@ -423,7 +429,9 @@ def _suffix(target: ServicePort) -> str:
 
 
 def _servers_of(site: IngressRoute) -> dict[str, str]:
-    """Return the addresses of a route's servers by name. A name consists of the task ID, the port and the protocol."""
+    """Return the addresses of a route's backend tasks by HAProxy server name. A name consists of the task ID, the port and the
+    protocol.
+    """
     return {f"{one.task}{_suffix(_target(site))}": _host_port(one.address, site.port) for one in site.servers}
 
 

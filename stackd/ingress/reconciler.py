@@ -52,8 +52,8 @@ class IngressHost(Protocol):
     """The host operations that the ingress reconciler depends on."""
 
     def connect(self, attachments: Sequence[Attachment]) -> Path | None:
-        """Attach the proxy's network namespace to exactly these networks. Return its path, or None if the host can't create
-        it.
+        """Attach the ingress proxy's network namespace to exactly these networks. Return its path, or None if the host can't
+        create it.
         """
         ...
 
@@ -104,11 +104,11 @@ class IngressReconciler:
         self._thread.start()
 
     def submit(self, message: NodeIngress) -> None:
-        """Queue an update of the desired state from a manager, without blocking."""
+        """Queue a manager's update of the desired HTTP routes and certificates, without blocking."""
         self._thread.submit((time.monotonic(), message))
 
     def apply_seconds(self, quantile: float) -> float:
-        """Return a quantile of the time that recent updates took to apply, in seconds."""
+        """Return a quantile of the time that recent route updates took to apply to HAProxy, in seconds."""
         return self._apply_seconds.percentile(quantile)
 
     def barrier(self) -> Future[None]:
@@ -134,7 +134,9 @@ class IngressReconciler:
             self._drain_backoff.reset()
 
     def _idle(self) -> float | None:
-        """Check the proxy for drift and remove drained servers. Return the seconds until the next check."""
+        """Check HAProxy for drift from its desired state and remove drained backend servers. Return the seconds until the next
+        check.
+        """
         if not self._has_removed_orphans:
             self._has_removed_orphans = True
             try:
@@ -150,8 +152,8 @@ class IngressReconciler:
         return CHECK_INTERVAL_SECONDS if self._desired.ports is not None else None
 
     def _try_apply(self, *, has_changed: bool, is_check: bool) -> None:
-        """Reconcile HAProxy and record any failure. Updates get their own pass, so that barriers don't wait for a drift
-        check.
+        """Reconcile HAProxy and record any failure. Route updates get their own pass, so that callers waiting for one aren't
+        delayed by a drift check.
         """
         try:
             if self._desired.ports is None or not self._desired.sites:

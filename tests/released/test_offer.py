@@ -39,7 +39,7 @@ def test_every_interface_of_a_recorded_release_still_exists_unchanged(release: s
     assert not gone, "\n".join((f"{len(gone)} facts of {release} were removed or changed (see docs/testing.md):", *gone))
 
 
-def test_interface_facts_survive_formatting_and_parsing(present: dict[str, str]) -> None:
+def test_recorded_public_interface_description_survives_formatting_and_parsing(present: dict[str, str]) -> None:
     assert parse_facts(format_facts(present)) == present
 
 

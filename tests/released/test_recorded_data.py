@@ -114,7 +114,9 @@ def _is_ready(node: ClusterNode) -> bool:
 
 
 @pytest.mark.needs("root", "net")
-def test_daemon_opens_a_released_data_directory_and_prints_the_same_json(node: ClusterNode, recorded: dict[str, Any]) -> None:
+def test_daemon_opens_the_data_directory_of_an_earlier_release_and_prints_the_same_json(
+    node: ClusterNode, recorded: dict[str, Any]
+) -> None:
     start(node)
     assert_output_preserved(recorded, command_outputs(node))
     context = ("--context", str(node.home / "ann.json"))
@@ -123,7 +125,9 @@ def test_daemon_opens_a_released_data_directory_and_prints_the_same_json(node: C
 
 
 @pytest.mark.needs("root", "net")
-def test_cluster_restore_of_a_released_backup_prints_the_same_json(node: ClusterNode, recorded: dict[str, Any]) -> None:
+def test_cluster_restored_from_a_backup_of_an_earlier_release_prints_the_same_json(
+    node: ClusterNode, recorded: dict[str, Any]
+) -> None:
     node.data = node.home / "restored"
     address = ("--listen-addr", node.address, "--advertise-addr", node.address)
     run(node, "cluster", "restore", "--data-dir", node.data, "--executor", "process", *address, node.home / "shop.backup")

@@ -246,7 +246,7 @@ def test_rolling_cluster_upgrade_keeps_tasks_running_and_manager_states_equal(re
             assert three.ended() == 1
 
 
-def test_single_node_upgrade_keeps_tasks_running_and_still_syncs_its_source(release: Release) -> None:
+def test_single_node_upgrade_keeps_tasks_running_and_gitops_sync_working(release: Release) -> None:
     with running_node("process", started=False) as node:
         node.program = release.program
         port = free_port()

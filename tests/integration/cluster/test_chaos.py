@@ -52,7 +52,7 @@ def recorder_of(asked: ExpectedValue[int]) -> Recorder:
     return Recorder(releases={"red": asked})
 
 
-def test_check_starts_detects_a_task_started_twice(tmp_path: Path) -> None:
+def test_chaos_check_detects_a_task_started_twice(tmp_path: Path) -> None:
     (tmp_path / "red").mkdir()
     (tmp_path / "red" / "task1").write_text("1 1 node1\n")
     assert check_starts(tmp_path) == 1
@@ -61,7 +61,7 @@ def test_check_starts_detects_a_task_started_twice(tmp_path: Path) -> None:
         check_starts(tmp_path)
 
 
-def test_check_log_detects_a_traceback_in_the_daemon_log(tmp_path: Path) -> None:
+def test_chaos_check_detects_a_traceback_in_the_daemon_log(tmp_path: Path) -> None:
     log = tmp_path / "daemon.log"
     log.write_text("level=WARNING no connection\n")
     check_log(log)
@@ -70,7 +70,7 @@ def test_check_log_detects_a_traceback_in_the_daemon_log(tmp_path: Path) -> None
         check_log(log)
 
 
-def test_check_release_detects_a_lost_acknowledged_release() -> None:
+def test_chaos_check_detects_that_an_acknowledged_deployment_was_lost() -> None:
     recorder = recorder_of(ExpectedValue(3, open={4, 5}))
     for release in (3, 4, 5):
         check_release(recorder, "red", inspect_output(release))
@@ -79,7 +79,7 @@ def test_check_release_detects_a_lost_acknowledged_release() -> None:
             check_release(recorder, "red", inspect_output(release))
 
 
-def test_chaos_recorder_discards_unconfirmed_releases_after_an_acknowledgement() -> None:
+def test_chaos_recorder_forgets_unconfirmed_deployments_once_a_later_one_is_acknowledged() -> None:
     recorder = Recorder()
     recorder.next_release("red", may_roll_back=False)
     asked, release = recorder.next_release("red", may_roll_back=False)
@@ -88,7 +88,7 @@ def test_chaos_recorder_discards_unconfirmed_releases_after_an_acknowledgement()
     assert asked.possible == {2}
 
 
-def test_check_release_allows_a_rolled_back_release_until_the_update_completes() -> None:
+def test_chaos_check_allows_a_rolled_back_service_version_until_the_update_completes() -> None:
     asked = ExpectedValue(1, may_roll_back=True)
     asked.note_acknowledged(2)
     asked.note_acknowledged(3)
@@ -100,7 +100,7 @@ def test_check_release_allows_a_rolled_back_release_until_the_update_completes()
         check_release(recorder, "red", inspect_output(2))
 
 
-def test_check_release_detects_a_broken_release_reported_as_running() -> None:
+def test_chaos_check_detects_a_broken_service_version_reported_as_running() -> None:
     recorder = recorder_of(ExpectedValue(1))
     recorder.failing.add(("red", 1))
     check_release(recorder, "red", inspect_output(1))
@@ -124,7 +124,7 @@ def test_chaos_check_detects_too_few_running_tasks_unless_they_were_evicted() ->
     check_minimum_running(3, {"1", "2"}, started, leaving={"node1": 11.0})  # evicted at 11.0; stops once its node learns of it
 
 
-def test_latest_starts_returns_the_most_recent_start_of_each_slot(tmp_path: Path) -> None:
+def test_chaos_helper_returns_the_most_recent_task_start_of_each_replica_slot(tmp_path: Path) -> None:
     for number, (task, node) in enumerate((("task1", "node1"), ("task2", "node2"))):
         (tmp_path / task).write_text(f"7 1 {node}\n")
         os.utime(tmp_path / task, (number, number))
@@ -132,7 +132,7 @@ def test_latest_starts_returns_the_most_recent_start_of_each_slot(tmp_path: Path
     assert latest_starts(tmp_path) == {"1": StartRecord(7, "1", "node2", at=1.0)}
 
 
-def test_chaos_releases_are_valid_stack_files() -> None:
+def test_stack_files_deployed_by_the_chaos_run_are_valid() -> None:
     for release in (STEADY, Release(on_failure="rollback"), Release(shell="no-such-shell", on_failure="pause")):
         text = release.text("red", 5, Path("/records"))
         assert 'RELEASE: "5"' in text

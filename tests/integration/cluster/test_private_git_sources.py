@@ -95,7 +95,7 @@ def source_view(node: ClusterNode, name: str) -> dict[str, object]:
     return next(one for one in node.cli("source", "ls", "-o", "json").json()["items"] if one["name"] == name)
 
 
-def test_new_leader_syncs_with_the_same_ssh_key_and_keeps_the_current_revision(cluster: Cluster, forge: Forge) -> None:
+def test_new_leader_syncs_git_with_the_same_ssh_key_and_keeps_the_deployed_revision(cluster: Cluster, forge: Forge) -> None:
     repository = Repository(forge.home / "ops")
     first = repository.commit({"shop.yaml": workers(name="shop"), "wall.yaml": WALL, "posters/motd": "one\n"})
     leader = cluster.leader()
@@ -142,7 +142,7 @@ def test_new_leader_syncs_with_the_same_ssh_key_and_keeps_the_current_revision(c
     assert stacks == {"shop", "wall", "wiki"}
 
 
-def test_https_source_with_a_private_ca_uses_its_token_without_leaking_it(cluster: Cluster, forge: Forge) -> None:
+def test_https_git_source_with_a_private_ca_uses_its_token_without_leaking_it(cluster: Cluster, forge: Forge) -> None:
     Repository(forge.home / "site").commit({"site.yaml": workers(name="site", replicas=1)})
     (forge.home / "token").write_text(f"{TOKEN}\n")
     leader = cluster.leader()
@@ -175,7 +175,7 @@ def files_of(node: ClusterNode) -> Iterator[tuple[Path, bytes]]:
                     yield path, path.read_bytes()
 
 
-def test_source_cannot_take_a_stack_from_another_source_without_adopt(cluster: Cluster, forge: Forge) -> None:
+def test_git_source_cannot_take_over_a_stack_of_another_source_without_the_adopt_option(cluster: Cluster, forge: Forge) -> None:
     Repository(forge.home / "rival").commit({"site.yaml": workers(name="site", replicas=2)})
     leader = cluster.leader()
     key = ("--ssh-key", forge.home / "deploy", "--known-hosts", forge.home / "known_hosts")
@@ -189,7 +189,7 @@ def test_source_cannot_take_a_stack_from_another_source_without_adopt(cluster: C
     assert source_view(leader, "rival")["stacks"] == ["site"]
 
 
-def test_source_rollback_survives_failover_until_a_webhook_reports_a_new_commit(cluster: Cluster, forge: Forge) -> None:
+def test_git_source_rollback_survives_failover_until_a_webhook_reports_a_new_commit(cluster: Cluster, forge: Forge) -> None:
     repository = Repository(forge.home / "cron")
     first = repository.commit({"cron.yaml": workers(name="cron", replicas=1)})
     (forge.home / "hook").write_text(SECRET)

@@ -49,7 +49,7 @@ def running(cluster: Cluster) -> dict[str, str]:
     return {task.service: task.id for task in cluster.leader().running_tasks()}
 
 
-def test_source_changed_on_a_follower_applies_at_once_but_prunes_only_after_approval(cluster: Cluster) -> None:
+def test_git_source_changed_via_a_follower_deploys_at_once_but_prunes_only_after_approval(cluster: Cluster) -> None:
     before = running(cluster)
     start_with(cluster, follower(cluster), *folder(cluster, "other"))
     cluster.eventually(lambda: cluster.leader().status().held_back == ("shop",), "the removal is held back")

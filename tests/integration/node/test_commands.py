@@ -130,7 +130,7 @@ def test_logs_and_events_stream_new_lines_with_follow(node: RunningNode) -> None
     )
 
 
-def test_manual_change_to_a_source_owned_service_needs_override_and_shows_as_drift(node: RunningNode) -> None:
+def test_manual_change_to_a_gitops_managed_service_needs_override_and_shows_as_drift(node: RunningNode) -> None:
     node.write("work.yaml", workers("1"))
     node.converged("work_job")
 

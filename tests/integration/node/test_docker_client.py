@@ -15,7 +15,7 @@ CLIENTS = clients()
 
 
 @pytest.mark.parametrize("version", CLIENTS)
-def test_docker_cli_swarm_commands_work_alongside_a_source_owned_stack(docker_node: RunningNode, version: str) -> None:
+def test_docker_cli_swarm_commands_work_alongside_a_gitops_managed_stack(docker_node: RunningNode, version: str) -> None:
     node = docker_node
     docker = DockerCommand(node, CLIENTS[version])
     node.write("work.yaml", workers(replicas=1))

@@ -54,7 +54,7 @@ def test_release_waits_for_its_migration_job_and_a_failed_job_keeps_the_old_rele
     assert node.cli("service", "resume", "shop_web").code == 3
 
 
-def test_source_reverts_a_failed_revision_and_resumes_with_the_next_change(process_node: RunningNode) -> None:
+def test_gitops_sync_reverts_a_failed_deployment_and_resumes_with_the_next_change(process_node: RunningNode) -> None:
     node = process_node
 
     def release(number: int, wanted: int = 0) -> None:

@@ -24,7 +24,7 @@ def _stack(node: RunningNode, release: str, update: str = "monitor: 200ms") -> P
     return file
 
 
-def test_superseded_apply_reports_who_replaced_its_release(process_node: RunningNode) -> None:
+def test_apply_superseded_by_a_newer_deployment_reports_who_made_that_deployment(process_node: RunningNode) -> None:
     node = process_node
     assert node.cli("apply", "-f", _stack(node, "1")).code == 0
     with node.cli_in_background("apply", "-f", _stack(node, "2", "monitor: 200ms, delay: 1m")) as first:
@@ -52,7 +52,7 @@ def test_crash_looping_service_is_never_reported_as_converged(process_node: Runn
     assert {services["shop_web"].health for services in seen} == {"degraded"}
 
 
-def test_good_revision_converges_although_another_service_failed_earlier(process_node: RunningNode) -> None:
+def test_good_deployment_converges_although_another_service_failed_earlier(process_node: RunningNode) -> None:
     node = process_node
     node.write("one.yaml", workers(name="one", replicas=1))
     node.converged("one_job")

@@ -123,7 +123,7 @@ class ScriptedManager:
         return agent
 
     async def accept(self, *tasks: Assignment, specs: Sequence[TaskSpec] = (), files: Sequence[bytes] = ()) -> None:
-        """Accept the next session, and send Welcome and a complete set of assignments."""
+        """Accept the agent's next session, and send it the Welcome message and a complete set of task assignments."""
         self._stream = await self._arrived.get()
         hello = await self._stream.receive()
         assert isinstance(hello, Hello)

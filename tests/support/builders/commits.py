@@ -26,7 +26,7 @@ from tests.support.builders.live_manager import NODE, LiveManager
 
 
 class Repository:
-    """A fake source whose commits have chosen labels. `poll` syncs it with a fresh runner, as a new leader would."""
+    """A fake git source whose commits have chosen labels. `poll` syncs it with a fresh sync runner, as a new leader would."""
 
     def __init__(self, manager: LiveManager) -> None:
         self.manager = manager
@@ -48,7 +48,7 @@ class Repository:
             await self.manager.until(self.converged)
 
     async def refuse(self, label: str, problem: Problem) -> None:
-        """Push a commit that has a spec error."""
+        """Push a commit with an invalid stack file to the fake git source."""
         self.commit = self._made(label, problems=(problem,))
         with pytest.raises(SpecErrors):
             await self.poll()

@@ -101,7 +101,9 @@ def a_description(number: int, *, cpus: int = 8) -> NodeDescription:
 
 
 class ToyCluster:
-    """An in-memory cluster for engine tests. After each log entry it checks the invariants and that the step is idempotent."""
+    """An in-memory cluster for orchestration engine tests. After each log entry it checks the invariants, and that reconciling
+    again changes nothing.
+    """
 
     def __init__(
         self, nodes: int = 1, *, seed: int = 1, checked: bool = True, cpus: int = 8, level: int = FEATURE_LEVEL
@@ -127,7 +129,9 @@ class ToyCluster:
     # Driving the engine.
 
     def submit(self, *inputs: Input) -> Reply:
-        """Run and apply engine steps until no deferred work is left. Return the reply to the last input."""
+        """Submit commands or reports to the orchestration engine, and apply its changes until no deferred work is left. Return
+        the reply to the last one.
+        """
         decision = self._decide(inputs)
         replies = decision.replies
         for _ in range(1000):
@@ -169,8 +173,8 @@ class ToyCluster:
         return isinstance(row, TaskStatus) and row.state is TaskState.PENDING is self.view.status_of(row.id).state
 
     def round(self, after_ns: int = 100 * MILLISECOND) -> bool:
-        """Advance the time, fire due timers, and let each live node do one operation per task. Return True if anything
-        happened.
+        """Simulate one round: advance the time, fire due timers, and let each live node do one operation per task. Return True
+        if anything happened.
         """
         self.now = Instant(self.now + after_ns)
         before = self.store.index
@@ -190,7 +194,7 @@ class ToyCluster:
             self.round(after_ns)
 
     def until(self, predicate: Callable[[], bool], *, limit: int = 300) -> None:
-        """Run rounds until the predicate is true. Raises AssertionError after `limit` rounds."""
+        """Advance the simulated cluster until the predicate is true. Raises AssertionError after `limit` rounds."""
         for _ in range(limit):
             if predicate():
                 return
@@ -198,7 +202,7 @@ class ToyCluster:
         raise AssertionError(f"not reached in {limit} rounds: {self.describe()}")
 
     def settle(self, *, limit: int = 600) -> None:
-        """Run rounds until every service has converged."""
+        """Advance the simulated cluster until every service has converged."""
         self.until(lambda: all(self.health(row.name).converged for row in self.services()), limit=limit)
 
     def _operate(self, task: Task) -> TaskStatus | None:
@@ -259,7 +263,7 @@ class ToyCluster:
         self.submit(ReportNode(id=node_id, state=NodeState.DOWN, message="heartbeat expired"))
 
     def new_leader(self) -> None:
-        """Simulate a leader change: timers are lost, a full pass runs, and the agents register again."""
+        """Simulate a leader change: timers are lost, all services are reconciled, and the agents register again."""
         self.wakeups.clear()
         self.submit(FullPass())
         for node_id in sorted(self.alive):

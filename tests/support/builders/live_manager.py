@@ -63,7 +63,7 @@ async def _at_once(function: Callable[..., T], *arguments: object) -> T:
 
 
 class MemorySources:
-    """Fake source controller that only records its calls."""
+    """Fake controller for GitOps sources (git repositories and directories) that only records its calls."""
 
     def __init__(self) -> None:
         self.synced: list[tuple[str, bool]] = []
@@ -96,13 +96,13 @@ class FakeAgentSession:
         self.endless = False
         self.open = 0
         self.commands: ExecStreams | None = None
-        """The node's exec sessions."""
+        """The `exec` sessions that run commands in this fake node's tasks."""
         self.volumes: Any = None
         """Fake backup agent, whose `works` attribute supplies the session's volume operations."""
         self._finished = asyncio.Event()
 
     def finish(self) -> None:
-        """End all open streams, as if their tasks had exited."""
+        """End all open log streams, as if their tasks had exited."""
         self._finished.set()
 
     def session(self, node_id: NodeId) -> Any:
@@ -157,7 +157,9 @@ class EndlessLogs:
 
 
 class LiveManager:
-    """One run of a manager on `log`. Set `node_works` to False to make the fake node stop processing tasks."""
+    """An in-process manager for tests, on the in-memory Raft log `log`. Set `node_works` to False to make its fake node stop
+    processing tasks.
+    """
 
     def __init__(
         self,
@@ -167,7 +169,9 @@ class LiveManager:
         snapshot_entries: int = 10_000,
         threads: bool = False,
     ) -> None:
-        """`threads` runs plans in a thread as in production, which needs real time instead of virtual time."""
+        """Set up the test manager. With `threads`, plans are computed in a thread as in production, which needs real time
+        instead of virtual time.
+        """
         self.log = log or MemoryLog()
         self.consensus = MemoryConsensus(self.log, delay_seconds=delay_seconds, snapshot_entries=snapshot_entries)
         self.key = RootKey(bytes(KEY_BYTES))
@@ -270,7 +274,7 @@ class LiveManager:
         return await self.calls.call(APPLY, request, ANN)
 
     async def deploy_from_source(self, *stacks: StackSpec, prune: tuple[str, ...] = (), source: str = "main") -> Reply:
-        """Deploy stacks on behalf of a source, which then owns them."""
+        """Deploy stacks on behalf of a GitOps source (a git repository or directory), which then owns them."""
         content = prepare([(stack, Owner(source=source, file=f"{stack.name}.yaml")) for stack in stacks], self.key)
         command = DeployRevision(
             label=f"commit of {stacks[0].name}" if stacks else "empty",
@@ -297,7 +301,7 @@ class LiveManager:
         return sum(self.view.status_of(task.id).state is TaskState.RUNNING for task in self.tasks(name))
 
     async def until(self, predicate: Callable[[], bool], seconds: float = 300.0) -> None:
-        """Wait until the predicate is true, checking after each applied entry."""
+        """Wait until the predicate is true, checking after each applied Raft log entry."""
         async with asyncio.timeout(seconds):
             while not predicate():
                 await self.writer.applied.wait_past(self.writer.applied.index)

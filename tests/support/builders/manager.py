@@ -37,7 +37,7 @@ def a_secret(data: bytes) -> Blob:
 
 
 def unseal(sealed: bytes, _digest: BlobDigest) -> bytes:
-    """Unseal a blob made by `a_secret`."""
+    """Decrypt a secret value that the `a_secret` test builder encrypted."""
     return sealed[::-1]
 
 
@@ -105,7 +105,7 @@ class DispatcherHarness:
         return self.reply
 
     def write(self, *rows: Row, delete: Iterable[Row] = ()) -> None:
-        """Apply one entry and notify the dispatcher."""
+        """Apply one log entry to the store, and notify the dispatcher of the change."""
         deletes = tuple((TABLE_OF[type(row)], row.key) for row in delete)
         entry = encode(Transaction(now=NOW, puts=rows, deletes=deletes))
         changes = self.store.apply(self.store.index + 1, entry)

@@ -37,7 +37,7 @@ class NodeList:
 
 
 def place(group: TaskGroup, nodes: Sequence[NodeInfo], discounts: Mapping[TaskId, ReusableResources]) -> Placements:
-    """Place a task group on a list of nodes."""
+    """Run the scheduler to assign a group of identical tasks to the given nodes."""
     return placement.place(group, NodeList(nodes), discounts)
 
 

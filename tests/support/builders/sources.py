@@ -1,4 +1,4 @@
-"""Builders for source tests: stack files, a small git repository, and an in-memory fake cluster."""
+"""Builders for GitOps sync tests: stack files, a small git repository, and an in-memory fake cluster."""
 
 from __future__ import annotations
 
@@ -46,7 +46,9 @@ async def until(condition: Callable[[], bool], seconds: float = 30.0) -> None:
 
 
 class MemoryCluster:
-    """An in-memory Deployer that records deploys and reports. If `refuse` is set, deploys return it instead."""
+    """A fake cluster for git sync tests that records deployments and status reports. If `refuse` is set, every deployment
+    returns that refusal.
+    """
 
     def __init__(self) -> None:
         self.stacks: set[str] = set()

@@ -27,7 +27,7 @@ class Clients:
         self.failed: list[str] = []
 
     async def run(self) -> None:
-        """Send requests as one client, forever."""
+        """Send HTTP requests in an endless loop, as one client of the load test."""
         while True:
             try:
                 async with asyncio.timeout(TIMEOUT_SECONDS):
@@ -50,7 +50,7 @@ class Clients:
         return b"keep-alive" in head
 
     async def count(self, file: Path) -> None:
-        """Write the current counts to `file` every 0.1 s."""
+        """Write the current counts of successful and failed requests to `file` every 0.1 s."""
         draft = file.with_suffix(".new")
         while True:
             counts = {"answered": self.answered, "connections": self.connections, "failed": self.failed}

@@ -27,7 +27,7 @@ MARK = "@@"
 
 
 def groups(keys: Sequence[Key], executor: str, api: tuple[int, int] = (0, 0)) -> dict[str, list[Key]]:
-    """Return the keys that the executor accepts, by the name of the group in which they are deployed together."""
+    """Return the stack file settings that the executor accepts, grouped so that each group can be tested in one task."""
     together: dict[str, list[Key]] = defaultdict(list)
     for key in keys:
         if not isinstance(effect_of(key, executor, api), Refused):
@@ -40,7 +40,7 @@ def refused(keys: Sequence[Key], executor: str, api: tuple[int, int] = (0, 0)) -
 
 
 def effect_of(key: Key, executor: str, api: tuple[int, int]) -> Any:
-    """Return the expected effect of a key for the given executor and Docker API version."""
+    """Return the expected effect of a stack file setting for the given executor and Docker API version."""
     effect = key.effect(executor)
     if isinstance(effect, Since):
         return effect.then if api >= effect.api else effect.before
@@ -134,7 +134,7 @@ def value_at(value: Any, path: str) -> Any:
 
 
 def fields(plan: Any) -> Mapping[str, Any]:
-    """Convert a monitor plan to nested dicts."""
+    """Convert the launch plan that a task's monitor process receives to nested dicts."""
     return asdict(plan)
 
 

@@ -59,7 +59,7 @@ class Network:
 
 @dataclass(frozen=True)
 class Planned:
-    """The expected value of a field in the task's monitor plan."""
+    """The expected value of a field in the launch plan that the task's monitor process receives."""
 
     name: str
     value: Any
@@ -86,7 +86,7 @@ class Refused:
 
 @dataclass(frozen=True)
 class Since:
-    """An effect that depends on the Docker Engine API version."""
+    """The expected effect of a task setting, where it depends on the Docker Engine API version."""
 
     api: tuple[int, int]
     then: Inspect
@@ -95,7 +95,7 @@ class Since:
 
 @dataclass(frozen=True)
 class AsDocker:
-    """An effect that is the same as on Docker but cannot be observed from outside."""
+    """Marks a task setting that has the same effect as on Docker, but one that a test cannot observe from outside."""
 
     said: str
 
@@ -942,5 +942,5 @@ def _describe(effect: Effect) -> str:
 
 
 def _codes(keys: list[str]) -> str:
-    """Format keys as a list of code spans, omitting any key whose parent is also listed."""
+    """Format stack file keys as a list of Markdown code spans, omitting any key whose parent is also listed."""
     return ", ".join(f"`{key}`" for key in keys if key.rpartition(".")[0] not in keys)

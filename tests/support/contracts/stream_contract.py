@@ -15,7 +15,7 @@ from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
 
 Pair = tuple[Stream[FromManager, FromAgent], Stream[FromAgent, FromManager]]
-"""The agent's end and the manager's end."""
+"""The two ends of a message stream: the agent's and the manager's."""
 
 WAIT_SECONDS = 30.0
 

@@ -104,7 +104,7 @@ from stackd.api.views import (
 from stackd.base.errors import NotFound, StackdError
 
 SILENCE_SECONDS = 30.0
-"""Maximum time that a silent stream blocks a test."""
+"""Maximum time that a fake response stream with nothing to send blocks a test."""
 
 
 def a_service(name: str = "shop_web", **fields: Any) -> ServiceView:
@@ -136,7 +136,7 @@ def a_service(name: str = "shop_web", **fields: Any) -> ServiceView:
 
 
 def a_problem(**fields: Any) -> ProblemView:
-    """Build a problem for a crash-looping shop_web task. `fields` override the defaults."""
+    """Build the API's problem report for a crash-looping shop_web task. `fields` override the defaults."""
     problem = ProblemView(
         level="act",
         kind="failing",
@@ -152,7 +152,7 @@ def a_problem(**fields: Any) -> ProblemView:
 
 
 def a_revision(**fields: Any) -> RevisionView:
-    """Build a converged revision that changes an image. `fields` override the defaults."""
+    """Build the API view of a deployed revision that changed an image and has converged. `fields` override the defaults."""
     revision = RevisionView(
         id="r1",
         commit="8c0d2e1f9a7b4c5d6e7f",

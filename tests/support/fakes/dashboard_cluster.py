@@ -70,7 +70,7 @@ class DashboardServer:
         self._listener = listener
 
     def _announce(self) -> None:
-        """Notify the listener of the changes applied since the last call."""
+        """Notify the dashboard's change listener of the cluster state changes applied since the last call."""
         for changes in self.cluster.history:
             if changes.index > self.applied.index:
                 self._listener(changes)

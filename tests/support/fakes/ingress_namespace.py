@@ -25,13 +25,13 @@ class FakeIngressHost:
         return self._folder / "namespace"
 
     def remove(self, folder: Path) -> None:
-        """Do nothing, because the test owns the directory."""
+        """Skip the removal of the proxy's directory, because the test owns it."""
 
     def inside(self, namespace: Path, function: Any) -> Any:
         return function()
 
     def remove_orphans(self, end: Any) -> None:
-        """Do nothing, because there are no other nodes."""
+        """Skip the removal of other nodes' leftover proxies, because the test has no other nodes."""
 
     def port_owner(self, port: int) -> str:
         return ""

@@ -54,7 +54,7 @@ class HostClock(SystemClock):
 
 
 class MemoryKeyFile:
-    """Fake key file that records only its unlock key."""
+    """Fake of a manager's encryption key file, which records only the unlock key that protects it."""
 
     def __init__(self) -> None:
         self.unlock_key = ""
@@ -130,7 +130,7 @@ class Host:
 
 
 class ManagerCluster:
-    """The test cluster. All requests go directly to the leader, so forwarding is not exercised."""
+    """An in-process test cluster of managers. All requests go directly to the leader, so forwarding is not exercised."""
 
     def __init__(self, group: asyncio.TaskGroup) -> None:
         self.group = group

@@ -25,7 +25,9 @@ from tests.support.fakes.docker_socket import SECONDS, DockerHost, FakeDockerEng
 
 
 class RemoteUsers:
-    """The entry points of a manager. `callers` has each user's credential, as issued at the start."""
+    """A test manager's Docker API and dashboard, as remote users reach them. `callers` has each user's credential, as issued at
+    the start.
+    """
 
     def __init__(self, host: DockerHost, engine: FakeDockerEngine, cleanup: AsyncExitStack) -> None:
         self.manager, self.engine = host.manager, engine
@@ -77,7 +79,7 @@ class RemoteUsers:
 
 
 def with_users(scenario: Callable[[RemoteUsers], Awaitable[None]], engine: FakeDockerEngine | None = None) -> None:
-    """Run an async test scenario in real time."""
+    """Run an async test scenario in real time, against a manager that has one remote user per role."""
     fake = engine or FakeDockerEngine()
 
     async def main(host: DockerHost) -> None:

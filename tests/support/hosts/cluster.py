@@ -186,7 +186,9 @@ class ClusterNode(RunningNode):
         return not left
 
     def _all_processes(self) -> list[int]:
-        """Return the PIDs of the daemon and monitors, found by command line, and of all processes in the tasks' cgroups."""
+        """Return the PIDs of the daemon and its task monitor processes, found by command line, and of all processes in the
+        tasks' cgroups.
+        """
         found = set(self._processes())
         for group in self._groups():
             for path in [group / "cgroup.procs", *group.rglob("cgroup.procs")]:

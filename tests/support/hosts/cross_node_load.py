@@ -63,7 +63,7 @@ def mixed_cluster() -> Iterator[Cluster]:
 
 
 SERVICES = {"web": f'ports: ["{PORT}:80"]', "inner": "labels: {reached: by name}"}
-"""The services that are updated, each with the stack file line that distinguishes it."""
+"""The services that the load test updates, each with the stack file line that distinguishes it."""
 
 
 def stack(release: str, order: str) -> str:
@@ -92,7 +92,7 @@ services:{services}
 
 
 def deploy(node: ClusterNode, release: str, order: str, *options: str) -> None:
-    """Deploy a release of the services, and wait for them to converge."""
+    """Deploy a version of the load test's services, and wait for them to converge."""
     file = Path(node.home / "many.yaml")
     file.write_text(stack(release, order))
     _run(node, "apply", *options, "-f", str(file))

@@ -217,7 +217,7 @@ class RunningNode:
     # The source
 
     def write(self, name: str, text: str | bytes) -> Path:
-        """Atomically write a file into the source directory, as editors do."""
+        """Atomically write a file into the directory that the node deploys stacks from, as editors do."""
         path = self.source / name
         path.parent.mkdir(parents=True, exist_ok=True)
         draft = self.home / "draft"
@@ -338,7 +338,7 @@ class RunningNode:
         return [*processes, *map(str, groups), *mounts, *network, *self.containers(), *self._secrets()]
 
     def _processes(self) -> list[int]:
-        """Return the PIDs of the daemon and monitors, which have the data directory in their command line."""
+        """Return the PIDs of the daemon and its task monitor processes, which have the data directory in their command line."""
         place = str(self.data).encode()
         return [int(path.parent.name) for path in Path("/proc").glob("[0-9]*/cmdline") if place in _content(path)]
 

@@ -22,7 +22,9 @@ RETRY_SECONDS = 0.5
 
 @dataclass
 class MemoryLog:
-    """The state that survives a restart; pass it to the next MemoryConsensus. If `full` is set, every write fails."""
+    """The in-memory Raft log, which survives a simulated restart: pass it to the next MemoryConsensus. If `full` is set, every
+    write fails.
+    """
 
     term: int = 0
     snapshot_index: int = 0

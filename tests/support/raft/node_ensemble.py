@@ -57,7 +57,7 @@ class NodeEnsemble:
         self._full: set[str] = set()
 
     def member(self, name: str) -> NodeMember:
-        """Create a new instance of a member, with the disk that its previous instance left."""
+        """Create a new instance of a Raft member, with the disk that its previous instance left."""
         member = self._members[name] = NodeMember(self, name)
         return member
 
@@ -77,7 +77,7 @@ class NodeEnsemble:
         self.connect()
 
     def heal_partition(self, name: str) -> None:
-        """Heal a member's partition."""
+        """Reconnect a partitioned Raft member to the other members."""
         self._partitioned.discard(name)
         self.connect()
 
@@ -119,7 +119,9 @@ class NodeEnsemble:
 
 
 class NodeMember:
-    """One run of a member: implements `Consensus` on top of a `Node`, and also serves as that node's `Peers`."""
+    """A simulated Raft member from start to crash. It implements `Consensus` on top of a real Raft `Node`, and is also that
+    node's `Peers` transport.
+    """
 
     def __init__(self, ensemble: NodeEnsemble, name: str) -> None:
         self.name = name
@@ -231,7 +233,7 @@ class NodeMember:
             self._ensemble.send(self.name, peer, message)
 
     def set_peers(self, addresses: Mapping[str, str]) -> None:
-        """Do nothing: the ensemble connects every pair of members."""
+        """Ignore the new peer list, because the simulated cluster connects every pair of Raft members."""
 
     def poll(self, timeout: float | None) -> Sequence[PeerEvent]:
         events, self._events = self._events, []

@@ -12,7 +12,7 @@ from stackd.raft.peers import Connected, Disconnected, Hello, PeerEvent, Receive
 
 
 class Network:
-    """Connects each pair of members that list each other as peers and are not isolated."""
+    """An in-process test network that connects each pair of Raft members that list each other as peers and are not isolated."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

@@ -64,7 +64,7 @@ def kept_case(folder: Path) -> Case:
 
 
 def seeds() -> list[str]:
-    """Return the valid stack files that cases are derived from, in a machine-independent order."""
+    """Return the valid stack files that fuzz cases are derived from, in a machine-independent order."""
     found = [EVERY_KEY, FURTHER_KEYS, *(path.read_text() for path in sorted((ROOT / "examples").glob("**/*.yaml")))]
     if CORPUS.is_dir():
         found += [path.read_text("utf-8", "replace") for path in sorted(CORPUS.glob("*/stack.yml"))]
@@ -108,7 +108,7 @@ def _mutated(text: str, rng: random.Random, texts: Sequence[str]) -> bytes:
 
 
 def _value(text: str, rng: random.Random, texts: Sequence[str]) -> str:
-    """Replace the value after a random key or list dash."""
+    """Mutate a stack file by replacing the value after a random key or list dash."""
     lines = text.split("\n")
     at = rng.randrange(len(lines))
     head, separator, _ = lines[at].partition(rng.choice((": ", "- ", ":")))
@@ -117,7 +117,7 @@ def _value(text: str, rng: random.Random, texts: Sequence[str]) -> str:
 
 
 def _key(text: str, rng: random.Random, texts: Sequence[str]) -> str:
-    """Replace a random key with another one, which may be invalid at that position."""
+    """Mutate a stack file by replacing a random key with another one, which may be invalid at that position."""
     lines = text.split("\n")
     at = rng.randrange(len(lines))
     indent = len(lines[at]) - len(lines[at].lstrip())
@@ -127,7 +127,7 @@ def _key(text: str, rng: random.Random, texts: Sequence[str]) -> str:
 
 
 def _lines(text: str, rng: random.Random, texts: Sequence[str]) -> str:
-    """Remove, repeat or move a few lines."""
+    """Mutate a stack file by removing, repeating or moving a few lines."""
     lines = text.split("\n")
     start = rng.randrange(len(lines))
     taken = lines[start : start + rng.randint(1, 6)]
@@ -151,7 +151,7 @@ def _indent(text: str, rng: random.Random, texts: Sequence[str]) -> str:
 
 
 def _nest(text: str, rng: random.Random, texts: Sequence[str]) -> str:
-    """Insert nesting, sometimes deep enough to overflow a recursive parser."""
+    """Mutate a stack file by inserting nesting, sometimes deep enough to overflow a recursive parser."""
     depth = rng.choice((3, 20, 200, 20_000))
     opening, closing = rng.choice((("[", "]"), ("{a: ", "}"), ("- ", ""), ("${X:-", "}"), ("? ", "")))
     at = rng.randint(0, len(text))
@@ -159,7 +159,7 @@ def _nest(text: str, rng: random.Random, texts: Sequence[str]) -> str:
 
 
 def _splice(text: str, rng: random.Random, texts: Sequence[str]) -> str:
-    """Join the start of one file to the end of another."""
+    """Mutate a stack file by joining its start to the end of another one."""
     other = rng.choice(texts)
     return text[: rng.randint(0, len(text))] + other[rng.randint(0, len(other)) :]
 

@@ -67,7 +67,7 @@ class LoadResult:
 
 @dataclass
 class Comparison:
-    """The names of the compared files, grouped by outcome."""
+    """The result of comparing stackd with the Docker CLI: the names of the stack files, grouped by outcome."""
 
     agreed: list[str] = field(default_factory=list)
     newer: list[str] = field(default_factory=list)

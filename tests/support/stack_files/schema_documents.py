@@ -17,18 +17,18 @@ Schema = dict[str, Any]
 Wrap = Callable[[Any], Any]
 
 OWN_KEY = "own"
-"""The key to use in mappings with user-defined keys."""
+"""The key that generated test documents use in mappings with user-defined keys, such as `services`."""
 
 TEXTS = (
     "x", "", "yes", "3", "-1", "0440", "1.5", "10s", "64M", "/srv/a", "a=b", "8080:80", "3.8", "tcp", "DNSRR", "${TAG}", "é",
 )  # fmt: skip
-"""Strings that are valid for some keys and invalid for others."""
+"""Sample strings for generated stack files, each valid for some keys and invalid for others."""
 
 JUNK: tuple[Any, ...] = (
     "x", "", "3", "10s", "a=b", "${TAG}", None, True, 0, 1.5, 70_000, [], ["x"], ["x", "x"], [None], [{}], {}, {OWN_KEY: None},
     {OWN_KEY: []}, {"": "x"}, {"x-stackd": None},
 )  # fmt: skip
-"""One value of each type, and some that are almost valid."""
+"""Sample values for generated stack files: one of each type, and some that are almost valid."""
 
 _KNOWN = frozenset(
     {
@@ -55,7 +55,7 @@ class Documents:
         self._root = schema
 
     def locations(self) -> list[SchemaLocation]:
-        """Return every location that the schema describes, outermost first."""
+        """Return every position in a document that the JSON schema describes, outermost first."""
         return list(self._places(SchemaLocation("", self._root, lambda value: value)))
 
     def _places(self, at: SchemaLocation) -> Iterator[SchemaLocation]:

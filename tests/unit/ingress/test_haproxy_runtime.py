@@ -21,7 +21,7 @@ class RejectingProxy(HaproxyRuntime):
         return "Out of memory." if "bad.test" in command else ""
 
 
-def test_rejected_route_is_named_and_later_batches_are_applied(tmp_path: Path) -> None:
+def test_route_rejected_by_haproxy_is_reported_and_later_command_batches_still_run(tmp_path: Path) -> None:
     hosts = ["bad.test", *(f"h{number}.test" for number in range(300))]
     proxy = RejectingProxy(tmp_path)
     sites = tuple(IngressRoute(host=host, path="/", service="web", port=80) for host in hosts)

@@ -24,7 +24,7 @@ def headings(name: str) -> list[str]:
     return re.findall(r"^##+ (.+)$", (DOCS / name).read_text("utf-8"), re.MULTILINE)
 
 
-def test_semantics_sections_match_the_citations_in_the_code() -> None:
+def test_sections_of_the_semantics_document_match_the_citations_in_the_code() -> None:
     written = {heading.split()[0] for heading in headings("semantics.md")}
     groups = {number for number in written if any(other.startswith(f"{number}.") for other in written)}
     assert cited() <= written

@@ -54,5 +54,5 @@ def test_definitions_and_docstrings_of_the_source_use_standard_terms():
 
 
 @pytest.mark.parametrize("source", ["class BackupDesk: ...", "def heed_networks(): ...", '"""Whether it runs."""'])
-def test_vocabulary_check_reports_a_private_word_or_a_docstring_without_a_subject(source):
+def test_vocabulary_check_reports_project_jargon_or_a_docstring_without_a_subject(source):
     assert len(list(findings(source))) == 1
