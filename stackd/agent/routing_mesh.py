@@ -77,12 +77,14 @@ class RoutingMeshNode:
         return msgspec.structs.replace(description, features=(*description.features, ROUTING_MESH_FEATURE))
 
     def apply(self, message: NodeMeshPorts) -> None:
-        """Apply the manager's list of mesh ports."""
+        """Apply the manager's list of ports that the routing mesh publishes on every node."""
         if self._mesh is not None:
             self._mesh.submit(message)
 
     async def prepare_for_traffic(self) -> None:
-        """Prepare to receive traffic from other nodes before any mesh port exists, and wait until that is in the kernel."""
+        """Set up the routing mesh to receive traffic from other nodes before any port is published, and wait until the kernel
+        is configured.
+        """
         if self._mesh is not None:
             self._mesh.prepare()
             await self.wait_applied()
@@ -106,7 +108,9 @@ class RoutingMeshNode:
 async def acknowledge_barrier(
     networks: NetworkBackend, mesh: RoutingMeshNode, ingress: IngressNode, number: int, stream: Stream[FromManager, FromAgent]
 ) -> None:
-    """Acknowledge barrier `number` to the manager, once networks, mesh and ingress proxy have applied all earlier updates."""
+    """Acknowledge the manager's sync request `number`, once networks, routing mesh and ingress proxy have applied all earlier
+    updates.
+    """
     await asyncio.gather(networks.wait_applied(), mesh.wait_applied(), ingress.wait_applied())
     await stream.send(NetworkBarrierAck(number=number))
 

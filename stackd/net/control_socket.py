@@ -1,4 +1,6 @@
-"""The Unix socket `control`, on which task monitors, relays and the DNS keeper accept requests in their directory."""
+"""The Unix socket `control`, on which stackd's helper processes (task monitors, port relays, the fallback DNS server) accept
+requests, each in its own directory.
+"""
 
 from __future__ import annotations
 

@@ -140,7 +140,7 @@ def merge_update(known: DesiredNetworks, message: NodeNetworks) -> dict[NetworkI
 
 
 def _merge_service(before: NetworkService | None, update: NetworkService) -> NetworkService:
-    """Merge a full or partial update into a service."""
+    """Merge a manager's full or partial update into the known addresses and tasks of a service on a network."""
     if update.complete:
         return update
     members = {member.task_id: member for member in before.members} if before is not None else {}

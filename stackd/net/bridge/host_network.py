@@ -40,7 +40,7 @@ _TASK_INTERFACE = "eth0"
 
 
 class BridgeNetwork:
-    """The bridge and the endpoints of one data directory on this host."""
+    """The node-local Linux bridge of one stackd daemon, and the task interfaces (endpoints) attached to it."""
 
     def __init__(self, owner: Path, pools: Sequence[IPv4Network] = ipam.DEFAULT_POOLS) -> None:
         """Prepare the bridge network of the data directory `owner`. The bridge is created with the first endpoint."""
@@ -155,7 +155,7 @@ class BridgeNetwork:
             self._delete_stale_flows(changed, lambda flow: flow.reply_source == flow.address and is_local(flow.address))
 
     def shares_port(self, name: str) -> bool:
-        """Return True if another endpoint holds one of this endpoint's ports."""
+        """Return True if another task on the bridge shares one of this task's published ports."""
         with self._lock:
             return self._ports.shares_port(name)
 
@@ -246,7 +246,7 @@ class BridgeNetwork:
             self._delete_stale_flows(host_ports, lambda flow: flow.reply_source == address)
 
     def _update_ports(self, host_ports: Sequence[HostPort]) -> None:
-        """Write the current targets of these host ports to nftables."""
+        """Update the nftables rules that forward these host ports to tasks."""
         if host_ports and self._bridge is not None:
             self._change(
                 "".join(

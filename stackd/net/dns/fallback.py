@@ -37,7 +37,9 @@ class FallbackDnsServer:
         self._pending: dict[bytes, tuple[bytes, Any]] = {}
 
     def handle_query(self) -> None:
-        """Respond to the next query or forward it. Never raises, because the task would die with its monitor."""
+        """Respond to the next DNS query or forward it. Never raises, because this runs in the task's monitor process, and the
+        task would die with it.
+        """
         try:
             query, client = self._listener.recvfrom(_QUERY_BYTES)
             self._respond(query, client)

@@ -62,13 +62,13 @@ class DnsServer:
     async def resume(
         self, task: TaskId, sockets: DnsSockets, view: TaskDnsView, upstream_config: UpstreamConfig = UpstreamConfig()
     ) -> None:
-        """Serve a task on existing sockets, such as those of a previous daemon. `forget` closes them."""
+        """Serve a task's DNS queries on existing sockets, such as those of a previous daemon. `forget` closes them."""
         self.forget(task)
         self._handlers[task] = handler = _TaskHandler(sockets, view, self._upstream(sockets, upstream_config))
         await handler.open()
 
     def forget(self, task: TaskId) -> None:
-        """Stop serving a task, if it is known. Until then, its sockets keep its network namespace alive."""
+        """Stop serving DNS to a task, if it is known. Until then, its sockets keep its network namespace alive."""
         if handler := self._handlers.pop(task, None):
             handler.close()
 

@@ -57,7 +57,7 @@ class DnsTable:
 
     def __init__(self, name: str = "") -> None:
         self.version = 0
-        """Counter that increases whenever a service changes."""
+        """Counter that increases whenever a service in this DNS table changes."""
         self.suffix = _wire_name_or_empty(name)
         self._subnets: tuple[IPv4Network | IPv6Network, ...] = ()
         self._entries: dict[bytes, tuple[DnsEntry, ...]] = {}
@@ -65,7 +65,7 @@ class DnsTable:
         self._services: dict[ServiceId, tuple[NetworkService, Mapping[bytes, DnsEntry]]] = {}
 
     def apply(self, update: DesiredNetwork) -> None:
-        """Apply a full or partial update of the network. Only services that changed are rebuilt."""
+        """Apply a full or partial update of the network to its DNS table. Only the entries of changed services are rebuilt."""
         self.suffix = _wire_name_or_empty(update.name)
         self._subnets = tuple(ip_network(subnet.subnet, strict=False) for subnet in update.subnets)
         gone = self._services.keys() - {service.id for service in update.services} if update.complete else update.gone
@@ -75,7 +75,7 @@ class DnsTable:
             self.put(service)
 
     def put(self, service: NetworkService) -> None:
-        """Add or replace one service."""
+        """Add or replace the DNS entries of one service."""
         known = self._services.get(service.id)
         if known is None or (known[0] is not service and known[0] != service):
             entries = {name: entry for name, entry in _entries(service) if name}
@@ -83,7 +83,7 @@ class DnsTable:
             self._services[service.id] = (service, entries)
 
     def remove(self, id: ServiceId) -> None:
-        """Remove a service, if it is present."""
+        """Remove a service from the DNS table, if it is present."""
         _, entries = self._services.pop(id, (None, {}))
         self._change(id, entries, {})
 
@@ -131,7 +131,9 @@ class NodeDnsTables:
         self._tables: dict[NetworkId, DnsTable] = {}
 
     def apply(self, change: NodeNetworks) -> None:
-        """Apply an update from a manager. Tables are changed in place, so the tasks' views remain valid."""
+        """Apply a manager's network update to the DNS tables. They are changed in place, so each task's references to them
+        remain valid.
+        """
         kept = {network.id for network in change.networks}
         for id in self._tables.keys() - kept if change.complete else change.dropped:
             self.table(id).apply(DesiredNetwork(id=id, name=""))

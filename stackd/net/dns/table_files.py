@@ -29,8 +29,8 @@ class DnsTableFiles:
         return self._directory / f"{quote(network, safe='')}.names"
 
     def save(self, network: NetworkId, table: DnsTable) -> None:
-        """Write a network's file if its table has changed. Errors such as a full disk are only logged: they affect only the
-        fallback.
+        """Write a network's DNS table to disk if it has changed. Errors such as a full disk are only logged: only the fallback
+        DNS server reads the file.
         """
         if self._versions.get(network) == table.version:
             return
@@ -48,7 +48,7 @@ class DnsTableFiles:
 
 
 def _lines(service: NetworkService) -> Iterator[str]:
-    """Yield the file's lines for a service, with the same naming rules as the `table` module."""
+    """Yield a service's lines for the on-disk DNS table, with the same naming rules as the in-memory table."""
     ready = [member.v4 for member in service.members if member.balanced]
     names = (*service.aliases, service.name)
     yield _line(service.stack, [service.v4] if service.v4 or service.v6 else ready, *names)

@@ -33,7 +33,7 @@ def encode(kind: str, flags: int, fields: Mapping[str, object], **attributes: ob
 
 
 def nested(**attributes: object) -> dict[str, object]:
-    """Return the value of an attribute that contains other attributes."""
+    """Build the value of a netlink attribute that contains other attributes."""
     return {"attrs": [[name, value] for name, value in attributes.items() if value is not None]}
 
 
@@ -50,12 +50,14 @@ def raw_message(kind: int, flags: int, body: bytes) -> bytes:
 
 
 def raw_attribute(kind: int, data: bytes) -> bytes:
-    """Encode one attribute for `raw_message`."""
+    """Encode one netlink attribute by hand, for hot paths where pyroute2 is too slow."""
     return struct.pack("=HH", 4 + len(data), kind) + data + bytes(-len(data) % 4)
 
 
 def split_attributes(data: bytes, offset: int = 0) -> dict[int, bytes]:
-    """Return the raw attributes from `offset` on, by number. For large or periodic dumps, where `decode` is too slow."""
+    """Return a netlink message's raw attributes from `offset` on, by number. For large or periodic dumps, where `decode` is too
+    slow.
+    """
     attributes = {}
     while offset + 4 <= len(data):
         length, kind = struct.unpack_from("=HH", data, offset)

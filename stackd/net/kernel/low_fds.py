@@ -17,7 +17,9 @@ T = TypeVar("T")
 
 FD_SETSIZE = 1024
 KEPT = 64
-"""Number of reserved descriptors. Each thread that changes rules needs one, and a few are always in use."""
+"""Number of file descriptors below 1024 that are reserved for libnftables. Each thread that changes rules needs one, and a few
+are always in use.
+"""
 
 
 class LowDescriptors:

@@ -27,7 +27,7 @@ def load(table: str, subnet: IPv4Network) -> None:
 
 
 def drop(table: str) -> None:
-    """Delete a table with its contents, if it exists."""
+    """Delete an nftables table with its contents, if it exists."""
     _commit(*_drop(table))
 
 
@@ -42,7 +42,7 @@ def is_supported() -> bool:
 
 
 def _drop(table: str) -> tuple[bytes, bytes]:
-    """Return the messages that delete a table. It is added first, so that the deletion can't fail."""
+    """Return the netlink messages that delete an nftables table. It is added first, so that the deletion can't fail."""
     return _add_table(table), encode("NFT_MSG_DELTABLE", ACK, _IPV4, NFTA_TABLE_NAME=table)
 
 
@@ -80,7 +80,7 @@ def _expression(name: str, **attributes: object) -> dict[str, object]:
 
 
 def _commit(*changes: bytes) -> None:
-    """Apply `changes` in one transaction."""
+    """Apply the nftables `changes` over netlink in one transaction."""
     begin, end = (encode(kind, REQUEST, _NFTABLES) for kind in ("NFNL_MSG_BATCH_BEGIN", "NFNL_MSG_BATCH_END"))
     with NetlinkSocket(NETLINK_NETFILTER) as netlink:
         netlink.send_batch(b"".join((begin, *changes, end)))

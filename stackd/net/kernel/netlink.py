@@ -88,7 +88,7 @@ class NetlinkSocket:
         self._socket.close()
 
     def request(self, kind: str, flags: int, fields: Mapping[str, object], **attributes: object) -> None:
-        """Send one change, with the arguments of `codec.encode`, and check its acknowledgement."""
+        """Send one netlink change request, with the arguments of `codec.encode`, and check the kernel's acknowledgement."""
         self.send_batch(encode(kind, flags, fields, **attributes))
 
     def send_batch(self, batch: bytes, *, ignore: Container[int] = ()) -> None:

@@ -126,7 +126,7 @@ class RulesetWatcher(NetlinkSocket):
         return self._expected != _NEVER and self._expected != self.generation()
 
     def accept(self) -> None:
-        """Accept the current ruleset as the expected one."""
+        """Accept the current nftables ruleset as the baseline for detecting external changes."""
         self._expected = self.generation()
 
 
@@ -209,7 +209,7 @@ class _Command:
         return namespaces.inside(self._namespace, lambda: self._run(ruleset)) if self._namespace else self._run(ruleset)
 
     def close(self) -> None:
-        """Do nothing, because no resources are held."""
+        """Do nothing on close, because running the `nft` command holds no resources."""
 
     def _run(self, ruleset: str) -> str:
         done = subprocess.run([self._command, "-f", "-"], input=ruleset, capture_output=True, text=True, check=False)

@@ -99,8 +99,8 @@ class OverlayKernel:
         )
 
     def has(self, network: NetworkId) -> bool:
-        """Return True if the network existed when it was last used. Asking the kernel would take time proportional to its
-        tasks.
+        """Return True if the overlay network existed in the kernel when it was last used. Asking the kernel would take time
+        proportional to its tasks.
         """
         return network in self._sockets
 

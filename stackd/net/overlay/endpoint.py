@@ -80,7 +80,9 @@ class OverlayEndpoint:
                     self._netlink.add_subnet_route(index, ip_interface(address))
 
     def load_rules(self, wanted: VipBackends, gate: str = "") -> None:
-        """Load these virtual IPs and the isolation chain into nftables. Raises NftFailed."""
+        """Load the nftables rules for these virtual IPs, and the filter that isolates the task from others on the node's
+        bridge. Raises NftFailed.
+        """
         before, previous_chain = self._backends, self._isolation_chain
         if wanted == (before or {}) and gate == previous_chain:
             return
@@ -132,7 +134,9 @@ class OverlayEndpoint:
         return self._listing() != before
 
     def _change(self, before: VipBackends, wanted: VipBackends, previous_chain: str, isolation_chain: str) -> bool:
-        """Apply an incremental change. Return False if the table isn't as we left it and needs a full reload."""
+        """Apply an incremental change to the task's load balancer rules. Return False if the table isn't as we left it and
+        needs a full reload.
+        """
         try:
             if isolation_chain == previous_chain and (batch := encode_backend_update(before, wanted)):
                 self._watcher.load(batch)

@@ -53,7 +53,8 @@ def _service_with_status(
 
 
 def _member_with_status(network: NetworkId, member: NetworkMember, status: LocalTaskStatus) -> NetworkMember:
-    """Adjust a member by its local status. Remote members are returned unchanged.
+    """Adjust a task's network entry by its health and interfaces as this node sees them. Tasks on other nodes are returned
+    unchanged.
 
     A task without an interface on the network, like one started by an earlier version, is reached over the node-local bridge.
     """
@@ -92,7 +93,9 @@ table {TABLE} {{
 
 
 def render_isolation_update(isolation_chain: str) -> str:
-    """Return the ruleset that replaces the isolation chain in a loaded table."""
+    """Return the nftables ruleset that replaces the chain that isolates a task on the node-local bridge, in an already loaded
+    table.
+    """
     return f"flush chain {TABLE} gate\ntable {TABLE} {{\n{isolation_chain}}}\n"
 
 

@@ -204,7 +204,9 @@ class OverlayReconciler:
                 raise TaskFault("net.attach", f"cannot attach the task to its networks: {reason}", retry=Retry.LATER) from error
 
     def set_networks(self, member: OverlayMember, namespace: str) -> None:
-        """Attach a member to exactly the networks of its veths, leaving unchanged ones untouched. Raises OSError."""
+        """Attach a network namespace to exactly the overlay networks of the member's veth pairs, leaving unchanged ones
+        untouched. Raises OSError.
+        """
         with self._lock:
             self._merge_updates()
             if not member.veths:
@@ -338,7 +340,7 @@ class OverlayReconciler:
             self._kernel.apply(step, self._endpoints)
 
     def _apply_differences(self) -> None:
-        """Apply all planned operations immediately."""
+        """Immediately apply all operations that bring the kernel's overlay interfaces to the desired state."""
         for operation in self.differences():
             self._kernel.apply(operation, self._endpoints)
 

@@ -52,7 +52,7 @@ _TUNNEL_DEVICE = Path("/dev/net/tun")
 _DEVICE_TIMEOUT_SECONDS = 3.0
 
 _UNUSED = "unused"
-"""Stored instead of a rotation number while a new key hasn't been published yet."""
+"""Marker that is stored instead of a key rotation number while a new WireGuard key hasn't been published yet."""
 
 _DISCARD = 9
 """UDP port of the discard protocol (RFC 863)."""
@@ -85,7 +85,7 @@ class WireGuard:
         self.key = ""
         """This host's public key, or "" if WireGuard is unavailable."""
         self._next = ""
-        """The next public key, during a rotation."""
+        """This host's next WireGuard public key, during a key rotation."""
         self.retry_at = math.inf
         """The `time.monotonic` time at which `retry_handshakes` is due."""
         self._others: Sequence[WireGuardPeer] = ()
@@ -186,14 +186,14 @@ class WireGuard:
         return own + "".join(map(_peer_section, others))
 
     def _activate_next_key(self, key_round: int) -> None:
-        """Make the next key the current one."""
+        """Make this host's next WireGuard key the current one."""
         os.replace(self._next_file, self._file)
         self.key, self._next = self._next, ""
         self._round_file.write_text(str(key_round))
         log.info("rotated the WireGuard key for encrypted networks: key=%s", self.key)
 
     def _rotate_if_due(self, key_round: int) -> None:
-        """Generate the next key if the current one is too old or a rotation was requested."""
+        """Generate the next WireGuard key if the current one is too old or a rotation was requested."""
         if self._next:
             return
         if self._round_file.exists() and self._round_file.read_text() == _UNUSED:
@@ -203,7 +203,7 @@ class WireGuard:
             self._next = _public_key(self._next_file)
 
     def _round(self) -> int:
-        """Return the number of the rotation for which the current key was generated."""
+        """Return the number of the key rotation for which the current WireGuard key was generated."""
         try:
             text = self._round_file.read_text()
         except FileNotFoundError:

@@ -43,7 +43,7 @@ class PortUnusable(Exception):
 
 
 class RelayManager:
-    """The relay processes under one directory, which is created for the first relay."""
+    """Manages the relay processes that forward published ports to tasks. Their directory is created for the first relay."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -71,12 +71,14 @@ class RelayManager:
                 raise
 
     def set_address(self, name: str, address: str) -> None:
-        """Set a task's address if it wasn't known when its ports were reserved. The relay receives it with the next change."""
+        """Set a task's address if it wasn't known when its ports were reserved. The port-forwarding relay receives it with its
+        next configuration.
+        """
         with self._lock:
             self._ports.set_address(name, address)
 
     def publish(self, name: str) -> None:
-        """Start sending new clients to a task. Raises TaskFault."""
+        """Start forwarding new clients of a task's published ports to it. Raises TaskFault."""
         with self._lock:
             self._ports.open(name)
             self._sync_task(name)
@@ -105,14 +107,16 @@ class RelayManager:
                 self._ports.open(name)
 
     def reopen(self) -> None:
-        """Reconnect to the relays of a previous daemon and send them the current state. Relays that aren't needed exit."""
+        """Reconnect to the port-forwarding relay processes of a previous daemon and send them their configuration. Relays that
+        aren't needed exit.
+        """
         with self._lock:
             found = {entry.name for entry in self._directory.iterdir()} if self._directory.is_dir() else set()
             for group in found | {group for group, *_ in self._members()}:
                 self._try_sync([group])
 
     def close(self) -> None:
-        """Stop restarting the relays, and leave them running."""
+        """Stop supervising the port-forwarding relay processes, and leave them running."""
         self._is_closed = True
 
     def _drop(self, name: str) -> None:
@@ -121,7 +125,7 @@ class RelayManager:
         self._try_sync(groups)
 
     def _try_sync(self, groups: Iterable[str]) -> None:
-        """Send these relays their current state, and only log failures."""
+        """Send these port-forwarding relay processes their current configuration, and only log failures."""
         for group in groups:
             try:
                 self._sync(group)
@@ -137,11 +141,13 @@ class RelayManager:
 
     @staticmethod
     def _groups(published: Sequence[PublishedPort], name: str) -> frozenset[str]:
-        """Return the names of the relay groups that serve these ports."""
+        """Return the names of the task groups that share these published ports. Each group has one relay process."""
         return frozenset(port.group or name for port in published)
 
     def _members(self) -> Iterator[tuple[str, HostPort, str]]:
-        """Yield the relay group, host port and target of each task's ports. The target is "" until the task has an address."""
+        """Yield the port-sharing group, host port and target address of each task's published ports. The target is "" until the
+        task has an address.
+        """
         for name, port, target, is_open in self._ports.members():
             # unlike nftables, the relay distinguishes "" from 0.0.0.0
             host_port = HostPort(port.protocol, port.published, port.host_ip)
@@ -152,7 +158,7 @@ class RelayManager:
             )
 
     def _render_config(self, group: str) -> str:
-        """Return the complete configuration of one relay, in the format of its control protocol."""
+        """Return the complete configuration of one port-forwarding relay process, in the format of its control protocol."""
         targets_by_port: dict[HostPort, list[str]] = {}
         for one, host_port, target in self._members():
             if one == group:
@@ -164,7 +170,9 @@ class RelayManager:
         return "".join(lines)
 
     def _sync(self, group: str) -> None:
-        """Send a relay its configuration. Start it if it isn't running; it exits if it has no ports left."""
+        """Send a port-forwarding relay process its configuration. Start it if it isn't running; it exits if it has no ports
+        left.
+        """
         directory, state = self._directory / group, self._render_config(group)
         response = _request(directory, state or "\n")
         if response is None and state:
@@ -192,7 +200,7 @@ class RelayManager:
         return response
 
     def _watch(self, group: str, pid: int) -> None:
-        """Restart the relay if it exits while it is still needed."""
+        """Restart the port-forwarding relay process if it exits while it is still needed."""
         if self._watched.get(group) == pid:
             return
         self._watched[group] = pid
@@ -216,7 +224,7 @@ class RelayManager:
 
 
 def _spawn(directory: Path) -> subprocess.Popen[bytes]:
-    """Start a relay process. Its control socket is bound first, so it can be contacted immediately."""
+    """Start a port-forwarding relay process. Its control socket is bound first, so it can be contacted immediately."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as control:
         (directory / CONTROL).unlink(missing_ok=True)
@@ -235,7 +243,7 @@ def _spawn(directory: Path) -> subprocess.Popen[bytes]:
 
 
 def _request(directory: Path, text: str) -> str | None:
-    """Send a request to the relay in `directory`. Return its response, or None if there is none."""
+    """Send a request to the port-forwarding relay process in `directory`. Return its response, or None if there is none."""
     try:
         with control_address(directory) as address, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as client:
             client.settimeout(_RESPONSE_TIMEOUT_SECONDS)

@@ -26,7 +26,7 @@ class PortRegistry:
         self._holders: dict[str, _Holder] = {}
 
     def register(self, name: str, address: str, published: Sequence[PublishedPort]) -> tuple[PublishedPort, ...]:
-        """Register an endpoint's ports. A new endpoint starts closed.
+        """Register an endpoint's ports. A new endpoint gets no connections until it is opened.
 
         Return the ports that it doesn't share with another endpoint; the caller must check that those are free.
         """
@@ -48,7 +48,9 @@ class PortRegistry:
         return self._set_open(name, is_open=False)
 
     def drop(self, name: str) -> tuple[HostPort, ...]:
-        """Remove an endpoint. Return the host ports whose targets changed."""
+        """Remove an endpoint and its published ports from the registry. Return the host ports whose forwarding targets
+        changed.
+        """
         changed = self.close(name)
         self._holders.pop(name, None)
         return changed
@@ -84,7 +86,7 @@ class PortRegistry:
                 yield name, port, PortTarget(holder.address, port.target), holder.is_open
 
     def host_ports(self) -> Iterator[HostPort]:
-        """Return the distinct host ports that have at least one open endpoint."""
+        """Return the distinct host ports that have at least one endpoint that accepts new connections."""
         open_ports = (port.host_port for holder in self._holders.values() if holder.is_open for port in holder.published)
         return iter(dict.fromkeys(open_ports))
 

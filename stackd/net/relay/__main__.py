@@ -1,4 +1,6 @@
-"""Entry point of a relay: `python -I -S .../relay/__main__.py DIRECTORY`, run in DIRECTORY with the control socket as stdin."""
+"""Entry point of a port-forwarding relay process: `python -I -S .../relay/__main__.py DIRECTORY`, run in DIRECTORY with the
+control socket as stdin.
+"""
 
 import socket
 import sys

@@ -1,4 +1,4 @@
-"""The relay's epoll loop, with its limits on open files and on buffered bytes."""
+"""The epoll loop of the port-forwarding relay process, with its limits on open files and on buffered bytes."""
 
 from __future__ import annotations
 

@@ -36,7 +36,7 @@ _RECEIVE_BYTES = 1 << 16
 
 
 def main(control: socket.socket) -> None:
-    """Run the relay until it has no ports left. `control` is the listening socket for the daemon's requests."""
+    """Run the port-forwarding relay until it has no ports left. `control` is the listening socket for the daemon's requests."""
     for number in (signal.SIGHUP, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
     server = RelayServer(control)
@@ -60,7 +60,7 @@ class RelayServer:
 
     @property
     def is_needed(self) -> bool:
-        """Return True while the relay has ports, or is still delivering data to its last clients."""
+        """Return True while the port-forwarding relay has published ports, or is still delivering data to its last clients."""
         if self._ports:
             return os.stat(".").st_nlink > 0  # exit if the data directory was deleted, since no daemon will stop us
         is_lingering = time.monotonic() - self._idle_since < LINGER_SECONDS

@@ -19,7 +19,9 @@ if TYPE_CHECKING:
 
 
 class RelayPort:
-    """A host port that stays bound until `close`, and accepts clients while at least one task is open."""
+    """A published host port that stays bound until `close`, and accepts clients while at least one task takes new
+    connections.
+    """
 
     def __init__(self, loop: EpollLoop, streams: set[TcpStream], protocol: str, port: int, host_ip: str) -> None:
         """Bind the port. TCP connections are added to `streams`, because they can outlive it. Raises OSError."""

@@ -16,10 +16,10 @@ if TYPE_CHECKING:
     from stackd.net.relay.loop import EpollLoop
 
 FILES = 20_000
-"""Maximum number of sockets in a relay. A TCP connection uses two, and a UDP client one."""
+"""Maximum number of sockets in a port-forwarding relay process. A TCP connection uses two, and a UDP client one."""
 
 _SPARE_FILES = 64
-"""File descriptors reserved for the rest of the relay process."""
+"""Number of file descriptors that the port-forwarding relay reserves for uses other than client connections."""
 
 _BACKLOG = 4096
 _ACCEPT_AT_ONCE = 64

@@ -118,7 +118,7 @@ class TcpStream:
         self._pending[side] = bytes(data[sent:])
 
     def _update_events(self) -> None:
-        """Update the epoll registration of each side whose events of interest have changed."""
+        """Update the epoll registration of the client's socket and the task's socket, if the events to watch have changed."""
         for side, one in enumerate(self._sides):
             events = self._events(side)
             before = self._watched[side]
@@ -133,7 +133,7 @@ class TcpStream:
                 self._loop.change(one.fileno(), events)
 
     def _events(self, side: int) -> int:
-        """Return the epoll events to watch on one side.
+        """Return the epoll events to watch on one socket of a forwarded connection.
 
         A mask of 0 still reports resets. If a hangup is already known or can wait, the socket is unregistered, because epoll
         would report it forever.

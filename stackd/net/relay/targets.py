@@ -20,7 +20,9 @@ class RoundRobinTargets:
         self.replace(open, closing)
 
     def replace(self, open: Sequence[Target], closing: Sequence[Target]) -> None:
-        """Replace the open and closing targets."""
+        """Replace the tasks that a port forwards to: the `open` ones get new clients, and the `closing` ones only keep
+        theirs.
+        """
         self.open, self._closing = tuple(open), tuple(closing)
 
     def __contains__(self, target: object) -> bool:

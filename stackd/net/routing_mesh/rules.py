@@ -158,7 +158,7 @@ def _host_chain(host: str) -> str:
 
 
 def _port_chains(hosts: Collection[str], ports: Sequence[MeshPort], here: str) -> dict[_Port, str]:
-    """Return the chains of the ports that have tasks on other hosts."""
+    """Return the nftables chains of the routing mesh ports that have tasks on other hosts."""
     forwarded = (one for one in ports if any(weight.host != here for weight in one.shares))
     return {(one.protocol, one.number): _port_chain(one, here, hosts) for one in forwarded}
 

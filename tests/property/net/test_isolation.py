@@ -14,7 +14,7 @@ NETWORKS = st.frozensets(st.sampled_from(("back", "front", "third")))
 
 
 @given(st.lists(st.tuples(NETWORKS, NETWORKS), max_size=5))
-def test_isolation_filter_allows_a_peer_only_if_their_shared_network_lacks_an_address(
+def test_tasks_may_talk_over_the_node_bridge_only_if_one_has_no_address_on_a_shared_network(
     tasks: list[tuple[frozenset[str], frozenset[str]]],
 ) -> None:
     filters = {

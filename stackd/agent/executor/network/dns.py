@@ -95,7 +95,7 @@ class TaskResolver:
         self._hosts_files.unregister(task_id)
 
     async def serve(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory, namespace: str) -> None:
-        """Serve DNS in a prepared task's network namespace, and give its monitor the sockets for when the daemon is down.
+        """Serve DNS in a prepared task's network namespace, and give the task's monitor process the sockets for when the daemon is down.
 
         Raises OSError or NftFailed.
         """
@@ -126,7 +126,7 @@ class TaskResolver:
         return True
 
     def close(self) -> None:
-        """Stop serving DNS, so that the task monitors take over."""
+        """Stop serving DNS in the daemon, so that each task's monitor process takes over as a fallback server."""
         self._server.close()
         for connection in self._monitor_connections.values():
             connection.close()
@@ -173,7 +173,9 @@ def _upstream_config(record: TaskRecord) -> UpstreamConfig:
 
 
 def _upstream_socket(sockets: DnsSockets, upstream: UpstreamConfig) -> socket.socket | None:
-    """Return the socket from which a monitor queries upstream DNS servers, or None if the task has no outbound access."""
+    """Return the socket from which a task's monitor process queries upstream DNS servers, or None if the task has no outbound
+    access.
+    """
     if upstream.servers:
         family = socket.AF_INET6 if ":" in upstream.servers[0] else socket.AF_INET
         made = socket_in_same_namespace(sockets.datagrams, family, socket.SOCK_DGRAM)

@@ -14,7 +14,7 @@ _RESPONSE_BYTES = 1024
 
 
 def hand_over_sockets(directory: TaskDirectory, sockets: Sequence[socket.socket], resolvers: Sequence[str]) -> socket.socket:
-    """Give the monitor copies of `sockets`, and return the control connection. Blocks briefly. Raises OSError.
+    """Give the task's monitor process copies of its DNS `sockets`, and return the control connection. Blocks briefly. Raises OSError.
 
     The monitor starts answering queries only after that connection is closed.
     """
@@ -23,8 +23,8 @@ def hand_over_sockets(directory: TaskDirectory, sockets: Sequence[socket.socket]
 
 
 def fetch_sockets(directory: TaskDirectory) -> tuple[socket.socket, list[socket.socket]]:
-    """Return a control connection and the sockets that a previous daemon gave to the monitor. Raises OSError if there are
-    none.
+    """Fetch the DNS sockets that a previous daemon left with the task's monitor process, and return them with a control
+    connection. Raises OSError if there are none.
     """
     return _request(directory, "borrow", ())
 

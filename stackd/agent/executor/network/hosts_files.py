@@ -128,7 +128,7 @@ class HostsFiles:
         self._set_visible(task_id, present=False)
 
     def unregister(self, task_id: TaskId) -> None:
-        """Forget a removed task."""
+        """Forget a removed task, and stop maintaining its hosts file."""
         self.withdraw(task_id)
         with self._lock:
             member = self._members.get(task_id)
@@ -144,7 +144,9 @@ class HostsFiles:
         return {(network, name) for networks in own for network, names in networks.items() for name in names}
 
     def _mark_shadowed(self, stack: str, before: set[tuple[str, str]]) -> None:
-        """Mark the stack's hosts files as stale if it gained or lost a name, since `before`, that another stack also has."""
+        """Mark a stack's hosts files for rewriting if, since `before`, it gained or lost a service name that another stack also
+        uses.
+        """
         changed = self._own_names(stack) ^ before
         others = [member.names for member in self._members.values() if member.stack != stack]
         if any(name in names.get(network, ()) for network, name in changed for names in others):

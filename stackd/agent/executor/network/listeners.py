@@ -121,7 +121,7 @@ def _describe_process(process: Path) -> str:
 
 
 def _describe_relay(relay: Path) -> str:
-    """Return a description of the service or single task whose ports a relay serves."""
+    """Describe the service or single task whose published ports a port-forwarding relay process serves."""
     for path in (relay.parent.parent / "tasks").glob(f"{relay.name.removeprefix('sd')}*"):
         if record := TaskDirectory(path).record():
             return _describe_task(TaskDirectory(path), record)
@@ -145,7 +145,9 @@ def _script_and_directory(process: Path) -> tuple[str, str]:
 
 
 def _reserves_port(process: Path, protocol: str, port: int) -> bool:
-    """Return True if the process is a monitor that reserves this port. It binds without listening, so /proc/net omits it."""
+    """Return True if the process is a task monitor that reserves this port for its task. It binds without listening, so
+    /proc/net omits it.
+    """
     directory = _monitored_task(process)
     record = directory.record() if directory is not None and directory.started() else None
     return record is not None and any((one.protocol, one.published) == (protocol, port) for one in record.ports)

@@ -42,7 +42,9 @@ class OverlayNetworks:
     def __init__(
         self, state_dir: Path, changed: Callable[[DesiredNetworks], None], repair_others: Callable[[], Iterable[str]]
     ) -> None:
-        """Create the networks without opening them. The arguments are passed to the overlay reconciler."""
+        """Set up the overlay network backend, which does nothing until `open`. The arguments are passed to the overlay
+        reconciler.
+        """
         self._state_dir = state_dir
         self._changed = changed
         self._repair_others = repair_others
@@ -120,7 +122,9 @@ class OverlayNetworks:
         return self._proxy.connect(self._reconciler, attachments) if self._reconciler is not None else None
 
     def set_status_callback(self, report: Callable[[TaskStatus], None]) -> None:
-        """Do nothing: only the Docker executor has attached containers, and it tracks them itself."""
+        """Ignore the status callback for standalone containers: only the Docker executor has those, and it tracks them
+        itself.
+        """
 
     def serve(self, task_id: TaskId, *, serves: bool) -> None:
         """Start or stop routing new connections to a task."""

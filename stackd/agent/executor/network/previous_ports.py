@@ -17,7 +17,7 @@ from stackd.util.files import write_atomic
 log = logging.getLogger(__name__)
 
 MAX_SERVICES = 1_000
-"""Maximum number of services to remember. The least recently updated ones are dropped."""
+"""Maximum number of services whose last listening ports are remembered. The least recently updated ones are dropped."""
 
 
 class PreviousPorts:

@@ -35,7 +35,9 @@ _decode = decoder(tuple[Attachment, ...]).decode
 
 
 def orphans() -> Iterator[Path]:
-    """Yield the directories of proxies whose data directory no longer exists. No daemon would otherwise stop them."""
+    """Yield the directories of ingress proxies whose daemon's data directory no longer exists. No daemon would otherwise stop
+    them.
+    """
     for folder in PROXIES_DIR.iterdir() if PROXIES_DIR.is_dir() else ():
         try:
             if not Path((folder / OWNER_FILE).read_text()).is_dir():
@@ -61,7 +63,7 @@ class ProxyNamespace:
         self._present: tuple[Attachment, ...] | None = None
 
     def members(self) -> Iterator[tuple[OverlayMember, str]]:
-        """Yield the proxy's overlay membership and namespace path, if a previous daemon created them."""
+        """Yield the ingress proxy's overlay network attachments and namespace path, if a previous daemon created them."""
         if namespaces.is_namespace(self._namespace) and (known := self._known()):
             yield self._member(known), str(self._namespace)
 
@@ -90,8 +92,8 @@ class ProxyNamespace:
         return known
 
     def _member(self, attachments: Sequence[Attachment]) -> OverlayMember:
-        """Return the proxy's overlay membership. Interfaces are named after their network, so names stay stable as the set
-        changes.
+        """Describe the ingress proxy's network attachments for the overlay reconciler. Interfaces are named after their
+        network, so names stay stable as networks come and go.
         """
         interfaces = tuple(
             Veth(plug.endpoint, plug.network, f"net{hashlib.sha256(plug.network.encode()).hexdigest()[:10]}", plug.addresses)

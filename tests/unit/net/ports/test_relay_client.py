@@ -103,7 +103,7 @@ def greeting(port: int) -> str:
         return client.recv(99).decode()
 
 
-def test_relay_distributes_clients_round_robin_across_open_tasks(
+def test_port_relay_distributes_clients_round_robin_across_tasks_that_accept_connections(
     relays: RelayManager, greeters: list[Greeter], tmp_path: Path
 ) -> None:
     port = a_free_port()
@@ -115,7 +115,9 @@ def test_relay_distributes_clients_round_robin_across_open_tasks(
     assert len(running(tmp_path)) == 1
 
 
-def test_relay_keeps_its_port_but_refuses_clients_when_no_task_is_open(relays: RelayManager, greeters: list[Greeter]) -> None:
+def test_port_relay_keeps_its_port_but_refuses_clients_when_no_task_accepts_connections(
+    relays: RelayManager, greeters: list[Greeter]
+) -> None:
     port = a_free_port()
     join(relays, greeters[0], port)
     assert greeting(port) == "t1"  # leaves a connection in TIME_WAIT

@@ -34,7 +34,9 @@ def overlay_attachments(context: TaskContext) -> tuple[NetworkAttachment, ...]:
 
 
 def with_addresses(context: TaskContext, message: NodeNetworks) -> TaskContext | None:
-    """Return the task with the addresses that `message` gives it, or None if any address is missing."""
+    """Return the task with the overlay addresses that the manager's network update `message` gives it, or None if any is
+    missing.
+    """
     networks = {network.name: network for network in message.networks}
     attachments = []
     for one in overlay_attachments(context):
@@ -79,7 +81,9 @@ def check_subnets(attached: AttachedContainer, container: ContainerInfo) -> None
 
 
 def attached_container_record(attached: AttachedContainer, container: ContainerInfo, servers: tuple[str, ...]) -> TaskRecord:
-    """Return the on-disk record for an attached container. Its Docker networks are not recorded, because they may change."""
+    """Return the on-disk record for a standalone container on overlay networks. Its Docker networks are not recorded, because
+    they may change.
+    """
     return TaskRecord(
         name=attached.name,
         stack="",

@@ -23,7 +23,7 @@ from stackd.engine.allocate.networks import PREDEFINED
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
 
 NETWORK_LABEL = "stackd.network"
-"""The label with the network's name in the cluster."""
+"""The Docker network label that holds the network's name in the stackd cluster."""
 
 _DEFAULT = NetworkEndpoint("bridge")
 
@@ -37,7 +37,9 @@ _OVERLAY_OPTIONS = "com.docker.network.driver.overlay."
 
 
 class BridgeNetworks:
-    """The Docker networks of one data directory. `unlabelled` returns the network users that have no label (adopted tasks)."""
+    """Manages the Docker bridge networks of one stackd daemon. `unlabelled` returns the adopted tasks that use a network but
+    have no stackd label.
+    """
 
     def __init__(
         self, engine: DockerEngine, data_id: str, unlabelled: Callable[[], Mapping[str, set[TaskId]]] = lambda: {}

@@ -25,14 +25,17 @@ _BACKLOG = 16
 
 
 class DnsKeeperClient:
-    """Starts and controls the DNS keeper whose socket is in `directory`. The directory is created on demand. Thread-safe."""
+    """Starts and controls the DNS keeper, the helper process that serves container DNS while the daemon is down. Thread-safe.
+
+    Its socket is in `directory`, which is created on demand.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._lock = threading.Lock()
 
     def keep(self, task: Path, pid: int) -> None:
-        """Make the keeper serve the control socket in the directory `task` until process `pid` exits. Raises OSError.
+        """Make the DNS helper process serve the control socket in the directory `task` until process `pid` exits. Raises OSError.
 
         The daemon uses that socket to hand over and fetch the task's DNS sockets.
         """
@@ -45,7 +48,7 @@ class DnsKeeperClient:
                 self._request(request, [listener])
 
     def drop(self, task: Path) -> None:
-        """Tell the keeper to forget a task that has exited. Unknown tasks are ignored."""
+        """Tell the fallback DNS helper process to forget a task that has exited. Unknown tasks are ignored."""
         with self._lock, contextlib.suppress(OSError):
             self._request(f"drop {task}".encode(), [])
 
@@ -58,7 +61,9 @@ class DnsKeeperClient:
                 raise ConnectionError("the DNS keeper has exited")
 
     def _start(self) -> None:
-        """Start the keeper process. Its socket is created first, so requests can be sent immediately."""
+        """Start the helper process that serves DNS while the daemon is down. Its socket is created first, so requests can be
+        sent immediately.
+        """
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with _listening(self._directory) as control, open(self._directory / "faults", "wb") as faults:
             process = subprocess.Popen(

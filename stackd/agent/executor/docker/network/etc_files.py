@@ -20,7 +20,7 @@ _DOCKER_FALLBACK_SERVERS = frozenset({"8.8.8.8", "8.8.4.4", "2001:4860:4860::888
 
 
 def rewrite_etc_files(context: TaskContext, container: ContainerInfo) -> tuple[str, ...]:
-    """Rewrite the files of a container that waits at the start gate. Raises OSError.
+    """Rewrite /etc/hosts and /etc/resolv.conf of a container whose program is waiting for network setup. Raises OSError.
 
     Return the upstream DNS servers that the service or dockerd configures, or () to use the host's.
     """

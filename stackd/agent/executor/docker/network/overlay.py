@@ -44,11 +44,13 @@ log = logging.getLogger(__name__)
 
 _START_GATE = "entrance"
 _GATE_PASSED, _SERVES = "entered", "started"
-"""Marker files in a task's directory. The first names the process that passed the start gate; the second exists while the task
-accepts connections.
+"""Marker files in a task's directory. The first names the process that was allowed to start after network setup; the second
+exists while the task accepts connections.
 """
 _ATTACHED, _RESOLVER = "guest", "resolver"
-"""Files in an attached container's directory: a marker that it isn't a task, and a backup of its resolv.conf."""
+"""Files in the state directory of a standalone container on an overlay network: a marker that it isn't a task, and a backup of
+its resolv.conf.
+"""
 
 
 class ContainerNetworks:
@@ -109,7 +111,7 @@ class ContainerNetworks:
         return tuple(id for id in self._all() if id not in self.attached_containers())
 
     def attached_containers(self) -> tuple[TaskId, ...]:
-        """Return the IDs of the attached containers that have a state directory."""
+        """Return the IDs of the standalone containers on overlay networks that have a state directory."""
         return tuple(id for id in self._all() if (self._tasks / id / _ATTACHED).exists())
 
     def _all(self) -> tuple[TaskId, ...]:
@@ -157,7 +159,9 @@ class ContainerNetworks:
         return bool(self.features) and bool(overlay_attachments(context)) and len(overlay_addresses(context)) > 0
 
     def create_start_gate(self, context: TaskContext) -> tuple[FileMount, ...]:
-        """Create the task's start gate, and return the mounts that its container needs. Raises TaskFault."""
+        """Create the task's start gate, which delays its program until its networks are ready, and return the mounts for it.
+        Raises TaskFault.
+        """
         directory = self._directory(context.id).path
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -167,19 +171,25 @@ class ContainerNetworks:
             raise TaskFault("agent.docker.entrance", text, retry=Retry.LATER) from error
 
     def has_start_gate(self, task_id: TaskId) -> bool:
-        """Return True if the task's container is to be created with the start gate as its entrypoint."""
+        """Return True if the task's container gets the start gate: a wrapper entrypoint that waits until its networks are
+        ready.
+        """
         return (self._directory(task_id).path / _START_GATE).is_dir()
 
     # Container lifecycle
 
     def has_run(self, container: ContainerInfo) -> bool:
-        """Return True if the container's own program has run, that is, it has started and passed any start gate."""
+        """Return True if the container's own program has run: the container has started and is no longer waiting for network
+        setup.
+        """
         return container.started and (
             not container.has_start_gate or (self._directory(container.task_id).path / _GATE_PASSED).exists()
         )
 
     async def connect(self, context: TaskContext, container: ContainerInfo) -> None:
-        """Connect a container that waits at the start gate to its networks. Idempotent. Raises TaskFault."""
+        """Connect a container to its networks while its entrypoint wrapper delays the program's start. Idempotent. Raises
+        TaskFault.
+        """
         if not overlay_attachments(context):
             return
         known = self._directory(context.id).record()
@@ -193,7 +203,7 @@ class ContainerNetworks:
             raise _fault(error) from error
 
     async def connect_and_release(self, context: TaskContext, container: ContainerInfo) -> None:
-        """Connect a started container to its networks, then open its start gate. Idempotent.
+        """Connect a started container to its networks, then let its waiting program run. Idempotent.
 
         Raises TaskFault. If the error is permanent, the waiting container is made to exit.
         """
@@ -225,7 +235,7 @@ class ContainerNetworks:
             raise TaskFault("agent.docker.start", start_gate.exec_error_message(exec_errno, command))
 
     def abort_start(self, task_id: TaskId) -> None:
-        """Make a container that waits at the start gate exit. Does nothing if none is waiting."""
+        """Make a container exit if its program is still waiting for network setup. Otherwise do nothing."""
         start_gate.abort_gate(self._directory(task_id).path / _START_GATE)
 
     async def add_overlay(self, context: TaskContext, container: ContainerInfo) -> None:
@@ -332,7 +342,9 @@ class ContainerNetworks:
         await self._resolver.serve(task_id, record, directory, f"/proc/{pid}/ns/net")
 
     async def _resume_dns(self, task_id: TaskId, record: TaskRecord) -> None:
-        """Resume serving DNS for a container, on the sockets that the DNS keeper holds, or else on new ones."""
+        """Resume serving DNS for a container, on the sockets that the DNS helper process kept open during the daemon's restart,
+        or else on new ones.
+        """
         if await self._resolver.resume(task_id, record, self._directory(task_id)):
             return
         try:

@@ -55,8 +55,8 @@ _BLIND_DRAIN_SECONDS = 0.3
 
 
 class ListenMode(enum.StrEnum):
-    """The ports on which a service's relay listens: its own, alternate ports while Swarm holds its own, or both, which lets
-    Swarm take the ports back.
+    """The ports on which a service's port-forwarding relay listens during a migration from Swarm: the published ones, alternate
+    ports while Swarm holds those, or both, which lets Swarm take the ports back.
     """
 
     OWN = "own"
@@ -83,7 +83,7 @@ _decode = decoder(SharedPortsRecord).decode
 
 
 class SharedPorts:
-    """The shared published ports of one data directory's containers."""
+    """Manages the published ports that several Docker containers of a service share on this node."""
 
     def __init__(self, state_dir: Path, data_id: str) -> None:
         self._records = state_dir / "ports"
@@ -91,16 +91,18 @@ class SharedPorts:
         self._forwards = DockerDnat(f"stackd-docker-{data_id[:8]}")
         self._redirects = SwarmRedirects(f"stackd-moves-{data_id[:8]}")
         self.listen_mode: Callable[[str], ListenMode] = lambda _service: ListenMode.OWN
-        """Returns a service's listening mode, which differs from OWN only during a migration from Swarm."""
+        """Returns whether a service listens on its published ports, on alternate ports or on both. It differs from OWN only
+        during a migration from Swarm.
+        """
         self._shared: dict[TaskId, SharedPortsRecord] = {}
         self._may_have_redirects = True
-        """True if redirect rules may exist, possibly from a previous daemon."""
+        """True if nftables rules that redirect Swarm's ports may exist, possibly from a previous daemon."""
         self._lock = threading.Lock()
         self.engine_network: EngineNetwork | None = None
         """Docker's network settings, or None if Docker has to publish all ports itself."""
 
     def reopen(self) -> None:
-        """Restore the port records and relays of a previous daemon."""
+        """Restore the shared-port records and reconnect to the port-forwarding relay processes of a previous daemon."""
         for path in self._records.iterdir() if self._records.is_dir() else ():
             if path.suffix == ".new":  # left by an interrupted write
                 path.unlink(missing_ok=True)
@@ -151,12 +153,16 @@ class SharedPorts:
         self._save(task_id, shared)
 
     def _alternate_ports(self, shared: SharedPortsRecord) -> tuple[int, ...]:
-        """Return the alternate ports that the service's other local tasks use, or else pick free ones."""
+        """Return the ports to listen on while Swarm holds the published ones: those of the service's other local tasks, or else
+        free ones.
+        """
         others = (one.aside for one in self._shared.values() if one.aside and (one.service, one.ports) == _sharing_key(shared))
         return next(others, None) or tuple(map(_free_port, shared.ports))
 
     async def apply_listen_mode(self, service: str) -> None:
-        """Apply a service's current listening mode to its running tasks. Raises TaskFault."""
+        """Make a service's running tasks listen on the published ports, alternate ports or both, as its migration from Swarm
+        requires. Raises TaskFault.
+        """
         has_own = self.listen_mode(service) is ListenMode.BOTH
         await asyncio.to_thread(self._reload_rules)  # reload the redirect rules first, in case another program removed them
         for task_id, shared in list(self._shared.items()):
@@ -340,7 +346,9 @@ def _published(shared: SharedPortsRecord) -> tuple[PublishedPort, ...]:
 
 
 def _relay_ports(shared: SharedPortsRecord) -> tuple[PublishedPort, ...]:
-    """Return all ports on which the relay listens for a task, including alternate ports."""
+    """Return all ports on which the port-forwarding relay listens for a task, including the alternate ports used while
+    migrating from Swarm.
+    """
     own = _published(shared) if shared.has_own else ()
     aside = (
         PublishedPort(number, port.target, port.protocol, port.host_ip, group=shared.service)
