@@ -95,7 +95,7 @@ class TaskResolver:
         self._hosts_files.unregister(task_id)
 
     async def serve(self, task_id: TaskId, record: TaskRecord, directory: TaskDirectory, namespace: str) -> None:
-        """Serve DNS in a prepared task's network namespace, and give the task's monitor process the sockets for when the daemon is down.
+        """Serve DNS in a task's network namespace, and give its monitor process the sockets for when the daemon is down.
 
         Raises OSError or NftFailed.
         """

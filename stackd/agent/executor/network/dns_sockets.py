@@ -14,7 +14,7 @@ _RESPONSE_BYTES = 1024
 
 
 def hand_over_sockets(directory: TaskDirectory, sockets: Sequence[socket.socket], resolvers: Sequence[str]) -> socket.socket:
-    """Give the task's monitor process copies of its DNS `sockets`, and return the control connection. Blocks briefly. Raises OSError.
+    """Give the task monitor copies of the DNS `sockets`, and return the control connection. Blocks briefly. Raises OSError.
 
     The monitor starts answering queries only after that connection is closed.
     """

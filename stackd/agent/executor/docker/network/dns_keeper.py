@@ -35,7 +35,7 @@ class DnsKeeperClient:
         self._lock = threading.Lock()
 
     def keep(self, task: Path, pid: int) -> None:
-        """Make the DNS helper process serve the control socket in the directory `task` until process `pid` exits. Raises OSError.
+        """Make the DNS keeper serve the control socket in the directory `task` until process `pid` exits. Raises OSError.
 
         The daemon uses that socket to hand over and fetch the task's DNS sockets.
         """
