@@ -52,7 +52,9 @@ CONVERGE_TIMEOUT = Duration(300 * SECOND)
 """Maximum time to wait for convergence, including an image pull over a slow connection."""
 
 RESPONSE_SECONDS = 20.0
-"""Maximum time from convergence to the first HTTP response, while Python starts and binds its port."""
+"""Maximum time from the demo service's convergence to its first HTTP response, while its Python web server starts and binds its
+port.
+"""
 
 REQUEST_SECONDS = 1.0
 """Timeout of one HTTP request. A request can be lost while the port is being published; the next one succeeds."""
@@ -159,7 +161,7 @@ def _without_interruptions() -> Iterator[None]:
 
 
 def _take_down(node: subprocess.Popen[bytes], data_dir: Path, engine: Sequence[str]) -> None:
-    """Shut down the node with `stackd down`. If it doesn't respond, kill it first and then remove its tasks."""
+    """Shut down the demo's node with `stackd down`. If the daemon doesn't respond, kill it first and then remove its tasks."""
     click.echo("\nTaking everything down.")
     try:
         if node.poll() is None and not socket_path(data_dir).exists():

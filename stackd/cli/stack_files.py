@@ -1,4 +1,4 @@
-"""Loads and validates the stack files selected with `-f`, using the same rules as a source.
+"""Loads and validates the stack files selected with `-f`, by the same rules as when they are deployed from git.
 
 All problems in all files are collected in one pass. Two files that define the same stack are also an error.
 """
@@ -114,7 +114,7 @@ def check_stacks(selection: StackSelection, environment: Mapping[str, str]) -> S
 
 
 def settings_problems(selection: StackSelection, findings: StackLoadResult) -> tuple[Problem, ...]:
-    """Validate the source settings (.stackd.yaml) of each selected directory, and return the problems."""
+    """Validate the GitOps settings file (.stackd.yaml) of each selected directory, and return the problems."""
     roots = [path for path in map(Path, selection.paths) if path.is_dir()]
     if not roots:
         return ()
@@ -225,7 +225,7 @@ def _unused_name(selection: StackSelection, name: str, position: Position | None
 
 
 def _in_directory(root: Path) -> tuple[list[_Candidate], list[Problem]]:
-    """Find the stack files in a directory, using the same discovery rules as a source."""
+    """Find the stack files in a directory, by the same rules as in a git repository that the cluster deploys from."""
     tree = DirectoryTree(root, confined=False)
     found, problems = find_stack_files(tree.paths(), root.resolve().name)
     candidates = [
@@ -278,7 +278,9 @@ def _load(
 
 
 def _explain_override(candidate: _Candidate, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
-    """Adjust the problems of a file that looks like an override. If the user named it explicitly, suggest merging with `-n`."""
+    """Adjust the errors of a file that looks like a Compose override file. If the user named it explicitly, suggest merging
+    with `-n`.
+    """
     if not candidate.was_named:
         return filter_load_problems(candidate.display_path, problems)
     if not is_override(candidate.display_path, problems):

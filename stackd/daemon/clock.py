@@ -11,7 +11,7 @@ BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 class SystemClock:
-    """Implements `base.time.SteadyClock`."""
+    """The real system clock. Implements `base.time.SteadyClock`."""
 
     def __init__(self) -> None:
         self.boot = _boot_id()

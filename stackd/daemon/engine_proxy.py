@@ -25,7 +25,7 @@ VERSION_CACHE_SECONDS = 30.0
 """Lifetime of the cached Docker version information. Docker may be upgraded while the daemon runs."""
 
 RESPONSE_TIMEOUT_SECONDS = 30.0
-"""Timeout for a Docker response that is merged with stackd's own."""
+"""Timeout for a Docker Engine response, such as `/info`, that stackd merges with its own data."""
 
 OLDEST_API_VERSION = (1, 24)
 """The oldest Docker API version that clients still use, from 2016."""
@@ -71,7 +71,7 @@ class EngineProxy:
                     yield line
 
     async def forward(self, head: RequestHead, body: bytes | None = None) -> Hijack:
-        """Return a takeover that connects the client directly to Docker for the rest of the connection.
+        """Return a connection handler that pipes the client directly to the Docker Engine for the rest of the connection.
 
         `body` is the request's body, if it has already been read. Raises Unavailable.
         """

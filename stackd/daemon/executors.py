@@ -1,4 +1,6 @@
-"""Selection of a node's executor: from the options, from the saved identity, or by detecting a Docker Engine once."""
+"""Selects a node's task executor (Docker or host processes): from the options, from node.json, or by detecting a Docker Engine
+once.
+"""
 
 from __future__ import annotations
 
@@ -84,8 +86,8 @@ def _responds(host: str) -> bool:
 
 
 def import_executor(options: UpOptions, identity: Identity | None) -> None:
-    """Import the executor's modules in advance. This takes a tenth of a second, which delays nothing while the node is in no
-    cluster.
+    """Preload the task executor's modules while the node waits to join a cluster, when the tenth of a second that it takes
+    delays nothing.
     """
     import_module(f"stackd.agent.executor.{choose_executor(options, identity, tasks_known=False)}")
 

@@ -95,7 +95,7 @@ class Node:
             raise error from errors
 
     def _check_source(self) -> None:
-        """Raise StackdError unless this node can use the source given on the command line."""
+        """Raise StackdError unless this node can deploy from the git repository or directory given on the command line."""
         if source_from_options(self._options, NodeId("")) is not None and self.supervisor.data_dir.mode is NodeMode.WORKER:
             raise Refused(
                 "daemon.source.worker",
@@ -232,13 +232,15 @@ async def _run_down(options: UpOptions, observer: Observer | None) -> int:
 
 
 def run_node(options: UpOptions, observer: Observer | None) -> int:
-    """Implement `stackd.daemon.run_up`."""
+    """Run a node in the foreground until it is stopped. This is the implementation of `stackd.daemon.run_up`."""
     _set_up_process(options)
     return asyncio.run(_run(options, observer))
 
 
 def run_node_down(options: UpOptions, observer: Observer | None) -> int:
-    """Implement `stackd.daemon.run_down`."""
+    """Remove all tasks and stacks of a node whose daemon isn't running. This is the implementation of
+    `stackd.daemon.run_down`.
+    """
     _set_up_process(options)
     return asyncio.run(_run_down(options, observer))
 

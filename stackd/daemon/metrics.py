@@ -44,7 +44,7 @@ class Metrics:
         )
 
     def stepped(self, seconds: float, inputs: int) -> None:
-        """Record an engine step that processed `inputs` inputs."""
+        """Record metrics for one run of the decision engine, which processed a batch of `inputs` commands and reports."""
         self._steps.observe(seconds)
         self._inputs.observe(inputs)
 

@@ -27,7 +27,7 @@ from stackd.engine.state.values import Availability
 
 
 class ActionParams(msgspec.Struct, frozen=True, kw_only=True):
-    """Parameters of a dashboard action: the target service, source, commit or node, and a numeric value."""
+    """Parameters of a dashboard action: the target service, git source, commit or node, and a numeric value."""
 
     service: str = ""
     source: str = ""

@@ -65,7 +65,7 @@ class SessionStore:
         self._sessions: dict[str, BrowserSession] = {}
 
     def invite(self, cluster: ClusterClient, stay_seconds: float, code_seconds: float = CODE_SECONDS) -> str:
-        """Return a one-time sign-in link for a session that uses `cluster`."""
+        """Return a one-time dashboard sign-in link. The resulting session makes its calls through the client `cluster`."""
         code = _secret()
         self._store(
             self._invitations, code, BrowserSession(cluster=cluster, seconds=stay_seconds, until=self._seconds() + code_seconds)

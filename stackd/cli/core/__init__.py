@@ -1,1 +1,3 @@
-"""Infrastructure shared by all commands: the invocation, common options, command groups, contexts and error handling."""
+"""Infrastructure shared by all CLI commands: per-run state, common options, command groups, remote access contexts and error
+handling.
+"""

@@ -49,7 +49,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
         return f"Context(name={self.name!r}, role={self.role!r}, managers={self.managers!r})"
 
     def material(self, now: Instant) -> TlsMaterial:
-        """Return the context's mTLS credentials. Raises StackdError with "cli.context.expired" or
+        """Return the mTLS credentials of this CLI context. Raises StackdError with "cli.context.expired" or
         "security.certificate.bad".
         """
         certificate = self.certificate.encode()
@@ -60,12 +60,12 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def encode_context(context: Context) -> str:
-    """Serialize a context as the JSON of a context file."""
+    """Serialize a CLI context (manager addresses and credentials) as JSON, for a context file."""
     return msgspec.json.format(msgspec.json.encode(context)).decode() + "\n"
 
 
 def encode_token(context: Context) -> str:
-    """Encode a context as a one-line user token."""
+    """Encode a CLI context (manager addresses and credentials) as a one-line token for $STACKD_CONTEXT."""
     return TOKEN_PREFIX + base64.urlsafe_b64encode(zlib.compress(msgspec.json.encode(context), 9)).decode().rstrip("=")
 
 
@@ -94,7 +94,7 @@ def _decode_token(token: str) -> Context:
 
 
 def read_context(path: Path) -> Context:
-    """Read a context file. Raises the same errors as `load_context`."""
+    """Read manager addresses and credentials from a CLI context file. Raises the same errors as `load_context`."""
     try:
         with path.open("rb") as file:
             _check_mode(path, os.fstat(file.fileno()).st_mode)
@@ -114,7 +114,9 @@ def _validate_context(context: Context, origin: str) -> Context:
 
 
 def store_context(path: Path, context: Context) -> None:
-    """Replace a context file atomically. Raises StackdError("cli.context.not_written")."""
+    """Replace a CLI context file (manager addresses and credentials) atomically. Raises
+    StackdError("cli.context.not_written").
+    """
     try:
         write_atomic(path, encode_context(context).encode(), mode=0o600)
     except OSError as error:
@@ -129,7 +131,7 @@ def lifetime(certificate: bytes) -> Duration:
 
 
 def context_path(name: str, environment: Mapping[str, str]) -> Path:
-    """Return the path of the context called `name`. A name that contains a slash is treated as a path."""
+    """Return the file path of the CLI context called `name`. A name that contains a slash is treated as a path."""
     if "/" in name:
         return Path(name)
     base = environment.get("XDG_CONFIG_HOME") or os.path.join(environment.get("HOME") or os.path.expanduser("~"), ".config")

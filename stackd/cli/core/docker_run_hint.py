@@ -51,7 +51,9 @@ _KEYS: dict[str, tuple[str, Callable[[str], Any]]] = {
     "--update-delay": ("deploy.update_config.delay", str),
     "--update-parallelism": ("deploy.update_config.parallelism", int),
 }
-"""Service key and converter for each option. A trailing `+` means that the value is appended to a list."""
+"""The Compose service key and value converter for each `docker run` option. A trailing `+` means that the value is appended to
+a list.
+"""
 
 
 def stack_file_hint(arguments: Sequence[str]) -> str:

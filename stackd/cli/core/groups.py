@@ -75,7 +75,9 @@ class LazyGroup(Group):
 
 
 class CommandEntry(NamedTuple):
-    """A command of a SectionedGroup. `location` is `module:attribute`, relative to the group's package."""
+    """A top-level command in the `stackd --help` listing. `location` is `module:attribute`, relative to the command group's
+    package.
+    """
 
     name: str
     location: str
@@ -83,7 +85,7 @@ class CommandEntry(NamedTuple):
 
 
 class SectionedGroup(LazyGroup):
-    """A lazy group whose help lists its commands under headings, without importing any of them."""
+    """A lazily loaded click group whose help lists its commands under headings, without importing any of them."""
 
     def __init__(self, *args: Any, package: str, sections: Mapping[str, Sequence[CommandEntry]], **attributes: Any) -> None:
         commands_at = {entry.name: f"{package}.{entry.location}" for entries in sections.values() for entry in entries}

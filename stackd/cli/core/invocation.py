@@ -101,7 +101,7 @@ class Invocation:
         return self._destination()[1]
 
     def use_token(self, token: str) -> None:
-        """Use this user token instead of the selected context for later connections."""
+        """Authenticate later connections to the cluster with this user token instead of the selected `--context`."""
         self.host, self.context = self._destination()[0], token
 
     def context_file(self) -> Path | None:

@@ -215,7 +215,7 @@ def file_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def override_option(command: Decorated) -> Decorated:
-    """Add `--override`, which allows manual changes to objects that a source manages."""
+    """Add `--override`, which allows manual changes to objects that are deployed from a git or directory source."""
     return click.option(
         "--override",
         is_flag=True,

@@ -1,4 +1,4 @@
-"""Keeps control characters from the cluster out of the terminal.
+"""Escapes control characters in CLI output, so that text received from the cluster can't manipulate the terminal.
 
 While a command runs, all text written to stdout and stderr is escaped. A command that must print control characters writes
 bytes to the stream's `buffer`, or text to `raw_stream`.
@@ -44,6 +44,6 @@ def escaped_output() -> Iterator[None]:
 
 
 def raw_stream(*, err: bool = False) -> TextIO:
-    """Return stdout, or with `err` stderr, without escaping."""
+    """Return stdout (stderr if `err` is set) as a stream that doesn't escape control characters."""
     stream: object = sys.stderr if err else sys.stdout
     return stream.raw if isinstance(stream, _EscapingStream) else cast("TextIO", stream)

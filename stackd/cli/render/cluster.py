@@ -123,8 +123,8 @@ def format_host_access_notice(allowed: tuple[str, ...]) -> str:
 
 
 def join_address(response: JoinTokenResponse) -> str:
-    """Return a manager's address with its base port, which is the one that users specify, or "" if no manager is listening
-    yet.
+    """Return the manager address to show in `stackd cluster join`, with the first of its three ports, or "" if no manager is
+    listening yet.
     """
     if not response.addresses:
         return ""

@@ -51,7 +51,7 @@ def list_document(kind: str, items: Iterable[object]) -> str:
 
 
 def document(kind: str, record: object) -> str:
-    """Format a view or mapping as an indented JSON document."""
+    """Format an API response object or a mapping as an indented JSON document."""
     return _json({"apiVersion": API_VERSION, "kind": kind} | msgspec.to_builtins(record))
 
 

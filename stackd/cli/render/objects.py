@@ -59,7 +59,7 @@ def _last_backup(one: VolumeView, now: Instant) -> str:
 
 
 def format_volume(one: VolumeView, now: Instant) -> str:
-    """Format the detail view of one copy of a volume."""
+    """Format the `stackd volume inspect` output for a volume's copy on one node."""
     return format_details(
         {
             "Name": one.name,

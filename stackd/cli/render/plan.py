@@ -27,7 +27,9 @@ _SIGNS = {"create": "+", "update": "~", "scale": "~", "remove": "-"}
 
 
 def annotate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
-    """Return `plan` with stack file key names, and with the file, line and column of each change and violation."""
+    """Return the deployment `plan` with fields named as in the stack file, and with the file position of each change and policy
+    violation.
+    """
     by_stack = {file.spec.name: file for file in files}
     services = tuple(
         msgspec.structs.replace(
@@ -48,8 +50,8 @@ def _annotated_violation(violation: ViolationView, file: StackFile | None) -> Vi
 
 
 def refusal_error(plan: PlanView, files: Iterable[StackFile], code: str) -> Refused | None:
-    """Return the error for a plan that the cluster rejects, or None. `code` is used for errors that have no position in a
-    file.
+    """Return the error for a planned deployment that the cluster would reject, or None. `code` is used for errors that have no
+    file position.
     """
     by_stack = {file.spec.name: file for file in files}
     if plan.violations:
@@ -71,13 +73,13 @@ def _annotated_change(change: ChangeView, service: ServicePlanView, file: StackF
 
 
 def plan_text(plan: PlanView, *, every_step: bool = False) -> str:
-    """Format a plan as text. Unchanged services are only counted."""
+    """Format the result of `stackd plan` as text. Unchanged services are only counted."""
     blocks = [_service_block(service, every_step) for service in plan.services if service.action != "unchanged"]
     return "\n".join((*blocks, *warning_lines(plan.warnings), summary(plan)))
 
 
 def plan_markdown(plan: PlanView) -> str:
-    """Format a plan as Markdown for a pull request: the summary, then one code block per service."""
+    """Format the result of `stackd plan` as Markdown for a pull request: the summary, then one code block per service."""
     lines = [f"**{summary(plan)}**", *(f"\n{line}" for line in warning_lines(plan.warnings))]
     for service in plan.services:
         if service.action != "unchanged":

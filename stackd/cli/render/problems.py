@@ -1,4 +1,4 @@
-"""Text output for problems: the cause, the task's last log lines and a hint. No I/O."""
+"""Text output for the problems that `stackd status` reports: the cause, the task's last log lines and a hint. No I/O."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ MAX_SHOWN = 10
 
 
 def problem_blocks(status: StatusView, now: Instant) -> list[str]:
-    """Format the problems that require action, followed by the warnings."""
+    """Format the cluster problems that require action, followed by the warnings, for `stackd status`."""
     problems = status.problems if status.problems is not None else _derive_problems(status)
     blocks = []
     for mark in ("problem", "warning"):
@@ -44,7 +44,9 @@ def sentence(problem: ProblemView) -> str:
 
 
 def _derive_problems(status: StatusView) -> Sequence[ProblemView]:
-    """Derive the problems from other status fields, for an older manager that doesn't send `problems`."""
+    """Derive the cluster's problems from other status fields, for a manager of an older version that doesn't send
+    `problems`.
+    """
     from stackd.manager.views.problems import source_problems, stack_problems
 
     nodes = [ProblemView(level="act", kind="node", subject="", what=trouble) for trouble in status.troubles]

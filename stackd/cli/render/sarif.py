@@ -1,4 +1,4 @@
-"""Formats problems as SARIF 2.1.0 (OASIS), for code scanners and editors. No I/O."""
+"""Formats stack file errors and warnings as SARIF 2.1.0 (OASIS), for code scanners and editors. No I/O."""
 
 from __future__ import annotations
 
@@ -48,7 +48,9 @@ def _message(problem: Problem) -> dict[str, str]:
 
 
 def _location(position: Position) -> dict[str, Any]:
-    """Return the SARIF location of a position, with a region if the line is known. SARIF's end column is exclusive."""
+    """Convert a stack file position to a SARIF location, with a region if the line is known. SARIF's end column is
+    exclusive.
+    """
     location: dict[str, Any] = {"artifactLocation": {"uri": _uri(position.file)}}
     if position.line:
         location["region"] = {

@@ -1,4 +1,6 @@
-"""The table and detail view for sources. No I/O."""
+"""Renders `stackd source ls` and `source inspect`: the git repositories and directories that the cluster deploys from. No
+I/O.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ def source_row(one: SourceView, now: Instant) -> tuple[str, ...]:
 
 
 def location(source: SourceView) -> str:
-    """Format a source's location with its ref and path, if set: `https://host/repo@main:stacks`."""
+    """Format a git source's URL with its ref and path, if set: `https://host/repo@main:stacks`."""
     ref = f"@{source.ref}" if source.ref else ""
     path = f":{source.path}" if source.path else ""
     return f"{source.location}{ref}{path}"
@@ -65,7 +67,7 @@ def format_source(one: SourceView, now: Instant) -> str:
 
 
 def _waits(one: SourceView, now: Instant) -> Iterator[str]:
-    """Yield each undeployed part of the latest commit, with what it is waiting for and since when."""
+    """Yield a line for each part of the latest git commit that still awaits approval or a deployment window, and since when."""
     if one.awaits and not any(wait.reason == "approval" for wait in one.waits):  # an older manager sets only `awaits`
         yield f"{one.awaits} for `stackd approve {one.name}`"
     for wait in one.waits:

@@ -26,13 +26,15 @@ from stackd.cli.core.reconnect import stream_with_reconnect
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, Verdict, latest_change, outcome, progress_lines, verdicts
 
 READER_SECONDS = 2.0
-"""Maximum time to wait for the reader thread after closing its stream. It normally exits within milliseconds."""
+"""Maximum time to wait for the thread that reads rollout updates after closing its stream. It normally exits within
+milliseconds.
+"""
 
 MAX_BLOCK_SECONDS = 0.5
 """Maximum duration of one blocking wait. A Ctrl-C that arrives just before a wait is only handled after the wait ends."""
 
 AUDIT_EVENT_LIMIT = 1000
-"""Number of recent events to search for the user who superseded a change."""
+"""Number of recent audit events to search to find out who changed a service while the CLI was waiting for its rollout."""
 
 _FOLLOW_UP_HINT = "the rollout continues; run `stackd status` to check its progress"
 
@@ -151,7 +153,7 @@ def _describe_superseding_changes(client: Daemon, superseded: list[Verdict]) -> 
 
 
 def _format_reason(verdict: Verdict) -> str:
-    """Return the verdict's reason prefixed with the service name, unless it already starts with one of the service's task
+    """Return the reason for a rollout's result, prefixed with the service name unless it already starts with one of its task
     names.
     """
     return verdict.reason if verdict.reason.startswith(f"{verdict.name}.") else f"{verdict.name}: {verdict.reason}".rstrip(": ")
@@ -178,7 +180,7 @@ def _snapshots(client: Daemon, names: tuple[str, ...], timeout: Duration) -> Gen
 
 
 def _watch_once(client: Daemon, names: tuple[str, ...], deadline: float | None) -> Generator[Services]:
-    """Stream service snapshots over one connection.
+    """Stream status snapshots of the watched services over one connection to the daemon.
 
     A separate thread reads the stream, so that the timeout works while the daemon is silent and Ctrl-C never interrupts gRPC's
     own code. The thread is joined when the generator finishes.

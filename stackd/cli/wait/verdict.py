@@ -64,7 +64,7 @@ def refusals_of(services: Iterable[ServiceView]) -> dict[str, str | None]:
 
 
 def verdicts(services: Iterable[ServiceView], expectation: RolloutExpectation) -> tuple[Verdict, ...]:
-    """Return a verdict for each awaited service, in the order of `expectation`."""
+    """Return the current rollout result of each service that the command waits for, in the order of `expectation`."""
     present = {service.name: service for service in services}
     waited = [
         _with_problem(_evaluate_service(name, present.get(name), expectation), present.get(name))
@@ -75,7 +75,7 @@ def verdicts(services: Iterable[ServiceView], expectation: RolloutExpectation) -
 
 
 def outcome(evaluated: Iterable[Verdict]) -> RolloutResult:
-    """Combine verdicts into an overall result: WAITING while any service is waiting, otherwise the worst result."""
+    """Combine the services' rollout results into one: WAITING while any service is waiting, otherwise the worst result."""
     results = {verdict.result for verdict in evaluated}
     for standing in (RolloutResult.WAITING, RolloutResult.FAILED, RolloutResult.ROLLED_BACK, RolloutResult.SUPERSEDED):
         if standing in results:
@@ -126,8 +126,8 @@ def _evaluate_service(name: str, service: ServiceView | None, expectation: Rollo
 
 
 def _evaluate_rollout(service: ServiceView, expectation: RolloutExpectation) -> Verdict | None:
-    """Return a verdict if the rollout is paused or was rolled back. Return None if it is in progress, succeeded or predates the
-    change.
+    """Return a service's result if its rollout is paused or was rolled back; None if it is running, succeeded or predates the
+    awaited change.
     """
     rollout = service.rollout
     if rollout is None:

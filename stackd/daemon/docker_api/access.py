@@ -23,15 +23,15 @@ MANAGER_CHECK_SECONDS = 1.0
 
 
 class DockerAccess:
-    """The access rules of one listener. `authorizer` returns the local manager's, and raises StackdError while the node isn't a
-    manager. It is None for the Unix socket, whose owner may do everything.
+    """The access rules of one Docker API listener. `authorizer` returns the local manager's authorizer, and raises StackdError
+    while the node isn't a manager. It is None for the Unix socket, whose owner may do everything.
     """
 
     def __init__(self, authorizer: Callable[[], Authorizer] | None) -> None:
         self._authorizer = authorizer
 
     def check_user(self, caller: Caller) -> None:
-        """Raise Refused("api.access.denied") unless the caller is a current user."""
+        """Raise Refused("api.access.denied") unless the Docker API caller is still a user of the cluster."""
         self._check(caller, READ_DOCKER)
 
     def check_admin(self, caller: Caller) -> None:
@@ -68,7 +68,7 @@ class DockerAccess:
         return Hijack(run)
 
     async def guard_events(self, caller: Caller, events: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
-        """Yield events until the caller is removed or gets a lower role."""
+        """Yield `docker events` items until the calling user is removed from the cluster or gets a less privileged role."""
         with suppress(Refused):
             async with aclosing(events), self._guard(caller, FOLLOW_DOCKER):
                 async for event in events:

@@ -20,7 +20,9 @@ from stackd.http.messages import RequestHead
 log = logging.getLogger(__name__)
 
 WAIT_SECONDS = 1.0
-"""Time that a request waits for its event. After that, the event is written in the background."""
+"""Time that a Docker Engine request waits for its audit event to be stored. After that, the event is written in the
+background.
+"""
 
 _HARMLESS_POSTS = ("resize", "wait")
 _FILE_READS = ("archive", "export")
@@ -37,7 +39,9 @@ def is_audited(head: RequestHead, path: tuple[str, ...]) -> bool:
 
 
 class EngineAudit:
-    """Writes the audit events of one listener. `calls` returns the node's current RPC router."""
+    """Writes audit events for the requests that one listener proxies to the Docker Engine. `calls` returns the node's current
+    RPC router.
+    """
 
     def __init__(self, calls: Callable[[], RpcRouter], node_id: Callable[[], str]) -> None:
         self._calls = calls
@@ -45,7 +49,9 @@ class EngineAudit:
         self._writing: set[asyncio.Task[None]] = set()
 
     async def record(self, caller: Caller, method: str, path: str) -> None:
-        """Record a request by its method and path. Its query and body are omitted, because they may contain passwords."""
+        """Write an audit event with a Docker request's method and path. The query and body are omitted, because they may
+        contain passwords.
+        """
         record = EngineRequestRecord(node=self._node_id(), request=f"{method} {path}")
         writing = asyncio.create_task(self._write(record, caller), name="audit of a Docker Engine request")
         self._writing.add(writing)

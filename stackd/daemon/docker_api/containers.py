@@ -25,7 +25,7 @@ _HTTP_OK = 200
 
 @dataclass(frozen=True, slots=True)
 class ExecConnection:
-    """The client side of one exec command or task request."""
+    """The client side of an exec session, which carries a command or a file copy or stats request to a task."""
 
     calls: RpcRouter
     caller: Caller
@@ -40,7 +40,9 @@ class ExecConnection:
             await self.calls.call(EXEC_INPUT, ExecInputRequest(session=self.session, end=True), self.caller)
 
     async def head(self) -> TaskResponseHead:
-        """Return the response head. Raises Refused if there is none, and Unavailable if the node disconnects."""
+        """Return the status and headers of the task's response. Raises Refused if there is none, and Unavailable if the node
+        disconnects.
+        """
         async for piece in self.pieces:
             if piece.stream == HEAD:
                 return read_head(piece.data)

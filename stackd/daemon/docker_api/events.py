@@ -7,12 +7,12 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
 QUEUE_EVENTS = 256
-"""Maximum number of events buffered for a slow client. Beyond it, the sources block."""
+"""Maximum number of events buffered for a slow `docker events` client. Beyond it, reading from the event streams blocks."""
 
 
 async def merge_streams(*sources: AsyncGenerator[bytes, None], endless: bool) -> AsyncGenerator[bytes, None]:
-    """Yield items from all sources as they arrive, until all have ended. If the sources are `endless`, stop as soon as one
-    ends, so that the client notices the failure.
+    """Yield items from several async streams as they arrive, until all have ended. If the streams are `endless`, stop as soon
+    as one ends, so that the client notices the failure.
     """
     queue: asyncio.Queue[bytes | None] = asyncio.Queue(QUEUE_EVENTS)
 

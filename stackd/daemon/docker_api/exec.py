@@ -72,7 +72,7 @@ def _decode_body(body: bytes, kind: type[Any]) -> Any:
 
 
 class ExecInstances:
-    """The exec instances of one daemon."""
+    """Tracks the `docker exec` instances that clients have created on this daemon."""
 
     def __init__(self) -> None:
         self._instances: dict[str, _Exec] = {}

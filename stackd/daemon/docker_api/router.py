@@ -69,7 +69,9 @@ _NO_LOGINS = ("", "e30=", "e30")
 """Values of X-Registry-Auth that mean no credentials. The Docker CLI sends an empty object in base64."""
 
 OVERRIDE = "x-stackd-override"
-"""Header with which a client overrides the protection of objects that a source owns."""
+"""HTTP header with which a client may change objects that are deployed from a git or directory source, which are otherwise
+protected.
+"""
 
 LIMITS = Limits(connections=1024, stalled_seconds=300.0)
 
@@ -193,7 +195,7 @@ class DockerApi:
             return (await self._engine().get(f"/networks/prune?{query}", method="POST"))["NetworksDeleted"] or []
 
     async def _record(self, request: Request, caller: Caller) -> None:
-        """Audit a request to the Docker Engine. Only managers can write events."""
+        """Write an audit event for a request to the Docker Engine. Only managers can write events."""
         path = _segments(request)
         if self._state() == MANAGER_STATE and is_audited(request.head, path):
             await self._audit.record(caller, request.head.method, quote("/".join(("", *path)), safe="/:@"))
@@ -326,7 +328,9 @@ class DockerApi:
         return Response(200, self._access.guard_events(caller, body), {"Content-Type": "application/json"})
 
     async def _container(self, request: Request, path: tuple[str, ...], word: str) -> HandlerResult:
-        """Handle a container request, either through the local Docker Engine or for a task that Docker doesn't have."""
+        """Handle a Docker container request: proxy it to the local Docker Engine, or serve it for a task on another node or a
+        process task.
+        """
         data = await self._find_remote_task(request, word)
         if data is None:
             return await self._proxy(request)

@@ -62,7 +62,9 @@ NO_TOKEN = "none-before-docker-swarm-init"
 """Placeholder that `docker swarm join-token` prints while the cluster can't be joined yet."""
 
 LEAVE_SECONDS = 20.0
-"""Timeout of the clean attempt in a forced leave. After it, the node leaves without the managers' consent."""
+"""Time that `docker swarm leave --force` spends trying to leave gracefully. After that, the node leaves without the managers'
+consent.
+"""
 
 
 class SwarmHandlers:

@@ -49,7 +49,7 @@ class Finding:
 
 
 def run_checks(facts: HostFacts) -> tuple[Finding, ...]:
-    """Run all checks and return their findings in a fixed order."""
+    """Run all `stackd doctor` checks on the collected host information, and return their findings in a fixed order."""
     return (
         _daemon(facts),
         _engine(facts),
@@ -68,13 +68,13 @@ def run_checks(facts: HostFacts) -> tuple[Finding, ...]:
 
 
 def startup_findings(findings: Sequence[Finding]) -> tuple[Finding, ...]:
-    """Return the findings to show at a node's first start: problems, then important warnings."""
+    """Return the `stackd doctor` findings to show at a node's first start: problems, then important warnings."""
     problems = [one for one in findings if one.level is Level.PROBLEM]
     return (*problems, *(one for one in findings if one.level is Level.WARNING and one.matters))
 
 
 def format_finding(finding: Finding) -> str:
-    """Format a finding and its fix as one line."""
+    """Format a `stackd doctor` finding and its suggested fix as one line."""
     return f"{finding.message} (fix: {finding.remedy})" if finding.remedy else finding.message
 
 

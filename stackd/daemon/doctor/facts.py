@@ -1,4 +1,4 @@
-"""Raw facts about a host, which `checks` evaluates."""
+"""The information that `stackd doctor` collects about a host, which the `checks` module evaluates."""
 
 from __future__ import annotations
 

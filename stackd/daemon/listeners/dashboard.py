@@ -39,7 +39,7 @@ DASHBOARD_PATH = "page"
 """URL path of the dashboard. It doesn't have to be secret, because the session cookie applies to the whole host."""
 
 CODE_SECONDS = 3600.0
-"""Lifetime of an unused invitation, which allows time to deliver it."""
+"""Lifetime of an unused dashboard invitation link, which allows time to deliver it."""
 
 _LIMITS = Limits(connections=512, head_bytes=16 * 1024, idle_seconds=60.0)
 _INVITE_HINT = "ask an admin to create a link with `stackd ui invite NAME`"
@@ -70,7 +70,9 @@ class UserClient:
 
     @property
     def _caller(self) -> Caller:
-        """Return the user as a caller. Authorization later rejects a user who has been removed since the invitation."""
+        """Return the RPC caller identity of the dashboard's user. Authorization later rejects a user who was removed after
+        being invited.
+        """
         user = self._node.view().users.get(self._name)
         principal = Principal(kind=PrincipalKind.CERTIFICATE, name=self._name)
         role = user.role if user is not None else UserRole.VIEWER
@@ -146,7 +148,9 @@ class DashboardListener:
 
 
 def build_dashboard_listener(supervisor: Supervisor, address: str, url: str) -> DashboardListener:
-    """Create a dashboard listener that follows the node's current role."""
+    """Create the dashboard's HTTP listener, which always uses the node's current role (it works only while the node is a
+    manager).
+    """
 
     def role() -> ManagerRole:
         if not isinstance(supervisor.role, ManagerRole):

@@ -27,14 +27,14 @@ from stackd.raft.consensus import Member
 ACTIVE_ROLLOUT_STATES = frozenset({RolloutState.UPDATING, RolloutState.ROLLBACK_STARTED})
 
 SLICE_ROWS = 2_000
-"""Number of rows to count before yielding to the event loop, which takes about a millisecond."""
+"""Number of cluster state rows that a metrics scrape counts (in about a millisecond) before yielding to the event loop."""
 
 _LIMITS = Limits(requests=1)
 """One request per connection, because scripts read until the connection closes."""
 
 
 class Gauges:
-    """Collects the gauges of one scrape."""
+    """Collects the Prometheus gauges for one scrape of `/metrics`."""
 
     def __init__(self) -> None:
         build = GaugeMetricFamily("stackd_build_info", "Always 1; the version is a label.", labels=["version"])
@@ -52,7 +52,7 @@ class Gauges:
 
 
 def gather_manager(role: ManagerRole, members: Sequence[Member], gauges: Gauges) -> None:
-    """Add a manager's gauges for Raft, the writer queue and agent sessions."""
+    """Add a manager's Prometheus gauges for Raft, the queue of pending state changes and agent sessions."""
     manager, log = role.manager, role.member.log_position
     gauges.number("stackd_raft_leader", "1 if this manager is the leader.", manager.managers.is_leader)
     gauges.number(

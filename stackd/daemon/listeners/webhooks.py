@@ -47,14 +47,14 @@ class WebhookHandler:
     def __init__(self, role: Callable[[], Role | None]) -> None:
         self._role = role
         self._queued_polls: dict[str, asyncio.Task[SourceView]] = {}
-        """The queued poll of each source, which hasn't started yet."""
+        """The webhook-triggered poll of each git source that is queued but hasn't started yet."""
         self._polls: set[asyncio.Task[SourceView]] = set()
         self._locks: dict[str, asyncio.Lock] = {}
         self._caller = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name=f"hook@{socket.gethostname()}"))
 
     async def handle(self, request: Request, name: str) -> Response:
-        """Trigger a poll and return 202 immediately, because git hosts time out after a few seconds. With `?wait`, return the
-        poll's result.
+        """Trigger a poll of the git repository and return 202 at once, because git hosts time out after a few seconds. With
+        `?wait`, return the poll's result.
         """
         role = self._role()
         if not isinstance(role, ManagerRole):
@@ -86,7 +86,9 @@ class WebhookHandler:
             raise _REFUSAL
 
     def _queue_poll(self, role: ManagerRole, name: str) -> asyncio.Task[SourceView]:
-        """Return a poll that starts after this call. Concurrent webhooks share one poll, which follows the running one."""
+        """Return a poll of the git source that starts after this call. Concurrent webhooks share one poll, which follows the
+        running one.
+        """
         if (poll := self._queued_polls.get(name)) is None:
             poll = self._queued_polls[name] = asyncio.create_task(self._sync(role, name), name=f"webhook of {name}")
             self._polls.add(poll)
@@ -102,7 +104,7 @@ class WebhookHandler:
 
 
 def _log_failure(poll: asyncio.Task[SourceView]) -> None:
-    """Log a failed poll, because no request may be waiting for its result."""
+    """Log a failed webhook-triggered git poll, because there may be no request waiting for its result."""
     if not poll.cancelled() and (error := poll.exception()) is not None:
         log.warning("failed to sync after a webhook: %s", error)
 

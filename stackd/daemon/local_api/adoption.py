@@ -42,7 +42,9 @@ async def plan_adoption(executor: Executor | None, request: InPlaceRequest) -> I
 
 
 async def release(executor: Executor | None, request: ReleaseRequest) -> ReleaseView:
-    """Run one step of releasing a stack's adopted containers, before or after the stack is removed."""
+    """Hand a stack's adopted containers back to Docker Compose. This runs in steps, before and after the stack is removed from
+    stackd.
+    """
     adoption: Adoption = _docker(executor).adoption
     kept = tuple(one.name for one in adoption.store.adopted if one.stack == request.stack)
     if request.step == "finish":

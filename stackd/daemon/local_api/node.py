@@ -87,7 +87,7 @@ class NodeHandlers:
         self._data_dir = supervisor.data_dir
         self._command_lock = asyncio.Lock()
         self._progress = ""
-        """Progress of the running command."""
+        """Progress message of the running node command, such as `cluster join` or `cluster leave`."""
 
     @handles(LOCAL_NODE)
     async def info(self, request: Empty, caller: Caller) -> LocalNodeView:
@@ -183,12 +183,14 @@ class NodeHandlers:
 
     @handles(TAKE_IN_PLACE)
     async def take_in_place(self, request: InPlaceRequest, caller: Caller) -> InPlaceView:
-        """Preview or offer the adoption of existing containers. Raises Refused("daemon.in_place")."""
+        """Preview or allow the takeover of existing Compose containers (`apply --in-place`). Raises
+        Refused("daemon.in_place").
+        """
         return await plan_adoption(self._supervisor.executor, request)
 
     @handles(RELEASE)
     async def release(self, request: ReleaseRequest, caller: Caller) -> ReleaseView:
-        """Release a stack's adopted containers. Raises Refused("daemon.in_place")."""
+        """Hand a stack's adopted containers back to Docker Compose (`stackd release`). Raises Refused("daemon.in_place")."""
         return await release(self._supervisor.executor, request)
 
     @handles(ATTACH)
@@ -217,7 +219,9 @@ class NodeHandlers:
 
     @contextlib.asynccontextmanager
     async def _command(self) -> AsyncIterator[None]:
-        """Hold the command lock, and clear the progress text afterwards."""
+        """Hold the lock that serializes node commands such as init, join and leave, and clear the progress message
+        afterwards.
+        """
         async with self._command_lock:
             try:
                 yield
@@ -254,7 +258,7 @@ class NodeHandlers:
         accepted(await role.manager.writer.submit(command))
 
     def _is_initialized(self) -> bool:
-        """Return True once this node is a single-node cluster whose state is at the current feature level."""
+        """Return True once this node is a single-node cluster whose state has been upgraded to this release's feature level."""
         role = self._supervisor.role
         cluster = role.manager.writer.view.cluster if isinstance(role, ManagerRole) and role.state == base.ALONE else None
         return cluster is not None and cluster.feature_level == FEATURE_LEVEL
@@ -325,8 +329,8 @@ class NodeHandlers:
     # Waiting
 
     async def _switch_role(self, settled: Callable[[], bool]) -> None:
-        """Tell the supervisor to start the next role, and wait for it. Then wait up to a timeout for `settled`. Raises the
-        error if the role can't start.
+        """Tell the supervisor to start the node's next role (such as manager or worker), and wait for it. Then wait up to a
+        timeout for the condition `settled`. Raises the error if the role can't start.
         """
         changes = self._supervisor.changes
         self._supervisor.switch_role()

@@ -48,12 +48,16 @@ class Role(Protocol):
         ...
 
     async def wait_ended(self) -> None:
-        """Wait until the role ends by itself. Raises StackdError if the daemon can't continue."""
+        """Wait until the node's role ends by itself, for example on promotion or demotion. Raises StackdError if the daemon
+        can't continue.
+        """
         ...
 
 
 class NonManagerHandlers:
-    """Control handlers of a node that isn't a manager: `Version` and `Down`. Other calls are rejected with `why`."""
+    """The Control API of a node that isn't a manager: only `Version` and `Down`. Other calls are rejected with the error
+    `why`.
+    """
 
     def __init__(self, why: Refused, version: VersionResponse, stop: Callable[[], Awaitable[None]]) -> None:
         self._why = why
@@ -92,7 +96,9 @@ IS_LOCKED = Refused("daemon.locked", "this manager is locked", hint="run `stackd
 
 
 class WaitingRole:
-    """The idle or locked role, which lasts until a user command ends it. A locked manager's agent keeps running."""
+    """The role of a node that is in no cluster or is a locked manager, until a user command ends it. A locked manager's agent
+    keeps running.
+    """
 
     def __init__(self, state: str, why: Refused, calls: RpcRouter, manager_client: ManagerClient | None = None) -> None:
         self.state = state

@@ -98,7 +98,7 @@ class CertificateRenewer:
 
     @property
     def due(self) -> Instant:
-        """Return the time of the next renewal."""
+        """Return the time at which the node's certificate is next due for renewal."""
         by_age = renew_at(self._credentials.presented, self._seed)
         return by_age if self._requested_at is None else min(by_age, self._requested_at)
 

@@ -1,4 +1,4 @@
-"""A factory that builds the Control service's handlers for each role that the node takes."""
+"""A factory that builds the handlers of the Control gRPC service (the CLI's API) for each role that the node takes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ LEAD_SECONDS = 15.0
 
 
 class NodeControl(Control):
-    """A manager's Control handlers, which allow `down` to remove everything only in a single-node cluster."""
+    """A manager's Control API handlers, which let `stackd down` remove all stacks and tasks only in a single-node cluster."""
 
     @handles(DOWN)
     async def down(self, request: DownRequest, caller: Caller) -> AsyncIterator[DownProgress]:
@@ -78,7 +78,7 @@ class ControlFactory:
     def control(
         self, manager: Manager, keys: NodeKeys, following: SourceController, contents: ContentReplicator, tags: TagResolver
     ) -> NodeControl:
-        """Build the Control handlers of a manager."""
+        """Build a manager's handlers for the Control gRPC service, which the CLI calls."""
         return NodeControl(
             identity=ManagerIdentity(
                 node_id=manager.managers.me, version=__version__, data_dir=str(self.options.data_dir), pid=os.getpid()

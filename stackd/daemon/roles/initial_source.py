@@ -1,4 +1,5 @@
-"""Registration of the source given on a manager's command line. It is sent to the current leader once, right after startup.
+"""Registers the git repository or directory given to `stackd up` as a source. It is sent to the leader once, right after
+startup.
 
 The source therefore takes effect when the user runs the command, and not on some later day when this manager becomes the
 leader.
@@ -29,12 +30,14 @@ from stackd.manager.core.writer import Writer
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1.0
-"""Retry interval for registering the source. An election may be in progress, or the disk may be full."""
+"""Retry interval for registering the git or directory source given to `stackd up`. An election may be in progress, or the disk
+may be full.
+"""
 
 
 def source_from_options(options: UpOptions, node_id: NodeId) -> Source | None:
-    """Return the source given on the command line, or None. A path is made absolute, because a later start may have another
-    working directory. Raises StackdError `source.url.*`.
+    """Return the git or directory source given on the command line, or None. A path is made absolute, because a later start may
+    have another working directory. Raises StackdError `source.url.*`.
     """
     if options.git is not None:
         return Source(
@@ -52,7 +55,9 @@ def source_from_options(options: UpOptions, node_id: NodeId) -> Source | None:
 
 
 class InitialSourceRegistration:
-    """Registers the command line's source, `asked`. `done` is set once it is stored, or immediately if there is no source."""
+    """Registers `asked`, the git or directory source given to `stackd up`. `done` is set once it is stored, or at once if there
+    is none.
+    """
 
     def __init__(self, asked: Source | None) -> None:
         self.asked = asked
@@ -61,7 +66,9 @@ class InitialSourceRegistration:
             self.done.set()
 
     async def record(self, writer: Writer) -> None:
-        """Store the source through the local manager, which is the leader. Raises the error if the source is rejected."""
+        """Store the git or directory source given to `stackd up` while this manager is the leader. Raises the error if it is
+        rejected.
+        """
         while self.asked is not None and not self.done.is_set():
             try:
                 accepted(await writer.submit(PutSource(source=self.asked, principal=SYSTEM)))
@@ -73,7 +80,9 @@ class InitialSourceRegistration:
                 await asyncio.sleep(RETRY_SECONDS)
 
     async def send_to_leader(self, managers: ManagerPeers, material: Callable[[], TlsMaterial]) -> None:
-        """Send the source to the leader, retrying while another manager leads."""
+        """Send the git or directory source given to `stackd up` to the leader, retrying as long as another manager is the
+        leader.
+        """
         while self.asked is not None and not self.done.is_set():
             try:
                 if (leader := managers.remote_leader()) is not None:

@@ -95,8 +95,8 @@ class ManagerRole:
         renew_expired: Callable[[], None],
         called: CallObserver | None,
     ) -> None:
-        """`called` is invoked for each RPC. `renew_expired` renews this node's expired certificate without contacting a
-        peer.
+        """Create the manager role. `called` is invoked for each RPC. `renew_expired` renews this node's expired certificate
+        without contacting a peer.
         """
         self.manager = manager
         self.member = member
@@ -220,7 +220,7 @@ async def run_manager(
     controls: ControlFactory,
     carrier: ContentFetcher,
 ) -> AsyncIterator[ManagerRole]:
-    """Run a manager inside the block. `carrier` fetches content to this node. Raises StackdError if startup fails."""
+    """Run a manager inside the `with` block. `carrier` downloads blobs to this node. Raises StackdError if startup fails."""
     copy = CaCopy(home.path)
 
     def renew_expired() -> None:
@@ -268,7 +268,7 @@ async def run_manager(
 
 
 def _make_hold_client(network: ManagerNetwork | None) -> Hold:
-    """Return a function that asks another manager to store content."""
+    """Return a function that asks another manager to store a copy of a blob."""
 
     async def hold(address: str, request: HoldContentsRequest) -> ContentsHeld:
         assert network is not None
@@ -300,7 +300,9 @@ async def _run_background_tasks(
 
 
 async def ignore_shutdown_errors(life: Coroutine[Any, Any, None], ending: asyncio.Event) -> None:
-    """Await `life`, ignoring a StackdError raised after `ending` is set, so that it does not affect the next role."""
+    """Await the background task `life`. Ignore a StackdError raised during role shutdown (`ending` is set), so that the next
+    role can start.
+    """
     try:
         await life
     except* StackdError as errors:
@@ -310,7 +312,9 @@ async def ignore_shutdown_errors(life: Coroutine[Any, Any, None], ending: asynci
 
 
 class _StoreHolder:
-    """Holder of the store that peer certificates are checked against. The store is empty until the log is open."""
+    """A reference to the cluster state that peer certificates are checked against. The state is empty until the Raft log is
+    open.
+    """
 
     def __init__(self) -> None:
         self.store = Store()

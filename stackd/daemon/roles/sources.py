@@ -42,7 +42,9 @@ log = logging.getLogger(__name__)
 
 
 class MountedFileStore:
-    """Storage for the files that stacks from git mount, from which nodes fetch them. Implements `gitops.mounted.Shelf`."""
+    """Stores the repository files that stacks deployed from git bind-mount, so that nodes can download them. Implements
+    `gitops.mounted.Shelf`.
+    """
 
     def __init__(self, store: ContentStore) -> None:
         self._store = store
@@ -55,7 +57,9 @@ class MountedFileStore:
 
 
 class HostLabelledOrigin:
-    """Origin wrapper that adds the host name to errors, because SSH keys, known hosts and networks differ by manager."""
+    """Wraps a git source's reader to add the host name to its errors, because SSH keys, known hosts and networks differ by
+    manager.
+    """
 
     def __init__(self, host_name: Callable[[], str], origin: SnapshotProvider) -> None:
         self._host_name = host_name
@@ -77,14 +81,16 @@ class HostLabelledOrigin:
 
 
 REGISTER_TIMEOUT_SECONDS = 10.0
-"""Maximum time that the first poll waits for the leader's own agent. Without a node, all tasks would briefly be pending."""
+"""Maximum time that a source's first sync waits for the leader's own agent to register. Without a node, all tasks would briefly
+be pending.
+"""
 
 START_TIMEOUT_SECONDS = REGISTER_TIMEOUT_SECONDS + 5.0
 """Maximum time that a sync request waits for source polling to start."""
 
 
 RESUME_SECONDS = 1.0
-"""Minimum delay between attempts to resume a suspended source, so that a full disk does not cause a busy loop."""
+"""Minimum delay between attempts to resume a suspended git source, so that a full disk does not cause a busy loop."""
 
 MIRRORS = "git"
 """Subdirectory of the data directory that holds one mirror for each git source."""
@@ -118,7 +124,7 @@ class SourceController:
         self._writer, self._contents, self._tags = writer, contents, tags
 
     async def run(self) -> None:
-        """Keep a poller running for each source in the store, until cancelled or stopped."""
+        """Keep a poller running for each git or directory source in the cluster state, until cancelled or stopped."""
         assert self._writer is not None
         writer = self._writer
         await self._wait_for_agent(writer)
@@ -144,11 +150,11 @@ class SourceController:
             self._sources = SourceRunners()
 
     async def raise_if_refused(self) -> None:
-        """Raise the error if the cluster refuses the source named on the command line. Retrying cannot help."""
+        """Raise the cluster's error if it refused the git or directory source given to `stackd up`. Retrying cannot help."""
         raise await self._refusals.get()
 
     async def _reconcile_pollers(self, writer: Writer) -> None:
-        """Start and stop pollers to match the sources in the store."""
+        """Start and stop pollers so that each active git or directory source in the cluster state has one."""
         async with self._lock:
             wanted = {source.name: source for source in active_sources(writer.view)}
             level = writer.view.cluster.feature_level if writer.view.cluster is not None else 0
@@ -177,7 +183,9 @@ class SourceController:
             )
 
     async def _resume_due(self, writer: Writer) -> None:
-        """Resume the sources whose suspension has expired. A failed write is retried on the next pass."""
+        """Resume syncing the git or directory sources whose suspension has expired. A failed write is retried on the next
+        pass.
+        """
         now = self._clock.now()
         for name in [name for name, until in _resume_times(writer.view).items() if until <= now]:
             try:
@@ -186,7 +194,7 @@ class SourceController:
                 log.info("failed to resume source: source=%s code=%s", name, error.code)
 
     async def _wait_for_change(self, writer: Writer, seen: int, running: asyncio.Task[None]) -> None:
-        """Wait until an entry after `seen` is applied, a suspension expires, or polling stops."""
+        """Wait until a Raft entry after index `seen` is applied, a source's suspension expires, or source polling stops."""
         due = min(_resume_times(writer.view).values(), default=None)
         seconds = None if due is None else max(RESUME_SECONDS, (due - self._clock.now()) / SECOND)
         changed = asyncio.ensure_future(writer.applied.wait_past(seen))
@@ -196,7 +204,7 @@ class SourceController:
             changed.cancel()
 
     async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool, insist: bool) -> None:
-        """Poll a source now. Raises Refused("source.suspended"), or the errors of `SourceRunners.sync_now`."""
+        """Poll a git or directory source now. Raises Refused("source.suspended"), or the errors of `SourceRunners.sync_now`."""
         assert self._writer is not None
         known = self._writer.view.sources.get(source)
         if known is not None and known.suspension is not None:
@@ -223,9 +231,10 @@ class SourceController:
 
 
 def active_sources(view: View) -> list[Source]:
-    """Return the sources that are not suspended, normalized so that any difference requires a new poller.
+    """Return the git and directory sources that aren't suspended, normalized so that any difference means that the poller must
+    be restarted.
 
-    A git source without its own allow list gets the cluster's.
+    A git source without its own list of allowed host paths gets the cluster's.
     """
     allowed = view.cluster.allowed if view.cluster is not None else EVERYTHING
     bound = [
@@ -245,7 +254,7 @@ def _remove_stale_mirrors(home: Path, sources: Container[str]) -> None:
 
 
 def _resume_times(view: View) -> dict[str, Instant]:
-    """Return the time at which each temporarily suspended source is resumed."""
+    """Return the time at which syncing resumes for each git or directory source that is suspended temporarily."""
     suspended = ((source.name, source.suspension) for source in view.sources.values())
     return {name: suspension.until for name, suspension in suspended if suspension is not None and suspension.until}
 
@@ -266,13 +275,15 @@ def create_runner(
     contents: ContentReplicator | None = None,
     tags: TagResolver | None = None,
 ) -> SourceRunner:
-    """Create the poller of a source on this node.
+    """Create the poller of a git or directory source on this node.
 
     `contents` stores the files that stacks mount; with None, stacks cannot mount files. `tags` resolves image tags.
     """
 
     def host_name() -> str:
-        """Return this host's name for error messages, or "" if it is the only manager. Another leader may not fail alike."""
+        """Return this host's name for git sync errors, which may be specific to this manager, or "" if it is the only
+        manager.
+        """
         return node_name(writer.view, node) if _count_managers(writer.view) > 1 else ""
 
     try:
@@ -297,7 +308,9 @@ def _count_managers(view: View) -> int:
 def _origin_on(
     node: NodeId, source: Source, options: UpOptions, writer: Writer, key: RootKey, contents: ContentReplicator | None
 ) -> SnapshotProvider:
-    """Return the origin of a source. A directory is read only on the node that added it: other nodes may have stale copies."""
+    """Return the reader for a git or directory source. A directory is read only on the node that added it: other nodes may have
+    stale copies.
+    """
     if source.kind is SourceKind.DIRECTORY and source.node != node and (source.node or _count_managers(writer.view) > 1):
         return UnreadableOrigin(
             _remote_directory_error(source.location, node_name(writer.view, source.node) if source.node else "")
@@ -313,7 +326,7 @@ def _remote_directory_error(path: str, owner: str) -> StackdError:
 
 
 class UnreadableOrigin:
-    """Origin of a source that this node cannot read. Every poll raises the same error."""
+    """Placeholder reader for a git or directory source that this node cannot read. Every poll raises the same error."""
 
     def __init__(self, why: StackdError) -> None:
         self._error = why

@@ -63,7 +63,7 @@ class ClusterMembership:
 
 
 class Supervisor:
-    """Runs the node's roles in sequence, from `run` until `stop`."""
+    """Runs the node's roles (idle, locked, worker or manager) one after another, from `run` until `stop`."""
 
     def __init__(
         self, options: UpOptions, data_dir: DataDir, stop: Callable[[], Awaitable[None]], metrics: Metrics | None = None
@@ -94,7 +94,7 @@ class Supervisor:
         self.welcomed = asyncio.Event()
         """Set once a manager has sent this node its configuration."""
         self._failure: StackdError | None = None
-        """The reason why the supervisor stopped."""
+        """The error that stopped the node's role supervisor, if any."""
 
     # Interface for commands and the local API
 
@@ -111,17 +111,21 @@ class Supervisor:
         return self._changes.index
 
     async def wait_past(self, changes: int) -> None:
-        """Wait until the number of role changes exceeds `changes`. Raises StackdError if the supervisor stops first."""
+        """Wait until the node has changed its role more than `changes` times. Raises StackdError if the role supervisor stops
+        first.
+        """
         await self._changes.wait_past(changes)
         self.check()
 
     def check(self) -> None:
-        """Raise the reason as a StackdError if the supervisor has stopped, so that waiting callers fail."""
+        """Raise a StackdError with the reason if the node's role supervisor has stopped, so that callers waiting for a role
+        fail.
+        """
         if self._failure is not None:
             raise self._failure.with_traceback(None)
 
     def switch_role(self) -> None:
-        """Switch to the role that the changed data directory now specifies."""
+        """Switch the node to the role (such as worker or manager) that its data directory now specifies."""
         self._switch_requested.set()
 
     def leave_cluster(self) -> None:
@@ -183,13 +187,13 @@ class Supervisor:
         self._end(_stopping())
 
     def _end(self, why: StackdError) -> None:
-        """Record why the supervisor stopped, and wake all waiters."""
+        """Record why the node's role supervisor stopped, and wake all callers that are waiting for a role change."""
         self._failure = why
         self.current_role = None
         self._changes.advance(self._changes.index + 1)
 
     async def _run_roles(self) -> None:
-        """Run one role after another until stopped."""
+        """Run the node's current role (idle, locked, worker or manager), then each following one, until the daemon stops."""
         async with asyncio.TaskGroup() as group:
             while not self._stopping:
                 self._switch_requested.clear()
@@ -245,7 +249,9 @@ class Supervisor:
 
     @asynccontextmanager
     async def _next_role(self) -> AsyncIterator[Role]:
-        """Run the role that the data directory specifies, for the duration of the block."""
+        """Run the node in the role (idle, locked, worker or manager) that its data directory specifies, inside the `with`
+        block.
+        """
         data_dir = self.data_dir
         if data_dir.mode is NodeMode.MANAGER and self._is_demoted():
             data_dir.remove_manager_state()
@@ -292,7 +298,9 @@ class Supervisor:
         return tuple(str(ManagerAddress.parse(address)) for address in self.options.managers)
 
     def _ensure_membership(self) -> ClusterMembership:
-        """Return the node's membership, creating it if necessary. The node must have a certificate."""
+        """Return the node's certificate, its renewer and the manager client, creating them on first use. The node must have a
+        certificate.
+        """
         credentials = self.data_dir.credentials
         assert credentials is not None
         if self.membership is None or self.membership.credentials is not credentials:
@@ -308,7 +316,9 @@ class Supervisor:
             await role.wait_registered()
 
     async def _wait_for_role_end(self, role: Role) -> bool:
-        """Wait until the role should change. Return True if the current role ended by itself."""
+        """Wait until the node should change its role. Return True if the current role ended by itself, as on a promotion or
+        demotion.
+        """
         turned, over = asyncio.ensure_future(self._switch_requested.wait()), asyncio.ensure_future(role.wait_ended())
         try:
             await asyncio.wait((turned, over), return_when=asyncio.FIRST_COMPLETED)
@@ -410,8 +420,8 @@ class Supervisor:
 
 
 def reason_of(errors: ExceptionGroup[Exception]) -> StackdError | None:
-    """Return the first StackdError in the group, or None if the group contains an unexpected exception, whose traceback must be
-    kept.
+    """Return the first StackdError in an exception group, or None if it contains an unexpected exception, whose traceback must
+    be kept.
     """
     ours, bugs = errors.split(StackdError)
     if ours is None or bugs is not None:

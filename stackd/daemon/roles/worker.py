@@ -51,7 +51,7 @@ class WorkerRole:
         return await self._manager_client.stream()
 
     def certificate_renewed(self) -> None:
-        """Notify the role of a renewed certificate, which may be a manager certificate."""
+        """Notify the worker that its certificate was renewed. If the new one has the manager role, the promotion can begin."""
         self._renewed.set()
 
     async def wait_ended(self) -> None:

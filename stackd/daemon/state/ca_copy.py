@@ -36,7 +36,7 @@ class CaCopy:
         self._path = data_dir / DIRECTORY / _NAME
 
     def follow(self, writer: Writer) -> None:
-        """Save the current CA record, and every later change to it."""
+        """Save the cluster's CA record to this manager's disk, now and whenever it changes."""
         if (authority := writer.view.authority) is not None:
             self.save(authority)
         writer.listen(self._on_changes)
@@ -47,7 +47,7 @@ class CaCopy:
                 self.save(row)
 
     def save(self, authority: CertificateAuthority) -> None:
-        """Replace the copy. If the write fails, log the error and keep the old copy."""
+        """Replace the on-disk copy of the cluster CA. If the write fails, log the error and keep the old copy."""
         try:
             write_private(self._path, encode(authority))
         except OSError as error:

@@ -42,7 +42,9 @@ class NodeMode(enum.StrEnum):
 
 
 class DataDir:
-    """The data directory at `path`. The caller must hold its lock."""
+    """The node's data directory at `path`, with its identity, certificates and Raft log. The caller must hold the directory's
+    lock.
+    """
 
     def __init__(self, path: Path) -> None:
         """Load the data directory. Raises StackdError("daemon.identity.damaged"), the errors of `Credentials.load`, or
@@ -124,7 +126,9 @@ class DataDir:
     # Cluster membership
 
     def joining_key(self) -> NodeKey:
-        """Return the key to join with. It is reused until a join succeeds, so that retries count as the same node."""
+        """Return the private key for a cluster join request. It is reused until a join succeeds, so that retries count as the
+        same node.
+        """
         path = self.path / _JOINING_KEY
         if path.exists():
             return NodeKey.load(path.read_bytes())

@@ -55,10 +55,10 @@ def new_identity(entropy: Entropy, executor: str) -> Identity:
 
 
 def save_identity(data_dir: Path, identity: Identity) -> None:
-    """Write the identity file atomically and durably."""
+    """Write the node's identity to `node.json` atomically and durably."""
     write_atomic(data_dir / _NAME, msgspec.json.format(msgspec.json.encode(identity)) + b"\n", durable=True)
 
 
 def forget_identity(data_dir: Path) -> None:
-    """Delete the identity file."""
+    """Delete the node's identity file, `node.json`."""
     (data_dir / _NAME).unlink(missing_ok=True)

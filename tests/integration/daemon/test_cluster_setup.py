@@ -118,7 +118,7 @@ def test_cluster_init_on_a_single_node_does_not_restart_its_tasks() -> None:
         assert {(task.id, task.pid) for task in node.tasks("shop_sleeper")} == before
 
 
-def test_metrics_cover_raft_agents_steps_tasks_and_calls() -> None:
+def test_prometheus_metrics_cover_raft_agents_the_decision_engine_tasks_and_rpcs() -> None:
     with cluster_of(1, started=False) as cluster:
         node = cluster[0]
         node.options = ("--metrics-addr", "127.0.0.1:9323")

@@ -67,7 +67,7 @@ async def failing() -> None:
         raise Unavailable("raft.closed", "the member is not running") from None
 
 
-def test_task_error_is_ignored_only_while_its_role_is_ending() -> None:
+def test_background_task_error_is_ignored_only_while_the_manager_role_shuts_down() -> None:
     async def main(*, ending: bool) -> None:
         over = asyncio.Event()
         async with asyncio.TaskGroup() as group:

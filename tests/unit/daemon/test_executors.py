@@ -60,23 +60,23 @@ def test_docker_host_precedence_is_option_then_saved_then_environment_then_defau
     assert docker_host(options(tmp_path, docker_host="unix:///mine"), remembered) == "unix:///mine"
 
 
-def test_auto_selects_the_process_executor_without_docker(tmp_path: Path) -> None:
+def test_executor_autodetection_selects_the_process_executor_without_docker(tmp_path: Path) -> None:
     assert choose_executor(options(tmp_path), None, tasks_known=False) == "process"
 
 
-def test_auto_ignores_a_regular_file_at_the_docker_socket_path(tmp_path: Path, usual_socket: Path) -> None:
+def test_executor_autodetection_ignores_a_regular_file_at_the_docker_socket_path(tmp_path: Path, usual_socket: Path) -> None:
     usual_socket.write_text("")
     assert choose_executor(options(tmp_path), None, tasks_known=False) == "process"
 
 
-def test_auto_selects_docker_only_if_it_responds(tmp_path: Path, usual_socket: Path) -> None:
+def test_executor_autodetection_selects_docker_only_if_it_responds(tmp_path: Path, usual_socket: Path) -> None:
     with fake_engine(usual_socket):
         assert choose_executor(options(tmp_path), None, tasks_known=False) == "docker"
     # the socket exists, but nothing is listening
     assert choose_executor(options(tmp_path), None, tasks_known=False) == "process"
 
 
-def test_auto_selects_docker_for_an_explicit_address_even_if_it_is_down(
+def test_executor_autodetection_selects_docker_for_an_explicit_address_even_if_it_is_down(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert choose_executor(options(tmp_path, docker_host="unix:///not/there/yet"), None, tasks_known=False) == "docker"
@@ -97,7 +97,7 @@ def test_executor_can_change_only_when_no_tasks_remain(tmp_path: Path) -> None:
     assert "--executor docker" in (refused.value.hint or "")
 
 
-def test_build_executor_creates_the_kind_named_in_the_identity(tmp_path: Path) -> None:
+def test_build_executor_creates_the_executor_type_saved_in_the_node_identity(tmp_path: Path) -> None:
     assert isinstance(build_executor(identity("docker", "unix:///run/docker.sock"), tmp_path), DockerExecutor)
     assert isinstance(build_executor(identity("process"), tmp_path), ProcessExecutor)
 

@@ -109,7 +109,7 @@ def test_backup_and_force_new_refuse_a_node_that_is_not_a_manager(tmp_path: Path
         assert refused.value.code == "daemon.not_a_manager"
 
 
-def test_force_new_starts_a_new_membership_epoch(manager: Path) -> None:
+def test_cluster_force_new_starts_a_new_raft_membership_epoch(manager: Path) -> None:
     identity = force_new(manager)
     home = DataDir(manager)
     keys = home.open_keys()

@@ -118,7 +118,9 @@ def rotate(invocation: Invocation, ca_cert: str | None, ca_key: str | None, deta
 
 
 def _reissue_own_context(invocation: Invocation, daemon: Daemon) -> Context | None:
-    """Reissue the caller's context under the new root certificate. Return None if the command was run without a context."""
+    """Reissue the caller's context (remote access credentials) under the new root certificate. Return None if no context is in
+    use.
+    """
     if not invocation.selected_context:
         return None
     current, key = load_context(invocation.selected_context, invocation.environment), NodeKey.create()

@@ -115,7 +115,9 @@ def init(
 
 
 def _check_no_main_source(daemon: Daemon) -> None:
-    """Raise Refused if `stackd up` has already created the main source. This is checked before the cluster is initialized."""
+    """Raise Refused if `stackd up` has already created the deployment source named "main". This is checked before the cluster
+    is initialized.
+    """
     sources = daemon.call(SOURCES, Empty()).items if daemon.call(LOCAL_NODE, Empty()).state == _ALONE else ()
     if main := next((one for one in sources if one.name == MAIN), None):
         hint = f"run `stackd cluster init` without --git, then `stackd source update {MAIN} --git URL` to change the source"
@@ -180,7 +182,7 @@ def join(
 
 
 def _poll_join(daemon: Daemon, joined: Future[LocalNodeView]) -> PollResult:
-    """Poll the progress of a join. The join is done when the node is ready or the request has failed."""
+    """Poll the progress of joining a cluster. The join is done when the node is ready or the request has failed."""
     local_node = daemon.call(LOCAL_NODE, Empty())
     if joined.done() and joined.exception() is not None:
         return PollResult({}, True)

@@ -158,7 +158,7 @@ def update(
 
 
 def _check_entry(value: str) -> None:
-    """Raise BadParameter unless the `--entry` value is "on", "off" or a pair of ports."""
+    """Raise BadParameter unless `--entry`, which makes a node an HTTP ingress, is "on", "off" or a pair of ports."""
     ports = [int(part) for part in value.split(":") if part.isdecimal()]
     if value not in ("on", "off") and (value.count(":") != 1 or len(ports) != 2 or not all(0 < port < 65536 for port in ports)):
         raise click.BadParameter(f'"{value}" must be on, off or two ports such as 8080:8443', param_hint="--entry")

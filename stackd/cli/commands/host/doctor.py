@@ -100,7 +100,7 @@ def _record(finding: Finding) -> dict[str, str]:
 
 
 def _format_findings(findings: Sequence[Finding]) -> str:
-    """Format the findings as a table, with the suggested fix below each finding."""
+    """Format the results of `stackd doctor` as a table, with the suggested fix below each finding."""
 
     def rows() -> Iterator[tuple[str, str, str]]:
         for one in findings:

@@ -23,8 +23,8 @@ class DaemonProgressPrinter:
     """Prints daemon startup and service progress. Implements `stackd.daemon.Observer`."""
 
     def __init__(self, connect: Callable[[str], Daemon], *, watches: bool = True, interactive: bool = False) -> None:
-        """Set up the printer. `watches` adds service progress to the daemon's messages; `interactive` adds a note about
-        Ctrl-C.
+        """Set up the output of `stackd up`. `watches` adds service progress to the daemon's messages; `interactive` adds a note
+        about Ctrl-C.
         """
         self._connect = connect
         self._watches = watches
@@ -52,7 +52,7 @@ class DaemonProgressPrinter:
         click.echo(message, err=True)
 
     def close(self) -> None:
-        """Stop watching the services. Nothing is printed afterwards."""
+        """Stop watching the services' progress for `stackd up`. Nothing is printed afterwards."""
         if self._client is not None and self._watcher is not None:
             self._client.close()
             self._watcher.join(timeout=2)

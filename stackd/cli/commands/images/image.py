@@ -203,7 +203,7 @@ def prune(invocation: Invocation, loaded: bool) -> None:
 
 
 def _print_progress_and_images(invocation: Invocation, progress: Iterator[ImageProgress]) -> None:
-    """Print the progress of a pull or load, then a table of the resulting images."""
+    """Print the progress of an image pull or load, then a table of the resulting images."""
     received = []
     for one in progress:
         if one.image is not None:

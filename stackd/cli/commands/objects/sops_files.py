@@ -88,7 +88,7 @@ def cluster_key(invocation: Invocation) -> str:
 
 
 def data_key(invocation: Invocation, file: EncryptedFile) -> bytes:
-    """Decrypt the file's data key with one of the user's own age keys, or else through the cluster."""
+    """Decrypt a SOPS file's data key with one of the user's own age keys, or else ask the cluster to decrypt it."""
     own = file.data_key(tuple(_own_identities(invocation.environment)))
     if own is not None:
         return own
@@ -148,7 +148,7 @@ def _private_directory(environment: Mapping[str, str]) -> Iterator[Path]:
 
 
 def _exit_on_signal(number: int, _frame: FrameType | None) -> None:
-    """Turn a signal into SystemExit, so that the temporary plaintext is removed."""
+    """Turn a signal into SystemExit, so that the temporary decrypted copy of the secret file is removed."""
     raise SystemExit(128 + number)
 
 

@@ -254,7 +254,7 @@ def _assignments(entries: tuple[str, ...]) -> tuple[str, ...]:
 def _apply_extra_options(
     spec: dict[str, Any], *, image: str | None, args: str | None, replicas: int | None, force: bool
 ) -> dict[str, Any]:
-    """Apply the update options that aren't in the option table to `spec`, and return it."""
+    """Apply the `service update` options that `option_table` doesn't define to the service `spec`, and return it."""
     from stackd.spec.shorthand import command
 
     task, mode = spec["TaskTemplate"], spec["Mode"]

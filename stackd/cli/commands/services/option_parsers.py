@@ -48,7 +48,7 @@ def _fields(text: str, known: str) -> list[tuple[str, str]]:
 
 
 def _last_value(fields: Iterable[tuple[str, str]], *names: str) -> str:
-    """Return the last value of a field with any of the given names, or ""."""
+    """Return the last value that a `key=value,...` option gives for any of the field names, or ""."""
     return next((value for key, value in reversed(list(fields)) if key in names), "")
 
 

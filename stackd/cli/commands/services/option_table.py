@@ -48,12 +48,12 @@ class ListOption(ServiceOption):
 
 @dataclass(frozen=True, slots=True)
 class MappingOption(ServiceOption):
-    """A repeatable service option that sets entries of a mapping."""
+    """A repeatable service option, such as `--label`, that sets key-value pairs in the service spec."""
 
 
 @dataclass(frozen=True, slots=True)
 class FlagOption(ServiceOption):
-    """A boolean service option. When it is set, its field gets the value of `read("")`."""
+    """A boolean service option. When the flag is given, its field in the service spec is set to the result of `read("")`."""
 
 
 def _port_key(port: Body) -> str:
@@ -363,7 +363,9 @@ def _normalize_flag(arg: str, flags: Mapping[str, click.Option]) -> Iterator[str
 
 
 def create_options(command: Decorated) -> Decorated:
-    """Add every option in SETTINGS to a command. The command receives them as keyword arguments for `apply_options`."""
+    """Add all `docker service create` options (SETTINGS) to a command, which receives them as keyword arguments for
+    `apply_options`.
+    """
     for one in reversed(SETTINGS):
         command = _option(
             one, _RENAMED_IN_CREATE.get(one.name, one.name), repeatable=isinstance(one, ListOption | MappingOption)

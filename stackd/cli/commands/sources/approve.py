@@ -49,7 +49,7 @@ def approve(invocation: Invocation, source: str, commit: str, now: bool, detach:
 
 
 def _find_pending_source(daemon: Daemon, name: str, now: bool) -> SourceView:
-    """Return the source whose commit is waiting for approval or, with `now`, for a deployment window.
+    """Return the git source whose commit is waiting for approval or, with `now`, for a deployment window.
 
     Raises NotFound if there is none, or Refused if there are several.
     """

@@ -51,7 +51,9 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
 
 
 def _find_revision(revisions: Sequence[RevisionView], name: str) -> RevisionView:
-    """Return the latest revision whose commit or ID starts with `name`. A commit may have been deployed more than once."""
+    """Return the latest deployed revision whose commit or ID starts with `name`. A commit may have been deployed more than
+    once.
+    """
     found = next((one for one in revisions if one.commit.startswith(name)), None)
     found = found or next((one for one in revisions if one.id.startswith(name)), None)
     if found is None:
@@ -84,7 +86,7 @@ def _subject(revision: RevisionView) -> str:
 
 
 def _earlier_commits_suffix(others: int) -> str:
-    """Format the number of earlier commits that were fetched in the same poll as a revision."""
+    """Return a suffix such as " (with 2 earlier commits)" for a deployment that covered several new git commits at once."""
     return f" (with {count(others, 'earlier commit')})" if others else ""
 
 
@@ -93,7 +95,9 @@ def _duration(revision: RevisionView) -> str:
 
 
 def format_revision(revision: RevisionView, now: Instant, earlier: Sequence[RevisionView] = ()) -> str:
-    """Format a revision with its changes and their source lines. `earlier` holds previous deployments of the same commit."""
+    """Format a deployed revision with its changes and their stack file lines. `earlier` holds previous deployments of the same
+    commit.
+    """
     is_deployed = bool(revision.id)
     lines = {
         "Revision": revision.commit,
@@ -132,7 +136,7 @@ def _evidence(one: EvidenceView) -> Iterator[str]:
 
 
 def change_line(change: RevisionChangeView) -> str:
-    """Format a change as a line such as `~ shop_web image: v1 -> v2 (shop/stack.yaml:6)`."""
+    """Format a change to a service as a line such as `~ shop_web image: v1 -> v2 (shop/stack.yaml:6)`."""
     sign = {"create": "+", "remove": "-"}.get(change.action, "~")
     values = f": {change.before} -> {change.after}" if change.before or change.after else ""
     position = f"  ({change.file}:{change.line})" if change.file else ""

@@ -1,4 +1,4 @@
-"""`stackd diff` and `stackd rollback`: compare two revisions, or roll back to an earlier one."""
+"""`stackd diff` and `stackd rollback`: compare two deployed revisions of the stacks, or roll back to an earlier one."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def rollback(invocation: Invocation, revision: str, source: str, approve_prune: 
 
 
 def _rollback_message(done: RollbackRevisionResponse) -> str:
-    """Return a message that names the rollback's target revision and says how long the source is held there."""
+    """Return a message that names the revision that was rolled back to, and says how long syncing from git stays paused."""
     to, source = done.revision.commit[:_REVISION], done.revision.source
     if not source or done.left == done.revision.commit:
         return f"Rolled back to {to}."

@@ -228,7 +228,9 @@ def notify(ctx: click.Context, invocation: Invocation, name: str) -> None:
 
 
 def _save_source(invocation: Invocation, request: PutSourceRequest, *, detach: bool) -> None:
-    """Save a source and print the result of its first sync, so that errors such as bad credentials are reported immediately."""
+    """Save a git source and print the result of its first sync, so that errors such as bad credentials are reported
+    immediately.
+    """
     sync_error: StackdError | None = None
     with invocation.daemon() as daemon:
         one = daemon.call(PUT_SOURCE, request)

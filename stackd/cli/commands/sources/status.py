@@ -1,4 +1,6 @@
-"""`stackd status` and `stackd sync`: show the sync status of the cluster, and trigger a sync."""
+"""`stackd status` and `stackd sync`: show whether the cluster matches its git repositories or directories, and trigger a
+sync.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +76,7 @@ def sync(invocation: Invocation, source: str, approve_prune: bool, adopt: bool, 
 def wait_for_sources(
     daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
 ) -> None:
-    """Wait until the services of `source` (of all sources if "") converge.
+    """Wait until the services deployed from the git or directory source `source` (from all sources if "") converge.
 
     Raises the same errors as `wait_for`. Also raises RolledBack if the current commit is reverted, or was rolled back earlier
     and so isn't retried.
@@ -121,7 +123,9 @@ def format_status(status: StatusView, now: Instant) -> str:
 
 
 def _newer_image_line(image: NewerImageView) -> str:
-    """Format a notice about a newer image, with the services that use the old one and the command to update the first."""
+    """Format a notice that a newer image is available. It lists the services on the old image, and a command to update the
+    first of them.
+    """
     command = f"`stackd service update --image {image.image} {image.services[0]}`"
     return f"Newer image: {image.image} ({', '.join(image.services)}); to update, run {command}"
 
@@ -142,7 +146,9 @@ def _summary_lines(status: StatusView, now: Instant) -> str:
 
 
 def _backups(backups: tuple[BackupView, ...], now: Instant) -> str:
-    """Summarize volume backups: the number of volumes, the age of the oldest latest backup, and how many have none."""
+    """Summarize volume backups: the number of volumes, the longest time since any volume's last backup, and how many were never
+    backed up.
+    """
     never = sum(one.at is None for one in backups)
     made = [one.at for one in backups if one.at is not None]
     parts = [count(len(backups), "volume")]

@@ -138,8 +138,8 @@ def apply(
 
 
 def _plan(daemon: Daemon, files: tuple[StackFile, ...], *, adopt: bool) -> PlanView:
-    """Request a plan, so that removals are known before anything changes. Raises Refused if the cluster would reject the
-    files.
+    """Request a dry run of the deployment, so that service removals are known in advance. Raises Refused if the cluster would
+    reject the files.
     """
     stacks, paths = tuple(file.spec for file in files), tuple(file.path for file in files)
     request = PlanRequest(stacks=stacks, files=paths, adopt=adopt, brief=True)
@@ -187,7 +187,7 @@ def _confirm(
 
 
 def _adopted_stacks(daemon: Daemon, files: tuple[StackFile, ...]) -> tuple[str, ...]:
-    """Describe each stack in `files` that currently belongs to a source, as "stack NAME from source SOURCE"."""
+    """Describe each stack in `files` that a git or directory source currently manages, as "stack NAME from source SOURCE"."""
     ours = {file.spec.name for file in files}
     return tuple(
         f"stack {stack.name} from source {stack.source}"
@@ -201,7 +201,9 @@ def _print_summary(response: ApplyResponse, plan: PlanView) -> None:
 
 
 def _print_held_back(daemon: Daemon) -> None:
-    """Print a notice if stack removals are held back. Errors are ignored, because the apply itself has already converged."""
+    """Print a notice if stack removals are waiting for approval. Errors are ignored, because the deployment itself has already
+    converged.
+    """
     with contextlib.suppress(StackdError):
         if held_back := daemon.call(STATUS, Empty()).held_back:
             click.echo(f"Removal held back: {', '.join(held_back)}; run `stackd status` for details.", err=True)

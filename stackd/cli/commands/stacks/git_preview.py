@@ -1,6 +1,7 @@
-"""Previews local stack files as a git source would deploy them, for `stackd plan`.
+"""Previews local stack files as they would be deployed from git, for `stackd plan`.
 
-For a git source, read-only bind mounts of repository files become content that nodes fetch, rather than host directories.
+In a stack deployed from git, read-only bind mounts of repository files are downloaded by each node, rather than read from its
+host.
 """
 
 from __future__ import annotations
@@ -23,8 +24,8 @@ from stackd.spec.stack import Mount, MountType, ServiceSpec, StackSpec
 
 
 def as_committed(files: Sequence[StackFile], daemon: Daemon) -> tuple[StackSpec, ...]:
-    """Return the specs of `files`. In stacks that a git source owns, convert read-only mounts of repository files to fetched
-    content.
+    """Return the specs of `files`. In stacks deployed from git, convert read-only mounts of repository files to blobs that
+    nodes download.
 
     Raises StackdError if mounted files can't be distributed to nodes.
     """
@@ -76,7 +77,7 @@ def _committed(file: StackFile) -> StackSpec:
 
 
 class _DigestOnlyStore:
-    """A content store that computes digests but stores nothing. Implements `gitops.mounted.Shelf`."""
+    """A blob store for dry runs, which computes digests but stores nothing. Implements `gitops.mounted.Shelf`."""
 
     def has(self, digest: str) -> bool:
         return True

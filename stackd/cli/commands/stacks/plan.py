@@ -68,7 +68,9 @@ def plan(
 
 
 def _print(invocation: Invocation, found: PlanView, containers: Sequence[ContainerView] | None) -> None:
-    """Print a plan in the selected format. `containers` are the containers to take over, or None without `--in-place`."""
+    """Print a deployment plan in the selected format. `containers` are the Compose or Swarm containers to take over (None
+    without `--in-place`).
+    """
     lines = in_place_lines(containers or (), invocation.now())
     match invocation.output:
         case "json":

@@ -54,7 +54,7 @@ def offer_containers(daemon: Daemon, files: Sequence[StackFile]) -> Iterator[Non
 
 
 def replaced_names(containers: Iterable[ContainerView]) -> list[str]:
-    """Return the names of the containers that will be stopped and replaced."""
+    """Return the names of the existing Compose or Swarm containers that `apply --in-place` will stop and replace."""
     return [one.name for one in containers if one.fate == "replaced"]
 
 

@@ -112,7 +112,7 @@ class SwarmMigration:
 
     @property
     def containers(self) -> tuple[ContainerView, ...]:
-        """Return the Swarm containers of the migrating services, each with its planned outcome."""
+        """Return the containers of the services being migrated from Swarm, each with what the migration will do to it."""
         outcomes = {one.name: "followed" if one.overlaps else "replaced" for one in self._services}
         return tuple(
             ContainerView(
@@ -131,7 +131,9 @@ class SwarmMigration:
 
     @property
     def volume_affinities(self) -> tuple[VolumeLocation, ...]:
-        """Return the volume affinities of the migrating services: the node that holds each slot's data."""
+        """Return the node that holds the volume data of each replica that is being migrated from Swarm, so that its new task
+        runs there.
+        """
         return tuple(
             VolumeLocation(volume=volume, service=task.service, slot=task.slot, node_id=NodeId(view.node_id))
             for view in self._views
@@ -142,7 +144,9 @@ class SwarmMigration:
 
     @contextlib.contextmanager
     def register_successors(self) -> Iterator[None]:
-        """Mark tasks created inside the block as successors of the Swarm tasks. Undo this if the block raises."""
+        """Mark the stackd tasks created inside the `with` block as replacements for the Swarm tasks. Undo this if the block
+        raises.
+        """
         if self:
             self._run_step("take", self._names(), beside=self._names(beside=True))
         try:
@@ -154,8 +158,8 @@ class SwarmMigration:
 
     @contextlib.contextmanager
     def handing_over(self, invocation: Invocation) -> Iterator[None]:
-        """While the block waits for the new tasks, stop each stateful service's Swarm tasks as soon as their successors are
-        ready.
+        """Stop each stateful service's Swarm tasks as soon as their stackd replacements are ready, while the `with` block waits
+        for the rollout.
         """
         finished = threading.Event()
         thread = threading.Thread(target=self._hand_over, args=(invocation, finished), name="swarm", daemon=True)
@@ -200,7 +204,9 @@ class SwarmMigration:
         return any(task.service in names for view in self._run_step("look") for task in view.tasks)
 
     def _check_host_ports(self) -> None:
-        """Raise Refused if a host-mode port would stop responding on a node, because no new task runs there."""
+        """Raise Refused if migrating from Swarm would leave a host-mode port unserved on a node, because no stackd task runs
+        there.
+        """
         for one in self._services:
             if not any(port.mode is PublishMode.HOST for port in one.spec.task.ports):
                 continue
@@ -222,7 +228,7 @@ class SwarmMigration:
 
 
 class SwarmRelease:
-    """Migrates one stack back to Swarm."""
+    """Migrates one stack from stackd back to Docker Swarm, for `stackd release`."""
 
     def __init__(self, daemon: Daemon, stack: str) -> None:
         self._daemon = daemon
@@ -239,8 +245,8 @@ class SwarmRelease:
         return tuple(sorted(self._stopped.keys() | self._overlapping))
 
     def begin(self) -> None:
-        """Restart stateless services in Swarm before the stackd tasks stop, and pin stateful services to the node with their
-        data.
+        """Start moving a stack back to Swarm: restart its stateless services there first, and pin stateful ones to the node
+        with their data.
         """
         for name in self._stopped.keys() - set(self._restart_first):
             nodes = {task.node for task in _tasks(self._daemon, name)}
@@ -316,7 +322,7 @@ def _is_ready(daemon: Daemon, service: str) -> bool:
 
 
 def _wait_for_swarm(condition: Callable[[], bool], description: str) -> None:
-    """Wait for a Swarm condition. Raises Unavailable after END_SECONDS."""
+    """Wait until Docker Swarm reaches the expected state. Raises Unavailable after SWARM_TIMEOUT_SECONDS."""
     if not poll_until(condition, SWARM_TIMEOUT_SECONDS, _POLL_INTERVAL_SECONDS):
         message = f"timed out after {SWARM_TIMEOUT_SECONDS:.0f} s waiting for {description}"
         raise Unavailable("cli.in_place.slow", message, hint="run `docker service ps` for details")

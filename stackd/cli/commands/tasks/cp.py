@@ -142,7 +142,7 @@ def _copy_to_task(daemon: Daemon, source: str, name: str, path: str, follow_link
 
 
 def _task_destination(daemon: Daemon, name: str, path: str, base_name: str, *, is_directory: bool) -> tuple[str, str]:
-    """Return the destination directory and file name inside the task."""
+    """Return the directory and file name inside the task's container that `stackd cp` copies to."""
     parent, last = os.path.split(path.rstrip("/"))
     try:
         found = _stat_in_task(daemon, name, path)

@@ -77,7 +77,7 @@ def exec_(
 
 
 def _run(daemon: Daemon, request: ExecRequest, *, interactive: bool) -> int:
-    """Run the command, forward all of its output and return its exit code."""
+    """Run the `stackd exec` command in the task, forward all of its output and return its exit code."""
     with _terminal(raw=request.terminal and interactive):
         for chunk in daemon.stream(EXEC, request):
             if request.detached and chunk.stream == HEAD:

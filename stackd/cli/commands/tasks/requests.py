@@ -22,7 +22,9 @@ _MISSING = 404
 
 @dataclass(slots=True)
 class TaskResponse:
-    """The streaming response to a task request. `task` is the responding task; for a service, its first running task."""
+    """The streaming response to a file copy or stats request. `task` is the responding task; for a service, its first running
+    task.
+    """
 
     task: str
     session: str
@@ -67,7 +69,9 @@ class TaskResponse:
 
 @contextmanager
 def request_task(daemon: Daemon, name: str, request: TaskRequest) -> Iterator[TaskResponse]:
-    """Send a request to a task, or to a service's first running task, and yield the response. Raises StackdError."""
+    """Send a file copy or stats request to a task, or to a service's first running task, and yield the response. Raises
+    StackdError.
+    """
     with closing(daemon.stream(EXEC, ExecRequest(name=name, command=(), request=request.text))) as pieces:
         first = next(pieces, None)
         if first is None:

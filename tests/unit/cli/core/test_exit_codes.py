@@ -75,7 +75,7 @@ def test_cli_suggests_a_correction_for_a_misspelled_command(stackd: CliRunner) -
     assert "Did you mean 'service'?" in stackd("servce", "ls").err
 
 
-def test_host_option_overrides_stackd_host(stackd: CliRunner) -> None:
+def test_host_option_overrides_the_stackd_host_environment_variable(stackd: CliRunner) -> None:
     stackd("service", "ls")
     stackd("service", "ls", "--host", "unix:///elsewhere.sock")
     assert stackd.control.hosts == ["unix:///run/stackd.sock", "unix:///elsewhere.sock"]
@@ -124,7 +124,7 @@ def test_down_stops_the_daemon_of_the_given_data_directory(stackd: CliRunner) ->
     assert stackd.control.requests == [DownRequest(remove=True)]
 
 
-def test_down_stops_the_daemon_in_stackd_host(stackd: CliRunner) -> None:
+def test_down_stops_the_daemon_named_by_the_stackd_host_environment_variable(stackd: CliRunner) -> None:
     stackd.environment["STACKD_HOST"] = "unix:///srv/node/stackd.sock"
     stackd.control.down_progress = (DownProgress(remaining=0, done=True),)
     assert stackd("down").out == "Everything is down.\n"

@@ -42,6 +42,6 @@ except KeyboardInterrupt:
 """Script in which another thread receives SIGINT. Like a signal just before a wait, this doesn't wake the main thread."""
 
 
-def test_sigint_that_does_not_wake_a_wait_is_handled_after_the_wait() -> None:
+def test_sigint_that_fails_to_interrupt_a_blocking_wait_is_handled_when_the_wait_ends() -> None:
     ended = subprocess.run([sys.executable, "-c", UNNOTICED], capture_output=True, text=True, timeout=60, check=True)
     assert ended.stdout == "interrupted\n"

@@ -22,7 +22,7 @@ def test_status_escapes_control_characters_and_its_json_keeps_them(stackd: CliRu
     assert json.loads(document)["problems"][0]["what"] == f"a{control}b"
 
 
-def test_raw_stream_bypasses_escaping(capsys: pytest.CaptureFixture[str]) -> None:
+def test_raw_output_stream_does_not_escape_control_characters(capsys: pytest.CaptureFixture[str]) -> None:
     with escaped_output():
         click.echo("\x07", file=raw_stream())
         click.echo("\x07", err=True)

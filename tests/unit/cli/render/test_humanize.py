@@ -34,13 +34,13 @@ def test_durations_are_formatted_like_docker(seconds: float, words: str) -> None
     assert human_duration(seconds) == words
 
 
-def test_ago_treats_a_future_time_as_now() -> None:
+def test_relative_time_format_treats_a_future_timestamp_as_now() -> None:
     assert ago("2026-05-01T12:00:03.000Z", NOW) == "less than a second ago"
     assert ago(None, NOW) == ""
 
 
 @pytest.mark.parametrize(("seconds", "words"), [(0.42, "0.4s"), (12.3, "12s"), (59.7, "1m0s"), (100, "1m40s"), (7500, "2h5m")])
-def test_clock_time_formats_compact_durations(seconds: float, words: str) -> None:
+def test_short_duration_format_is_compact(seconds: float, words: str) -> None:
     assert format_short_duration(seconds) == words
 
 

@@ -83,13 +83,15 @@ def test_rollback_to_an_older_spec_version_does_not_count_as_superseded() -> Non
         ([("service.changed", "shop_web", "image: a -> b"), ("service.changed", "shop_db", "scaled")], "image: a -> b"),
     ],
 )
-def test_latest_change_names_the_user_and_the_change(events: list[tuple[str, str, str]], words: str) -> None:
+def test_description_of_the_latest_service_change_names_the_user_and_what_changed(
+    events: list[tuple[str, str, str]], words: str
+) -> None:
     seen = [an_event(n, kind=kind, subject=subject, message=message) for n, (kind, subject, message) in enumerate(events)]
     assert latest_change("shop_web", seen) == f"by {seen[0].principal}: {words}"
     assert latest_change("blog_web", seen) == ""
 
 
-def test_requested_rollback_counts_as_converged() -> None:
+def test_rollback_requested_by_the_user_counts_as_a_successful_rollout() -> None:
     expectation = RolloutExpectation(services=("shop_web",), rollback=True)
     assert result_of(a_service(rollout=a_rollout("rollback_completed")), expectation) is RolloutResult.CONVERGED
 
@@ -99,7 +101,7 @@ def test_rollout_result_is_waiting_during_a_rollback() -> None:
     assert result_of(service) is RolloutResult.WAITING
 
 
-def test_frozen_service_counts_as_failed_with_its_reason() -> None:
+def test_service_frozen_after_an_internal_error_fails_the_rollout_with_the_reason() -> None:
     (verdict,) = verdicts([a_service(frozen="division by zero")], WEB)
     assert (verdict.result, verdict.reason) == (RolloutResult.FAILED, "frozen: division by zero")
 

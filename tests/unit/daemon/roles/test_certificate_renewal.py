@@ -131,7 +131,7 @@ def test_renewal_requested_by_a_manager_happens_within_the_given_period(node: No
     play(node, scenario)
 
 
-def test_certificate_is_not_renewed_after_the_request_is_withdrawn(node: Node) -> None:
+def test_certificate_is_not_renewed_after_the_manager_withdraws_its_renewal_request(node: Node) -> None:
     async def scenario() -> None:
         await asyncio.sleep(1)
         node.renewal.apply_config(NodeConfig(renew_within_ns=Duration(100 * SECOND)))

@@ -83,7 +83,7 @@ def test_invalid_listen_or_advertise_address_is_rejected(listen: str, advertise:
     assert caught.value.code == code
 
 
-def test_check_free_reports_a_manager_port_in_use() -> None:
+def test_port_check_reports_a_manager_port_that_is_already_in_use() -> None:
     base = free_port()
     place = ManagerAddress("127.0.0.1", min(base, 65000))
     with socket.socket() as other:

@@ -91,7 +91,7 @@ def test_suspended_source_is_polled_again_when_the_suspension_expires(tmp_path: 
     follow(tmp_path, story)
 
 
-def test_source_settings_are_stored_once_the_feature_level_allows_it(tmp_path: Path) -> None:
+def test_git_source_settings_are_stored_once_the_cluster_feature_level_supports_them(tmp_path: Path) -> None:
     async def story(manager: LiveManager, controller: SourceController, repository: Repository) -> None:
         repository.commit({"a/.stackd.yaml": "notify: [chat]"})
         await manager.submit(put(repository, "one", "a"))

@@ -38,7 +38,7 @@ def git(location: str) -> Source:
     return Source(name=MAIN, kind=SourceKind.GIT, location=location, ref="main")
 
 
-def test_up_has_no_source_by_default(tmp_path: Path) -> None:
+def test_up_without_a_directory_or_git_url_configures_no_source(tmp_path: Path) -> None:
     assert source_from_options(options(tmp_path), ME) is None
 
 
@@ -138,7 +138,7 @@ def test_source_error_names_the_host_when_there_are_several_managers(place: str,
     assert (error.message, error.hint, error.retry) == (f"{prefix}git fetch: permission denied", "add the key", Retry.LATER)
 
 
-def test_source_snapshot_is_deployed_as_a_revision() -> None:
+def test_stack_files_read_from_a_source_are_deployed_as_a_new_revision() -> None:
     async def story(manager: LiveManager) -> None:
         proposals = SourceDeployer(manager.writer, manager.key)
         reply, _ = await proposals.deploy("main", a_snapshot("shop", "blog", label="abc"), (), NOW)

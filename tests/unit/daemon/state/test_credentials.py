@@ -93,7 +93,9 @@ def test_crash_during_renewal_keeps_the_previous_certificate_and_key(tmp_path: P
     assert Credentials.load(tmp_path).presented.identity == WORKER
 
 
-def test_loading_corrupt_or_missing_credentials_raises_damaged(tmp_path: Path, credentials: Credentials) -> None:
+def test_loading_corrupt_or_missing_node_credentials_raises_a_credentials_damaged_error(
+    tmp_path: Path, credentials: Credentials
+) -> None:
     file = tmp_path / "tls/node.pem"
     whole = file.read_bytes()
     for content in (b"", whole[: len(whole) // 2], credentials.material().certificate + NodeKey.create().pem()):

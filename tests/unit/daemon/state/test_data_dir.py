@@ -44,7 +44,7 @@ def test_empty_data_directory_is_idle_and_has_no_identity(tmp_path: Path) -> Non
     assert list(tmp_path.iterdir()) == []
 
 
-def test_identity_alone_is_idle_and_with_a_raft_log_is_a_single_node_cluster(tmp_path: Path) -> None:
+def test_node_with_only_an_identity_is_idle_and_with_a_raft_log_is_a_single_node_cluster(tmp_path: Path) -> None:
     data_dir = DataDir(tmp_path)
     data_dir.save(an_identity())
     assert mode_of(tmp_path) is NodeMode.IDLE
@@ -52,7 +52,7 @@ def test_identity_alone_is_idle_and_with_a_raft_log_is_a_single_node_cluster(tmp
     assert data_dir.mode is mode_of(tmp_path) is NodeMode.ALONE
 
 
-def test_certificate_alone_is_a_worker_and_with_a_raft_log_is_a_manager(tmp_path: Path) -> None:
+def test_node_with_a_certificate_is_a_worker_without_a_raft_log_and_a_manager_with_one(tmp_path: Path) -> None:
     data_dir = DataDir(tmp_path)
     enter(data_dir, Role.MANAGER)
     assert data_dir.mode is mode_of(tmp_path) is NodeMode.WORKER

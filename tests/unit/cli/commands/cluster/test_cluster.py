@@ -257,7 +257,7 @@ def test_ca_user_writes_the_context_with_mode_0600_and_never_overwrites(stackd: 
     assert len(stackd.control.requests) == before, "no certificate is issued if the context can't be written"
 
 
-def test_ca_user_issues_no_certificate_if_a_docker_file_exists(stackd: CliRunner, tmp_path: Path) -> None:
+def test_ca_user_docker_certs_issues_no_certificate_if_an_output_file_already_exists(stackd: CliRunner, tmp_path: Path) -> None:
     (tmp_path / "key.pem").touch()
     ended = stackd("cluster", "ca", "user", "ann", "--role", "viewer", "--docker-certs", str(tmp_path))
     assert "error[cli.context.not_written]" in ended.err

@@ -66,7 +66,7 @@ def test_daemon_options_round_trip_through_the_environment_file(options: tuple[s
     assert unit_file.options_in(unit_file.with_options("", options)) == options
 
 
-def test_with_options_replaces_only_the_stackd_options_line() -> None:
+def test_setting_daemon_options_replaces_only_their_line_in_the_environment_file() -> None:
     before = '# proxies\nHTTPS_PROXY=http://proxy:3128\nSTACKD_OPTIONS="--log-level \\\n  debug"\nMORE_STACKD_OPTIONS=x'
     after = unit_file.with_options(before, ("--metrics-addr", "10.0.0.1:9323"))
     assert after == (

@@ -26,5 +26,5 @@ def test_trust_store_reports_update_command_and_write_errors(tmp_path: Path) -> 
         TrustStore(tmp_path / "missing", ("true",)).add("a", b"")
 
 
-def test_find_store_returns_none_on_an_unknown_distribution(tmp_path: Path) -> None:
+def test_no_system_trust_store_is_found_on_an_unknown_distribution(tmp_path: Path) -> None:
     assert find_store(tmp_path) is None

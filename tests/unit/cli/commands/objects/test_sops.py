@@ -85,7 +85,7 @@ def test_secret_encrypt_encrypts_in_place_for_the_cluster_and_extra_recipients(k
     assert [one.name for one in tmp_path.iterdir()] == ["db.yaml"]
 
 
-def test_secret_encrypt_keeps_a_neighbouring_file_with_the_suffix_new(keeper: CliRunner, tmp_path: Path) -> None:
+def test_secret_encrypt_does_not_overwrite_a_sibling_file_with_a_dot_new_extension(keeper: CliRunner, tmp_path: Path) -> None:
     source, target = tmp_path / "db.yaml.new", tmp_path / "db.yaml"
     source.write_text(PLAIN)
     assert keeper("secret", "encrypt", str(source), "--to", str(target)).code == 0

@@ -141,7 +141,7 @@ def test_service_update_sends_docker_options_through_the_docker_api(stackd: CliR
     assert (refused.code, refused.err) == (3, "error[service.refused]: no\n")
 
 
-def test_apply_options_adds_replaces_and_removes_entries() -> None:
+def test_service_update_options_add_replace_and_remove_list_entries_in_the_spec() -> None:
     said = {
         "env_add": ("A=9", "C=3"),
         "env_rm": ("B",),

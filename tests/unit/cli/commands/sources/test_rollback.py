@@ -39,7 +39,7 @@ def test_diff_prints_one_line_per_change(stackd: CliRunner) -> None:
     assert len(json.loads(stackd("diff", "8c0d", "-o", "json").out)["changes"]) == 2
 
 
-def test_rollback_reports_the_source_hold_and_waits_for_convergence(stackd: CliRunner) -> None:
+def test_rollback_reports_that_git_sync_is_paused_and_waits_for_convergence(stackd: CliRunner) -> None:
     stackd.control.handlers[ROLLBACK_REVISION] = lambda _: gone_back("shop_web", submissions=(7,))
     pushed(stackd, (a_service(spec_version=7),))
     done = stackd("rollback", "8c0d")

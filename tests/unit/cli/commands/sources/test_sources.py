@@ -117,7 +117,7 @@ def test_source_commands_reject_missing_or_conflicting_options(stackd: CliRunner
     assert stackd.control.requests == []
 
 
-def test_cluster_init_with_git_is_refused_if_the_main_source_exists(stackd: CliRunner) -> None:
+def test_cluster_init_with_git_is_refused_if_a_source_named_main_exists(stackd: CliRunner) -> None:
     with_sources(stackd, a_source())
     stackd.control.local_node = a_local_node("alone")
     done = stackd("cluster", "init", "--git", "https://git.example.org/other.git")
@@ -126,7 +126,7 @@ def test_cluster_init_with_git_is_refused_if_the_main_source_exists(stackd: CliR
     assert not [one for one in stackd.control.requests if isinstance(one, InitRequest | PutSourceRequest)]
 
 
-def test_cluster_init_with_git_adds_the_main_source(stackd: CliRunner) -> None:
+def test_cluster_init_with_git_adds_the_repository_as_the_source_named_main(stackd: CliRunner) -> None:
     with_sources(stackd, a_source())
     assert stackd("cluster", "init", "--git", "ext::sh").code != 0
     assert stackd.control.requests == [], "an invalid repository must not create a cluster"
@@ -208,7 +208,7 @@ def test_source_update_reads_signers_from_a_file_and_rejects_an_empty_one(stackd
     assert PutSourceRequest(name="main", signers="") in stackd.control.requests
 
 
-def test_source_on_failure_revert_is_shown_and_can_be_set(stackd: CliRunner) -> None:
+def test_git_source_setting_to_revert_failed_deployments_can_be_set_and_is_shown(stackd: CliRunner) -> None:
     with_sources(stackd, a_source(reverts=True))
     assert "revert to the last converged commit" in stackd("source", "inspect", "main").out
     stackd("source", "update", "main", "--on-failure", "revert", "--detach")

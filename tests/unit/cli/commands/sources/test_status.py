@@ -79,7 +79,7 @@ def test_status_prints_only_the_first_ten_problems(stackd: CliRunner) -> None:
     assert len(json.loads(stackd("status", "-o", "json").out)["problems"]) == 14
 
 
-def test_status_derives_problems_for_an_older_manager(stackd: CliRunner) -> None:
+def test_status_works_out_problems_itself_if_an_older_manager_does_not_report_them(stackd: CliRunner) -> None:
     source = a_source(
         error="stack.yaml has 1 error",
         error_code="spec.key.unknown",
@@ -95,7 +95,7 @@ def test_status_derives_problems_for_an_older_manager(stackd: CliRunner) -> None
     assert out.endswith("No stacks are deployed.\n")
 
 
-def test_status_shows_held_back_removals_in_the_summary_and_the_source_row(stackd: CliRunner) -> None:
+def test_status_shows_stack_removals_awaiting_approval_in_the_summary_and_the_source_row(stackd: CliRunner) -> None:
     source = a_source(held_prune=("blog",), standing="held-back", moved=True)
     stackd.control.state = a_status(sources=(source,), sync="out-of-sync", converged=False, held_back=("blog",))
     head, note, sources, _ = stackd("status").out.split("\n\n")

@@ -95,7 +95,7 @@ def test_superseded_apply_exits_with_7_and_names_the_other_user(stackd: CliRunne
     assert error["message"].endswith("shop_web: changed again before it converged by local-user:bob: image: app:1 -> app:2")
 
 
-def test_apply_mentions_unrelated_removals_that_are_held_back(stackd: CliRunner, shop: str) -> None:
+def test_apply_mentions_unrelated_stack_removals_that_await_approval(stackd: CliRunner, shop: str) -> None:
     assert "held back" not in stackd("apply", "-f", shop).err
     stackd.control.state = a_status(held_back=("blog",))
     assert "Removal held back: blog; run `stackd status` for details." in stackd("apply", "-f", shop).err
@@ -171,7 +171,7 @@ def test_interactive_apply_changes_nothing_if_the_user_declines(
     assert not applied(stackd)
 
 
-def test_confirmed_apply_sends_the_base_version_of_its_plan(
+def test_confirmed_apply_sends_the_state_version_that_the_confirmed_plan_was_based_on(
     stackd: CliRunner, shop: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stackd.control.planned = a_plan(a_service_plan("shop_cron", "remove"))
@@ -182,7 +182,7 @@ def test_confirmed_apply_sends_the_base_version_of_its_plan(
     assert applied(stackd)[0].base_version == 42
 
 
-def test_apply_adopt_requires_confirmation(stackd: CliRunner, shop: str) -> None:
+def test_apply_asks_for_confirmation_before_taking_over_a_stack_from_a_source(stackd: CliRunner, shop: str) -> None:
     stackd.control.stack_list = (a_stack(),)
     ended = stackd("apply", "-f", shop, "--adopt")
     assert ended.code == 3

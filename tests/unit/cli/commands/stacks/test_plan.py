@@ -142,7 +142,7 @@ def test_plan_exits_with_3_if_the_change_would_be_refused(stackd: CliRunner, sho
     assert "hint: edit shop/stack.yaml" in ended.err
 
 
-def test_plan_treats_read_only_mounts_of_a_git_stack_as_repository_content(stackd: CliRunner, shop: str) -> None:
+def test_plan_treats_read_only_mounts_in_a_git_stack_as_repository_files_not_host_paths(stackd: CliRunner, shop: str) -> None:
     """The mount must not be planned as a local directory, because stacks from git may not bind-mount those."""
     Path("html").mkdir()
     Path("html/index.html").write_text("hello")

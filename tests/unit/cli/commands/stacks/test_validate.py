@@ -40,7 +40,7 @@ def test_validate_reports_all_problems_in_all_files(stackd: CliRunner, files: Pa
     assert ended.out.endswith("2 files, 2 errors\n")
 
 
-def test_validate_finds_stack_files_in_a_directory_like_a_source(stackd: CliRunner, files: Path) -> None:
+def test_validate_finds_stack_files_in_a_directory_by_the_same_rules_as_git_sync(stackd: CliRunner, files: Path) -> None:
     (files / "shop").mkdir()
     (files / "shop" / "stack.yaml").write_text(GOOD)
     (files / "shop" / "values.yaml").write_text("not a stack")
@@ -177,7 +177,7 @@ def test_validate_handles_a_file_name_that_is_not_utf_8(stackd: CliRunner, files
     assert "spec.key.unknown" in ended.out
 
 
-def test_validate_checks_the_source_settings_of_a_directory(stackd: CliRunner, files: Path) -> None:
+def test_validate_checks_the_stackd_yaml_settings_file_of_a_directory(stackd: CliRunner, files: Path) -> None:
     (files / "shop.yaml").write_text(GOOD)
     (files / ".stackd.yaml").write_text("stacks:\n  shpo: {approval: manual}\n")
     ended = stackd("validate", "-f", ".")

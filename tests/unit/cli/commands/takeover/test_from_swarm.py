@@ -63,7 +63,7 @@ def files(text: str = FILE) -> list[StackFile]:
     return [StackFile("shop.yaml", load_stack(text.encode(), LoadContext("shop.yaml", "shop", DictFiles({}), {})))]
 
 
-def test_swarm_migration_replaces_stateful_services_and_overlaps_stateless_ones() -> None:
+def test_swarm_migration_stops_stateful_services_first_and_starts_stateless_ones_alongside() -> None:
     move = SwarmMigration(Nodes().daemon, files())
     fates = {(one.service, one.node): one.fate for one in move.containers}
     assert fates == {
@@ -108,7 +108,7 @@ def test_swarm_migration_is_undone_if_the_deployment_is_refused() -> None:
     assert [step for step, _ in nodes.steps] == ["take", "forget"]
 
 
-def test_interrupted_swarm_migration_can_be_released() -> None:
+def test_release_returns_a_stack_to_swarm_after_an_interrupted_migration() -> None:
     nodes = Nodes()
     assert SwarmRelease(nodes.daemon, "shop").services == ()
     nodes.views[1] = replace(nodes.views[1], beside=("shop_web",))
