@@ -1,4 +1,4 @@
-"""Admission check of a command's effects: whoever changes what a service runs needs that service's host access.
+"""Admission check of a command's effects: a caller that changes what a service runs needs that service's host access.
 
 A new spec is checked where it is granted (`host_policy`). This module checks every other way into a service: its settings and
 backup hook, the content of its configs and secrets, its image, and its volumes.

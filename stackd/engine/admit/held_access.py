@@ -1,4 +1,4 @@
-"""The host access that deployed services hold, which whoever changes what they run must hold too. Read-only.
+"""The host access that deployed services hold. A caller needs the same access to change what they run.
 
 Some access is checked only at admission. Nodes don't check it again, so a service that has it without `host` keeps running.
 """

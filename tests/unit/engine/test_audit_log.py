@@ -69,7 +69,7 @@ def test_audit_entries_are_hidden_and_deleted_after_the_retention(days: int | No
     assert (len(cluster.view.audit_entries), len(cluster.view.audit_queues)) == (0, 0)
 
 
-@pytest.mark.parametrize("days", [-1, 0, audit.DAYS_MAX + 1, 2**70])
+@pytest.mark.parametrize("days", [-1, 0, audit.DAYS_MAX + 1, 2**62])
 def test_audit_retention_out_of_range_is_rejected(days: int) -> None:
     reply = ToyCluster().submit(UpdateCluster(principal=TEST_USER, audit_days=days))
     assert isinstance(reply, Rejected)

@@ -162,7 +162,7 @@ def test_dashboard_allows_each_role_only_its_operations(who: str) -> None:
 
 def test_every_dashboard_route_and_action_has_a_row_in_the_role_table() -> None:
     app = DashboardApp(SessionStore(DashboardAddress(origins=tuple, sign_in_hint=""), lambda: 0.0))
-    paths = {route.path for route in app.routes()._routes} - DASHBOARD_FILES - {"/{home}/do/{deed}"}
+    paths = {route.path for route in app.routes()._routes} - DASHBOARD_FILES - {"/{home}/do/{action}"}
     assert {path.removeprefix("/{home}/") for path in paths} | set(ACTIONS) == set(operations(DASHBOARD))
 
 
