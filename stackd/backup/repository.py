@@ -41,7 +41,7 @@ class Repository(Record):
 
     @property
     def parts(self) -> tuple[str, ...]:
-        """Return the display names of the credentials that are set."""
+        """Return the display names of the backup repository's credentials that are set."""
         named = {"password": self.password, "S3 key": self.variables, "ssh key": self.ssh_key, "CA certificate": self.authority}
         return tuple(name for name, value in named.items() if value)
 

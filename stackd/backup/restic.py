@@ -123,7 +123,7 @@ class Restic:
         return f"/proc/{os.getpid()}/fd/{descriptor}"
 
     async def open(self) -> None:
-        """Open the repository, and initialize it if it doesn't exist."""
+        """Open the restic repository, and initialize it if it doesn't exist."""
         try:
             await self._run_with_timeout("cat", "config", "--no-lock")
         except StackdError as error:
@@ -196,7 +196,7 @@ class Restic:
             ) from None
 
     async def snapshots(self, label: str) -> tuple[Snapshot, ...]:
-        """Return all snapshots with the given label."""
+        """Return the restic snapshots of the volume that `label` identifies."""
         messages = await self._run("snapshots", "--no-lock", "--host", label)
         return tuple(
             Snapshot(id=one["short_id"], at=_parse_time(one["time"]), tree=one["tree"], tags=tuple(one.get("tags") or ()))
@@ -208,7 +208,7 @@ class Restic:
         await self._run("restore", snapshot, "--target", str(target))
 
     async def forget(self, *snapshots: str) -> None:
-        """Remove the given snapshots. Fails without waiting if the repository is locked."""
+        """Remove the given restic snapshots. Fails without waiting if the repository is locked."""
         await self._run("forget", *snapshots)
 
     async def prune(self) -> None:

@@ -43,7 +43,9 @@ def restorable_snapshots(snapshots: Iterable[Snapshot]) -> list[Snapshot]:
 
 
 IN_PROGRESS_GRACE_NS = 24 * HOUR
-"""Age up to which an inconsistent snapshot is kept, because it may belong to a running backup."""
+"""Age up to which an inconsistent snapshot (taken while the volume was in use) is kept, because it may belong to a running
+backup.
+"""
 
 
 def select_expired_snapshots(snapshots: Iterable[Snapshot], keep: Keep, now: Instant, zone: tzinfo = UTC) -> list[str]:

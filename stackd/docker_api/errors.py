@@ -37,7 +37,7 @@ _TEXTS = {
         'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.'
     ),
 }
-"""Docker's own messages for these errors, which users and scripts rely on."""
+"""Docker's own error messages by stackd error code, because users and scripts rely on their wording."""
 
 _CONFLICT = "name conflicts with an existing object"
 

@@ -29,7 +29,9 @@ EventObject = Service | Node | Network | Config | Secret
 
 @dataclass(frozen=True, slots=True)
 class ObjectState:
-    """An object's state as of its last event. Changes to `facts` are included in update events."""
+    """A cluster object's state as of its last Docker event. `facts` are the attributes whose changes an update event
+    reports.
+    """
 
     kind: str
     id: str
@@ -38,8 +40,8 @@ class ObjectState:
 
 
 class DockerEventLog:
-    """A buffer of the cluster's recent Docker events. `present` returns the current state. Call `notice` for each applied
-    entry.
+    """A buffer of the cluster's recent Docker events. `present` returns the current cluster state. Call `notice` for each
+    applied Raft entry.
     """
 
     def __init__(self, present: Callable[[], View]) -> None:

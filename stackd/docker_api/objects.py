@@ -21,7 +21,7 @@ SWARM = "swarm"
 
 _YES = ("true", "1")
 _FILTER_VALUES = {"type": ("custom", "builtin"), "scope": (SWARM, "global", "local"), "dangling": (*_YES, "false", "0")}
-"""The valid values of these filters."""
+"""The valid values of the `docker network ls` filters that accept only a fixed set."""
 
 
 def network_named(view: View, word: str) -> Network:

@@ -35,7 +35,7 @@ class DockerApiRequest:
     sees_values: bool = True
 
     def is_true(self, name: str) -> bool:
-        """Return True if the query parameter is true by Docker's lenient rules."""
+        """Return True if a boolean query parameter is set, parsing it as leniently as Docker Engine does."""
         return self.query.get(name, "").strip().lower() not in _NO
 
     def flag(self, name: str) -> bool:

@@ -15,23 +15,25 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 
 _SPARE = 100
-"""The cache is cleared when it has more entries than twice the number of services plus this margin."""
+"""The service JSON cache is cleared when it has more entries than twice the number of services plus this margin."""
 
 _QUERIES_LIMIT = 8
-"""Maximum number of distinct queries whose responses are cached."""
+"""Maximum number of distinct service list queries whose responses are cached."""
 
 Parts = tuple[object, ...]
-"""The records and options that a cached body depends on. They are compared by identity, because records are immutable."""
+"""The records and options that a service's cached JSON depends on. They are compared by identity, because records are
+immutable.
+"""
 
 
 class ServiceListCache:
-    """A cache of encoded services and list responses."""
+    """A cache of the JSON that the Docker API returns for `GET /services`, for each service and for whole responses."""
 
     def __init__(self) -> None:
         self._bodies: dict[str, tuple[Parts, bytes]] = {}
         self._version = -1
         self._responses: dict[object, msgspec.Raw] = {}
-        """Complete responses by query, valid until the state's version changes."""
+        """Complete service list responses by query, valid until the cluster state's version changes."""
 
     def render(self, view: View, request: DockerApiRequest) -> msgspec.Raw:
         """Return the encoded list of services that match the request. Raises HttpError."""
@@ -63,7 +65,7 @@ def _are_same(one: Parts, other: Parts) -> bool:
 
 
 def _dependencies(view: View, service: Service) -> Iterator[object]:
-    """Yield the records, other than the service itself, that its JSON depends on."""
+    """Yield the other cluster records that a service's cached JSON depends on."""
     yield view.endpoints.get(service.id)
     yield view.rollouts.get(service.id)
     previous = service.previous

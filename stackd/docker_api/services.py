@@ -139,7 +139,7 @@ def _iteration(number: int) -> Body:
 
 
 class TaskRenderer:
-    """Renders the tasks of one response, sharing the JSON of their specs."""
+    """Renders tasks as JSON for one Docker API response, reusing the JSON of a spec that several tasks share."""
 
     def __init__(self, view: View, request: DockerApiRequest) -> None:
         self._view = view

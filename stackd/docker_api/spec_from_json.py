@@ -243,8 +243,8 @@ def _placement(placement: swarm_types.Placement) -> Placement:
 
 
 def _platform(platforms: Sequence[swarm_types.Platform]) -> str:
-    """Return the required platform, or "" for any. The Docker CLI lists all platforms of a multi-platform image, and then any
-    node may try.
+    """Return the platform that a service requires, or "" for any. The Docker CLI lists all platforms of a multi-platform image,
+    and then the task may be placed on any node.
     """
     if len(platforms) != 1:
         return ""

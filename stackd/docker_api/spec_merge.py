@@ -15,8 +15,8 @@ T = TypeVar("T")
 
 
 def merge_spec(stored: T, shown: T, sent: T) -> T:
-    """Return `stored` with the changes from `shown` to `sent` applied. List entries that are also in `shown` keep their stored
-    value.
+    """Apply a Docker client's edits (the difference from the `shown` spec to the `sent` one) to the `stored` service spec. List
+    entries that are also in `shown` keep their stored value.
     """
     if shown == sent:
         return stored

@@ -49,18 +49,20 @@ DEFAULT_SPEC: Body = {
 """The swarm spec of a new cluster."""
 
 _IGNORED_SECTIONS = ("Raft", "Dispatcher")
-"""Sections that are stored for Docker clients but have no effect, because stackd tunes these settings itself."""
+"""Sections of the swarm spec that are stored for Docker clients but have no effect, because stackd tunes these settings
+itself.
+"""
 
 _STORED_SECTIONS = ("Labels", *_IGNORED_SECTIONS)
-"""Sections that are stored exactly as clients sent them."""
+"""Sections of the swarm spec that are stored exactly as Docker clients sent them."""
 
 _MAY_BE_EMPTY = ("Labels", "Raft.KeepOldSnapshots")
-"""Settings for which an empty or zero value is a real value, and doesn't mean "unchanged"."""
+"""Swarm settings for which an empty or zero value in an update is a real value, and doesn't mean "unchanged"."""
 
 
 def cluster_body(view: View) -> Body:
-    """Return the swarm's JSON. Its version covers only these settings, so that changes to services don't cause update
-    conflicts.
+    """Return the JSON for `GET /swarm`. Its version covers only the swarm's settings, so that changes to services don't cause
+    update conflicts.
     """
     cluster, authority = view.cluster, view.authority
     if cluster is None:

@@ -1,1 +1,3 @@
-"""GitOps sources: read a directory or git repository as a snapshot, decide what to deploy and prune, and submit it."""
+"""GitOps: reads stack files from a git repository or directory (a "source"), decides which stacks to deploy and prune, and
+submits them to the cluster.
+"""

@@ -52,7 +52,9 @@ class GitCommand:
         self._environment = _environment(home, os.environ)
 
     def configure(self) -> None:
-        """Write `.gitconfig` in the home directory, and keep the credential files that it refers to open until `close`."""
+        """Write `.gitconfig` in git's private home directory, and keep the credential files that it refers to open until
+        `close`.
+        """
         self.close()
         credential_files = self._credential_files = CredentialFiles(self._credentials, self._remote)
         self._environment |= {"GIT_SSH_COMMAND": _SSH + credential_files.ssh} | credential_files.variables

@@ -53,7 +53,7 @@ class Credentials(Record):
 
     @property
     def parts(self) -> tuple[str, ...]:
-        """Return the display names of the credentials that are set."""
+        """Return the display names of the git credentials that are set."""
         named = {"ssh key": self.ssh_key, "token": self.token, "CA certificate": self.authority, HOOK: self.hook}
         return tuple(name for name, value in named.items() if value)
 
@@ -83,7 +83,7 @@ def check_credentials(credentials: Credentials, remote: Remote) -> None:
         raise _credentials_error("the token must be a single line", "put only the token in the file")
     if credentials.hook and (len(credentials.hook) < MIN_HOOK_SECRET_LENGTH or not credentials.hook.isprintable()):
         raise _credentials_error(
-            f"a hook secret must be a single line of at least {MIN_HOOK_SECRET_LENGTH} characters",
+            f"a webhook secret must be a single line of at least {MIN_HOOK_SECRET_LENGTH} characters",
             "generate one with `openssl rand -hex 32`",
         )
     if credentials.authority:

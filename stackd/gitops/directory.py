@@ -27,7 +27,9 @@ system's clock (up to 10 ms) would not show in the timestamps.
 """
 
 MAX_ENTRIES = 200_000
-"""Maximum number of entries in a source directory. More suggests a wrong path, such as a whole home directory."""
+"""Maximum number of files and subdirectories in a directory that stacks are deployed from. More suggests a wrong path, such as
+a whole home directory.
+"""
 
 
 class DirectoryFiles:
@@ -82,14 +84,16 @@ class DirectoryFiles:
 
 
 class DirectoryTree:
-    """The file tree of a directory source. `exclude` lists subdirectories to skip, such as the daemon's data directory."""
+    """The file tree of a local directory that stacks are deployed from. `exclude` lists subdirectories to skip, such as the
+    daemon's data directory.
+    """
 
     def __init__(self, root: Path, *, exclude: tuple[Path, ...] = (), confined: bool = True) -> None:
         self._root = root
         self._exclude = frozenset(os.path.realpath(path) for path in exclude)
         self._confined = confined
         self.linked_folders: set[str] = set()
-        """Real paths of the directories that the last walk reached through symlinks."""
+        """Real paths of the directories that the last scan for stack files reached through symlinks."""
         self.unseen: dict[str, str] = {}
 
     def files(self, folder: str) -> DirectoryFiles:
@@ -135,7 +139,7 @@ class DirectoryTree:
         return found
 
     def _enter(self, folder: str, visited: set[tuple[int, int]]) -> bool:
-        """Return True if the directory should be walked. Each real directory is walked only once."""
+        """Return True if the directory should be scanned for stack files. Each real directory is scanned only once."""
         try:
             found = os.stat(self._root / folder)
         except FileNotFoundError:

@@ -49,7 +49,9 @@ CONFIRM_SECONDS = 0.2
 """Time that a stack file must stay missing to count as deleted. Some tools replace a file by deleting and recreating it."""
 
 MAX_EXTERNAL_WATCHES = 64
-"""Maximum number of watched directories outside the source, each of which costs a thread. Polling covers the rest."""
+"""Maximum number of directories watched outside the GitOps directory, such as symlink targets. Each costs a thread; polling
+covers the rest.
+"""
 
 _EVENTS: list[type[FileSystemEvent]] = [
     DirCreatedEvent,
@@ -61,7 +63,7 @@ _EVENTS: list[type[FileSystemEvent]] = [
     FileModifiedEvent,
     FileMovedEvent,
 ]
-"""The events to watch. Open and read-only close events are excluded because polling itself causes them."""
+"""The file system events to watch. Open and read-only close events are excluded because polling itself causes them."""
 
 
 Folders = dict[str, frozenset[str] | None]
@@ -95,7 +97,7 @@ class DirectorySource:
         self._watch = _DirectoryWatcher(self._root, exclude, self._hint_from_thread)
 
     async def snapshot(self) -> SourceSnapshot:
-        """Return the directory's current snapshot. Raises StackdError `source.unreadable` or `source.too_large`."""
+        """Read the stack files that are now in the directory. Raises StackdError `source.unreadable` or `source.too_large`."""
         found = await asyncio.to_thread(self._read)
         if not found.problems and not self._stacks <= found.stack_names():
             await asyncio.sleep(CONFIRM_SECONDS)
@@ -105,7 +107,7 @@ class DirectorySource:
         return found
 
     async def changed(self) -> None:
-        """Wait until the directory may have changed and its events have stopped briefly."""
+        """Wait until the watched directory may have changed and its file system events have paused briefly."""
         try:
             async with asyncio.timeout(self._sweep_seconds):
                 await self._hint.wait()
@@ -143,7 +145,9 @@ class DirectorySource:
         )
 
     def _find_outside(self) -> Folders:
-        """Return the directories outside the root that need to be watched."""
+        """Return the directories outside the GitOps directory that must be watched too, because they hold symlink targets or
+        referenced files.
+        """
         real_root = os.path.realpath(self._root)
         files: dict[str, set[str]] = {}
         for folder, path in self._reader.files_read():
@@ -169,7 +173,9 @@ class DirectorySource:
 
 @dataclass(frozen=True, slots=True)
 class _ActiveWatch:
-    """An active watch. `identity` (device, inode) detects a replaced directory, and `names` lists the relevant files."""
+    """An active file system watch on a directory. `identity` (device, inode) detects a replaced directory, and `names` lists
+    the relevant files.
+    """
 
     watch: ObservedWatch
     identity: tuple[int, int]

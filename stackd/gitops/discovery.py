@@ -30,7 +30,7 @@ class StackFile:
 
     @property
     def folder(self) -> str:
-        """Return the file's directory, or "" for the root."""
+        """Return the stack file's directory, or "" if it is at the top of the repository or directory being deployed."""
         return posixpath.dirname(self.path)
 
 

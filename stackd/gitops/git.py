@@ -31,7 +31,7 @@ FETCHES_PER_GC = 100
 """Number of fetches between runs of `git gc`. Each shallow fetch leaves a small pack and an old commit behind."""
 
 TIP = "refs/stackd/tip"
-"""The ref in the mirror that points to the fetched commit."""
+"""The ref in the local git mirror that points to the fetched commit."""
 
 MAX_HISTORY_DEPTH = 50
 """Maximum history depth that is searched for commits skipped between two polls."""
@@ -80,7 +80,9 @@ class TreeEntry:
 
 
 class GitMirror:
-    """A git remote and its mirror in the dedicated directory `home`. Owns the mirror, and runs one command at a time."""
+    """A git remote and its local bare mirror in the dedicated directory `home`. Owns the mirror, and runs one git command at a
+    time.
+    """
 
     def __init__(
         self,
@@ -115,11 +117,11 @@ class GitMirror:
         await self.recreate()
 
     def close(self) -> None:
-        """Close the credential files until `prepare` is called again."""
+        """Close the in-memory git credential files until `prepare` is called again."""
         self._git.close()
 
     async def recreate(self, object_hash: str = "sha1") -> None:
-        """Replace the mirror with an empty one."""
+        """Replace the local git mirror with an empty repository."""
         if self._mirror.exists():
             shutil.rmtree(self._mirror)
         await self._git.run("init", "--quiet", "--bare", "--template=", f"--object-format={object_hash}", str(self._mirror))
@@ -255,7 +257,7 @@ class BlobReader:
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._process = process
         self._pending = 0
-        """Number of responses that have not been read yet."""
+        """Number of `git cat-file` responses that have not been read yet."""
 
     def read(self, object_id: str) -> bytes:
         """Return a blob's content. The caller must check its size first. Raises StackdError `source.git.failed`."""

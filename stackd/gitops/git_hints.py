@@ -36,10 +36,10 @@ _HINTS = (
         "check that the managers can reach the server; stackd retries automatically, or run `stackd sync {}` to retry now",
     ),
 )
-"""Pairs of error pattern and hint. The first match is used."""
+"""Pairs of a git error pattern and the hint to show for it. The first match is used."""
 
 
 def hint_for_git_error(source: str, code: str, message: str) -> str:
-    """Return a hint for a source's git error, or "" if the error is not from git or its cause is unknown."""
+    """Return a hint for an error in fetching a git repository, or "" if the error is not from git or its cause is unknown."""
     matches = (text for pattern, text in _HINTS if re.search(pattern, message, re.IGNORECASE))
     return next(matches, "").format(source) if code == "source.git.failed" else ""

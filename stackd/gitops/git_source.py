@@ -86,7 +86,9 @@ class GitSource:
         self._latest: SourceSnapshot | None = None
 
     async def snapshot(self) -> SourceSnapshot:
-        """Return a snapshot of the ref's current commit. Raises StackdError `source.git.*` or `source.ref.missing`."""
+        """Read the stack files in the commit that the tracked ref points to. Raises StackdError `source.git.*` or
+        `source.ref.missing`.
+        """
         if not self._prepared:
             await self._git.prepare()
             self._prepared = True
@@ -99,8 +101,8 @@ class GitSource:
         return latest
 
     async def _mounts_are_stored(self, snapshot: SourceSnapshot) -> bool:
-        """Return True if the snapshot's packed mounts are still stored. The check also renews them, since a commit may wait for
-        days.
+        """Return True if the archives of a commit's bind-mounted files are still stored. The check also delays their expiry,
+        since a commit may wait days to be deployed.
         """
         mount_store = self._mount_store
         specs = (service.task for stack in snapshot.stacks for service in stack.spec.services)
@@ -200,7 +202,9 @@ class GitSource:
 
 
 def _submodules(entries: Mapping[str, TreeEntry], path: str, reading: ReadResult) -> list[Problem]:
-    """Return a warning if the source contains submodules, since the user may expect their stacks to be deployed."""
+    """Return a warning if the deployed directory contains git submodules, since the user may expect their stacks to be
+    deployed.
+    """
     found = [
         entry_path
         for entry_path in reading.unseen

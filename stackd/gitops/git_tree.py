@@ -36,7 +36,9 @@ class GitTree:
     def __init__(
         self, entries: Mapping[str, TreeEntry], blobs: Blobs, root: str = "", packing: MountPacker | None = None
     ) -> None:
-        """Create the tree. `packing` packs bind-mounted files for nodes; without it, files from git cannot be mounted."""
+        """Create the file tree of a commit. `packing` archives bind-mounted files for nodes to fetch; without it, files from
+        git cannot be mounted.
+        """
         self.entries = entries
         self._blobs = blobs
         self._root = root
@@ -102,7 +104,7 @@ class GitTree:
             return None
 
     def locate(self, folder: str, path: str) -> str:
-        """Resolve a path relative to `folder`. Raises StackdError `spec.file.escapes`."""
+        """Resolve a path relative to `folder` to a path in the commit. Raises StackdError `spec.file.escapes`."""
         return GitTreeFiles(self.entries, self._blobs, folder).locate(path)
 
     def contents(self, entries: Iterable[TreeEntry]) -> Iterator[bytes]:
@@ -110,7 +112,7 @@ class GitTree:
 
 
 class FolderPacker:
-    """Packs the bind mounts of the stack files in one directory of a commit."""
+    """Packs bind-mounted files into archives that nodes fetch, for the stack files in one directory of a commit."""
 
     def __init__(self, tree: GitTree, folder: str, packing: MountPacker) -> None:
         self._tree = tree

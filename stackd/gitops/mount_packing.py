@@ -18,7 +18,9 @@ from stackd.gitops.placeholders import reject_placeholder
 from stackd.spec.files import Packed, PackedFile
 
 MAX_MOUNT_BYTES = 256 * 1024 * 1024
-"""Maximum size of one mount from git. Every manager stores it, along with each version available for rollback."""
+"""Maximum size of one bind mount whose files come from git. Every manager stores its archive, along with each version available
+for rollback.
+"""
 
 MAX_MOUNT_FILES = 50_000
 
@@ -26,16 +28,18 @@ MAX_SYMLINK_DEPTH = 8
 """Maximum nesting of symlinks that point outside the mounted directory."""
 
 MAX_CACHE_ENTRIES = 4096
-"""Maximum number of packed directories in the cache, which is keyed by a hash of their entries."""
+"""Maximum number of cached results of archiving a bind-mounted git directory. The cache is keyed by a hash of the directory's
+tree entries.
+"""
 
 _TOO_LARGE = "put large files in an image or a volume"
 
 
 class MountStore(Protocol):
-    """Stores packed mounts for nodes to fetch."""
+    """Stores archives of bind-mounted files from git, for nodes to fetch."""
 
     def has(self, digest: str) -> bool:
-        """Return True if the content is still stored. Content that stays unused for an hour is removed."""
+        """Return True if a bind mount's archive is still stored. An archive that stays unused for an hour is removed."""
         ...
 
     def put(self, files: Iterator[PackedFile]) -> Packed:
@@ -44,7 +48,7 @@ class MountStore(Protocol):
 
 
 class CommitTree(Protocol):
-    """The read access to a git commit that packing needs."""
+    """Read access to a git commit's files, as needed to archive a bind-mounted directory."""
 
     @property
     def entries(self) -> Mapping[str, TreeEntry]: ...
@@ -54,23 +58,23 @@ class CommitTree(Protocol):
         ...
 
     def locate(self, folder: str, path: str) -> str:
-        """Resolve a path relative to `folder`. Raises StackdError `spec.file.escapes`."""
+        """Resolve a path relative to `folder` to a path in the commit. Raises StackdError `spec.file.escapes`."""
         ...
 
     def contents(self, entries: Iterable[TreeEntry]) -> Iterator[bytes]:
-        """Yield the content of each entry, in order."""
+        """Yield the file content of each git tree entry, in order."""
         ...
 
 
 class MountPacker:
-    """Packs directories of one repository, and caches the results across commits."""
+    """Packs the bind-mounted directories of one git repository into archives, and caches the results across commits."""
 
     def __init__(self, store: MountStore) -> None:
         self._store = store
         self._cache: dict[str, Packed] = {}
 
     def pack(self, commit: CommitTree, folder: str, path: str) -> Packed:
-        """Pack the file or directory at `path`, which is relative to `folder`. Raises StackdError."""
+        """Archive the bind-mounted file or directory at `path`, which is relative to `folder`. Raises StackdError."""
         found = _list_entries(commit, folder, path)
         name = _cache_key(found)
         known = self._cache.get(name)
@@ -82,7 +86,7 @@ class MountPacker:
         return known
 
     def is_current(self, commit: CommitTree, folder: str, path: str, packed: Packed) -> bool:
-        """Return True if packing `path` again would produce `packed`, and that content is still stored."""
+        """Return True if the archive `packed` still matches the files at `path` and is still stored."""
         try:
             return self._cache.get(_cache_key(_list_entries(commit, folder, path))) == packed and self._store.has(packed.digest)
         except StackdError:
@@ -90,7 +94,9 @@ class MountPacker:
 
 
 class _MountEntry(NamedTuple):
-    """A file to pack. `path` is its path within the mount, and `commit_path` is its path in the commit."""
+    """A file to add to a bind mount's archive. `path` is its path within the mount, and `commit_path` is its path in the
+    commit.
+    """
 
     path: str
     commit_path: str

@@ -18,7 +18,9 @@ _KINDS = (
 
 
 def reject_placeholder(path: str, data: bytes) -> bytes:
-    """Return `data`, the start or all of the file `path`. Raises StackdError `spec.file.placeholder` for a placeholder."""
+    """Return the file content `data`, or raise StackdError `spec.file.placeholder` if it is a Git LFS pointer or encrypted by
+    git-crypt. The start of the file is enough.
+    """
     for magic, what, remedy in _KINDS:
         if data.startswith(magic):
             hint = f"to deploy from git, commit the actual file; {remedy}"

@@ -24,48 +24,54 @@ from stackd.gitops.sync import SyncDecision, decide, hidden_stacks
 _log = logging.getLogger(__name__)
 
 MAX_WARNINGS = 10
-"""Maximum number of warnings stored in a source's status."""
+"""Maximum number of warnings stored in a GitOps source's sync status."""
 
 MIN_POLL_DELAY_SECONDS = 1.0
 """Minimum delay before a poll that is triggered by a deploy window opening."""
 
 _NON_COMMIT_ERRORS = ("source.suspended", "source.not_found")
-"""Rejection codes that are not caused by the commit."""
+"""Error codes of rejected deploys whose cause is not in the git commit being deployed."""
 
 COMMIT_DIGITS = 12
 """Length of an abbreviated commit ID."""
 
 
 class SnapshotProvider(Protocol):
-    """Provides snapshots of a source, such as a git repository or a directory."""
+    """Reads the current stack files of a GitOps source, which is a git repository or a directory."""
 
     async def snapshot(self) -> SourceSnapshot:
-        """Return the source's current snapshot. Raises StackdError if the source is unreachable or unreadable."""
+        """Return the stacks that the git repository or directory now defines. Raises StackdError if it is unreachable or
+        unreadable.
+        """
         ...
 
     async def changed(self) -> None:
-        """Wait until the next poll is due. Spurious wake-ups are allowed, but a change must not be missed for long."""
+        """Wait until the git repository or directory should be polled again. Spurious wake-ups are allowed, but a change must
+        not be missed for long.
+        """
         ...
 
     async def close(self) -> None: ...
 
 
 class DeployResult(NamedTuple):
-    """The result of deploying a snapshot, and the changes that are still waiting."""
+    """The result of deploying a GitOps source's stacks, including the changes that were deferred."""
 
     reply: Reply
     waits: tuple[Wait, ...] = ()
 
 
 class Deployer(Protocol):
-    """The cluster operations that a SourceRunner uses."""
+    """The cluster operations that the GitOps sync loop needs."""
 
     def owned_stacks(self, source: str) -> Mapping[str, str]:
-        """Return the stacks that the source currently owns, mapped to their stack files."""
+        """Return the stacks that the GitOps source currently manages, mapped to their stack files."""
         ...
 
     def has_moved(self, source: str) -> bool:
-        """Return True if the source's stacks came from a different location and their removal has not been approved."""
+        """Return True if the GitOps source now points to another location than its stacks came from, and pruning them has not
+        been approved.
+        """
         ...
 
     async def deploy(
@@ -78,19 +84,23 @@ class Deployer(Protocol):
         ...
 
     def last_seen(self, source: str) -> str:
-        """Return the label of the last reported snapshot, or "" if there is none."""
+        """Return the commit ID or directory digest in the GitOps source's last status report, or "" if there is none."""
         ...
 
     async def report(self, report: ReportSource) -> None: ...
 
 
 class SourceRunner:
-    """Keeps one source in sync. `run` and `sync_now` may overlap; their polls are serialized."""
+    """Keeps the cluster in sync with one git repository or directory. `run` and `sync_now` may overlap; their polls are
+    serialized.
+    """
 
     def __init__(self, name: str, provider: SnapshotProvider, deployer: Deployer, clock: Clock) -> None:
         self.name = name
         self.polled_at = Instant(0)
-        """End time of the last poll, whatever its result. Most polls find no change, and those are not stored."""
+        """End time of the GitOps source's last poll, whatever its result. Most polls find no change, and those are not
+        stored.
+        """
         self._clock = clock
         self._provider = provider
         self._deployer = deployer
@@ -104,12 +114,14 @@ class SourceRunner:
         self._notification_targets: NotificationSettings | None = None
         self._skipped_commits: tuple[SkippedCommit, ...] = ()
         self._waiting = ""
-        """Label of the snapshot whose whole deployment is waiting."""
+        """Commit ID or directory digest of the version whose whole deployment is deferred."""
         self._revision = RevisionId("")
         self._reported: ReportSource | None = None
 
     async def run(self) -> None:
-        """Sync the source until cancelled. No poll is left running on return, so the next runner has exclusive access."""
+        """Poll and deploy the GitOps source until cancelled. No poll is left running on return, so the next sync loop has
+        exclusive access.
+        """
         try:
             while True:
                 await self._poll()
@@ -121,7 +133,7 @@ class SourceRunner:
             await self._provider.close()
 
     async def _wait_for_next_poll(self) -> None:
-        """Wait until the source may have changed or a deploy window opens."""
+        """Wait until the git repository or directory may have changed, or a deploy window opens."""
         opens = self._next_opening()
         is_upcoming = opens is not None and opens > self.polled_at  # otherwise retry at the usual interval, whatever failed
         seconds = max(MIN_POLL_DELAY_SECONDS, (opens - self._clock.now()) / SECOND) if opens and is_upcoming else None
@@ -171,7 +183,9 @@ class SourceRunner:
             return error
 
     async def _undeployed_commits(self, snapshot: SourceSnapshot, error: StackdError | None) -> tuple[SkippedCommit, ...]:
-        """Return the commits that will not be deployed: those superseded by this one, and this one if it was rejected."""
+        """Return the commits that will not be deployed: those that the newest commit superseded, and the newest if it was
+        rejected.
+        """
         if snapshot.skipped_commits is None:
             return ()
         known = self._deployer.last_seen(self.name)
@@ -234,7 +248,7 @@ class SourceRunner:
                 assert_never(other)
 
     async def _report(self, decision: SyncDecision, error: StackdError | None, passed: tuple[SkippedCommit, ...]) -> None:
-        """Report the result of this poll to the cluster, unless it equals the last report."""
+        """Report the GitOps source's sync status to the cluster, unless it equals the last report."""
         report = ReportSource(
             name=self.name,
             seen=self._seen,
@@ -274,7 +288,7 @@ class SourceRunner:
 
 
 class SourceRunners:
-    """The runners of all sources that this manager syncs. Sources can be added and removed while it runs."""
+    """The sync loops of all GitOps sources on this manager. Sources can be added and removed while they run."""
 
     def __init__(self, runners: Iterable[SourceRunner] = ()) -> None:
         self._runners = {runner.name: runner for runner in runners}
@@ -283,7 +297,7 @@ class SourceRunners:
         self._stopping = asyncio.Event()
 
     async def run(self) -> None:
-        """Run all source runners until cancelled or stopped."""
+        """Run the sync loops of all GitOps sources until cancelled or stopped."""
         async with asyncio.TaskGroup() as self._group:
             for runner in self._runners.values():
                 self._start(runner)
@@ -291,17 +305,17 @@ class SourceRunners:
             await self._cancel(*self._tasks)
 
     def add(self, runner: SourceRunner) -> None:
-        """Add and start a runner. Its source name must be unique."""
+        """Add and start the sync loop of a GitOps source, whose name must be unique."""
         self._runners[runner.name] = runner
         self._start(runner)
 
     async def remove(self, name: str) -> None:
-        """Stop syncing a source, and wait until its current poll has ended."""
+        """Stop syncing a GitOps source, and wait until its current poll has ended."""
         self._runners.pop(name, None)
         await self._cancel(name)
 
     def last_polls(self) -> dict[str, Instant]:
-        """Return the time of the last poll, by source name."""
+        """Return the time at which each GitOps source was last polled, by name."""
         return {name: runner.polled_at for name, runner in self._runners.items() if runner.polled_at}
 
     async def sync_now(self, source: str, *, approve_prune: bool, adopt: bool = False, force: bool = True) -> None:
@@ -321,7 +335,7 @@ class SourceRunners:
             raise errors[0]
 
     async def stop(self) -> None:
-        """Stop all runners, and wait until their polls have ended."""
+        """Stop the sync loops of all GitOps sources, and wait until their polls have ended."""
         self._stopping.set()
         await self._cancel(*self._tasks)
 
@@ -337,7 +351,7 @@ class SourceRunners:
 
 
 def _violation_problem(violation: Violation, snapshot: SourceSnapshot) -> Problem:
-    """Convert a host policy violation to a problem with its position in the stack file."""
+    """Convert a violation of the cluster's host access policy to an error with its position in the stack file."""
     source_maps = {stack.spec.name: stack.sources for stack in snapshot.stacks}
     return Problem(violation.code, violation.message, source_maps[violation.stack].position(violation.key), violation.hint)
 

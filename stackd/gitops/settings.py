@@ -33,7 +33,9 @@ MANUAL = "manual"
 
 @dataclass(frozen=True, slots=True)
 class DeployRules:
-    """The deploy rules set at one level (source, directory or stack). None inherits from the enclosing level."""
+    """The deploy rules that `.stackd.yaml` sets for the whole repository, one directory or one stack. None inherits from the
+    enclosing scope.
+    """
 
     needs_approval: bool | None = None
     windows: tuple[DeployWindow, ...] | None = None
@@ -43,7 +45,7 @@ class DeployRules:
 
 @dataclass(frozen=True, slots=True)
 class StackRules:
-    """The effective deploy rules for one stack. `notify` holds secret names."""
+    """The effective `.stackd.yaml` deploy rules for one stack. `notify` names the secrets that hold notification URLs."""
 
     needs_approval: bool = False
     windows: tuple[DeployWindow, ...] = ()
@@ -83,7 +85,9 @@ class SourceSettings:
         )
 
     def rules_for(self, stack: str, file: str) -> StackRules:
-        """Return the effective rules for a stack. Each rule comes from the most specific level that sets it."""
+        """Return the effective deploy rules for a stack. A stack's own setting overrides its directory's, which overrides the
+        top-level one.
+        """
         folder, levels = posixpath.dirname(file), [self.stacks.get(stack)]
         while folder:
             levels.append(self.folders.get(folder))
@@ -102,7 +106,7 @@ NO_SETTINGS = SourceSettings()
 
 
 def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
-    """Parse the settings file. Raises SpecErrors with all errors in it."""
+    """Parse `.stackd.yaml`. Raises SpecErrors with all errors in it."""
     if not text.strip():  # may be a failed copy; treating it as no settings would release waiting changes
         hint = "remove the file, or write {} for no settings"
         raise SpecErrors([Problem("source.settings.empty", "the file is empty", Position(file), hint)])
@@ -138,7 +142,7 @@ def read_settings(text: bytes, file: str = SETTINGS_FILE) -> SourceSettings:
 
 
 def load_settings(files: Files) -> tuple[SourceSettings, tuple[Problem, ...]]:
-    """Load the settings file from a source's root, if there is one. Return the settings and their errors."""
+    """Load `.stackd.yaml` from the root of a GitOps source, if it exists. Return the settings and their errors."""
     try:
         return read_settings(files.read(SETTINGS_FILE)), ()
     except SpecErrors as exc:

@@ -48,23 +48,23 @@ class SourceSnapshot:
 
 
 class Packer(Protocol):
-    """Packs a stack's bind mounts for nodes to fetch."""
+    """Packs a stack's bind-mounted files from git into archives that nodes fetch."""
 
     def pack(self, path: str) -> Packed:
-        """Pack the file or directory at `path`, relative to the stack file's directory. Raises StackdError."""
+        """Archive the bind-mounted file or directory at `path`, relative to the stack file's directory. Raises StackdError."""
         ...
 
     def is_current(self, path: str, packed: Packed) -> bool:
-        """Return True if `pack(path)` would return `packed` again."""
+        """Return True if the bind mount archive `packed` is still up to date for the files at `path`."""
         ...
 
 
 class TreeFiles(Files, Protocol):
-    """Reads the files of a source tree relative to one of its directories."""
+    """Reads the files of a git commit or local directory tree, relative to one of its directories."""
 
     @property
     def packer(self) -> Packer | None:
-        """Return the packer for bind mounts, or None if tasks mount the host directory directly."""
+        """Return the object that archives bind-mounted files for nodes, or None if tasks mount the host directory directly."""
         ...
 
     def text(self, name: str) -> bytes:
@@ -77,11 +77,13 @@ class TreeFiles(Files, Protocol):
 
 
 class SourceTree(Protocol):
-    """The file tree of a source at one point in time."""
+    """The file tree of a GitOps source (a git commit or a local directory) at one point in time."""
 
     @property
     def unseen(self) -> Mapping[str, str]:
-        """Return the paths that `paths` could not scan, with the reasons (see `SourceSnapshot`)."""
+        """Return the paths that could not be scanned for stack files, such as submodules and broken symlinks, with the
+        reasons.
+        """
         ...
 
     def paths(self) -> Iterable[str]:
@@ -204,7 +206,7 @@ class _FileState:
 
 @dataclass(frozen=True, slots=True)
 class _ReadSettings:
-    """A source's parsed settings, with the fingerprint and digest of their file. The digest is "" if there is no file."""
+    """A parsed `.stackd.yaml`, with the file's fingerprint and digest. The digest is "" if there is no file."""
 
     value: SourceSettings = NO_SETTINGS
     problems: tuple[Problem, ...] = ()
@@ -214,8 +216,8 @@ class _ReadSettings:
 
 @dataclass(frozen=True, slots=True)
 class _Parsed:
-    """The cached result of loading one stack file, with all files read for it. `packed` holds its mounts (None if packing
-    failed).
+    """The cached result of loading one stack file, with all files read for it. `packed` holds the archives of its bind mounts
+    (None if archiving failed).
     """
 
     stack: LoadedStack | None
@@ -293,7 +295,7 @@ class _RecordingFiles:
 
 
 def _duplicate_names(stacks: Iterable[LoadedStack]) -> tuple[Problem, ...]:
-    """Return an error for each stack name that is used by more than one file of the source."""
+    """Return an error for each stack name that is used by more than one file of the GitOps source."""
     first: dict[str, str] = {}
     problems: list[Problem] = []
     for stack in stacks:

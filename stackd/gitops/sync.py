@@ -29,7 +29,9 @@ class SyncDecision:
 
 
 def hidden_stacks(owned: Mapping[str, str], snapshot: SourceSnapshot) -> tuple[Problem, ...]:
-    """Return an error for each owned stack that is missing from `snapshot` because its directory could not be scanned."""
+    """Return an error for each deployed stack that is missing from the GitOps source only because its directory could not be
+    scanned.
+    """
     return tuple(
         Problem(
             "source.stack.hidden",

@@ -54,7 +54,7 @@ def parse_days(text: str) -> frozenset[int]:
 
 
 def _spans(window: DeployWindow, at: datetime) -> Iterator[tuple[datetime, datetime]]:
-    """Yield the window's open intervals from yesterday until a week from today.
+    """Yield the intervals in which a deploy window is open, from yesterday until a week from today.
 
     A local time skipped by daylight saving time is treated as one hour later.
     """

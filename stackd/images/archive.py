@@ -105,7 +105,7 @@ class ImageArchive:
         self._members = self._list_members()
 
     def images(self, platform: Platform, name: str = "") -> Iterator[ImageSource]:
-        """Yield the images in the archive. See `load`."""
+        """Yield the images in the archive, ready to be added to the image store."""
         if "index.json" in self._members:
             top = parse_json(self._read("index.json"), Manifest, "the archive's index")
             for one in top.manifests:
@@ -135,7 +135,9 @@ class ImageArchive:
             raise _invalid_archive("index.json and manifest.json are both missing")
 
     def own_names(self) -> Iterator[str]:
-        """Yield every name in the archive as it is written. Docker sets them on loading, from either listing."""
+        """Yield every image name in the archive as written. `docker load` tags images with the names from both index.json and
+        manifest.json.
+        """
         if "index.json" in self._members:
             for one in parse_json(self._read("index.json"), Manifest, "the archive's index").manifests:
                 yield from filter(None, map((one.annotations or {}).get, (_NAME, _REFERENCE)))

@@ -31,7 +31,7 @@ class RegistryLogin(Record):
 
     @property
     def parts(self) -> tuple[str, ...]:
-        """Return the display names of the credentials that are set."""
+        """Return the display names of the registry credentials that are set."""
         named = {"password": self.password, "token": self.token, "CA certificate": self.authority}
         return tuple(name for name, value in named.items() if value)
 

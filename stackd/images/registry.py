@@ -154,7 +154,7 @@ class RegistryClient:
         return Descriptor(digest=wanted) if wanted in self._manifest_cache else self._raise_digest_mismatch(wanted)
 
     def digest(self) -> str:
-        """Return the reference's current digest using a HEAD request, which registries don't count as a pull."""
+        """Return the image's current manifest digest using a HEAD request, which registries don't count as a pull."""
         with self._get(f"{self._reference.repository}/manifests/{self._reference.version}", method="HEAD") as response:
             reported: str = response.headers.get("Docker-Content-Digest", "")
         return reported if _DIGEST.fullmatch(reported) else self.fetch_root_descriptor().digest

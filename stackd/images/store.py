@@ -274,7 +274,7 @@ class ImageStore:
                 yield _read(file)
 
     def _claims(self) -> Iterator[tuple[Path, ImageClaim]]:
-        """Yield the directory and image claim of each task."""
+        """Yield each task's directory and the record of which image the task uses."""
         for file in self._tasks.glob(f"*/{CLAIM_FILE}"):
             if (claim := _read_claim(file)) is not None:
                 yield file.parent, claim
@@ -326,8 +326,8 @@ _TEMPORARY_SUFFIX = ".new"
 
 
 def _read_claim(file: Path) -> ImageClaim | None:
-    """Read an image claim. Return None if it is missing or was truncated by a power failure, after which its task is gone
-    anyway.
+    """Read the file that records a task's image. Return None if it is missing or was truncated by a power failure, after which
+    the task is gone anyway.
     """
     try:
         claim: ImageClaim = _decode_claim(file.read_bytes())

@@ -50,7 +50,9 @@ _REASONS = {
 
 
 def _try_mounts(directory: str) -> int:
-    """Try a task's mounts in new namespaces. Return the number of the step that failed, or 0."""
+    """Test whether the mounts that a rootless task needs work in new namespaces. Return the number of the check that failed, or
+    0.
+    """
     try:
         enter(CLONE_NEWNS | CLONE_NEWPID)
     except OSError:

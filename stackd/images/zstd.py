@@ -34,7 +34,7 @@ class ZstdReader:
         self._input = _Buffer()
         self._data = b""
         self._is_mid_frame = False
-        """True while a frame is incomplete, so that EOF would mean truncation."""
+        """True while a zstd frame is incomplete, so that EOF would mean truncation."""
         self._has_pending_output = False
         """True if the decoder may produce more output without further input."""
 

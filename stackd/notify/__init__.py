@@ -1,3 +1,3 @@
-"""Notifications about sources: message formatting, delivery to webhooks and chat services, and commit statuses on git
-forges.
+"""Notifications about GitOps deployments: message formatting, delivery to webhooks and chat services, and commit statuses on
+git forges.
 """

@@ -41,7 +41,7 @@ _STATE_NAMES = {
     Forge.GITEA: ("pending", "pending", "success", "failure", "warning"),
     Forge.FORGEJO: ("pending", "pending", "success", "failure", "warning"),
 }
-"""Each forge's state names, in the order of the `Outcome` members."""
+"""The commit status names of each git forge, in the order of the `Outcome` members."""
 
 _KNOWN_HOSTS = {
     "github.com": Forge.GITHUB,

@@ -52,8 +52,8 @@ def _lines(one: Notification, *, with_what: bool) -> list[str]:
 
 
 def document(source: str, notifications: Sequence[Notification]) -> dict[str, Any]:
-    """Return the JSON payload of a webhook notification. Chat services that accept JSON display its `text` field, which
-    is made inert; `news` is exact.
+    """Return the JSON payload of a webhook notification. Chat services display its `text` field, in which mentions and markup
+    are disabled; `news` holds the unmodified data.
     """
     return {
         "text": "\n".join(filter(None, (title(source, notifications), body(notifications)))),

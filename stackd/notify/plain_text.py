@@ -14,7 +14,9 @@ _ANGLE_BRACKETS = str.maketrans("<>", "\u2039\u203a")
 """Replaces angle brackets with single guillemets."""
 
 _MARKUP_START = re.compile(r"@(?!sha256:)(?=\S)|\](?=[(\[:])|&(?=#?\w+;)")
-"""A mention, the target of a Markdown link, or an HTML entity. Image digests stay intact, so that they can be copied."""
+"""Matches what chat services interpret: a mention, the target of a Markdown link, or an HTML entity. Image digests stay intact,
+so that they can be copied.
+"""
 
 
 def plain_text(text: str) -> str:

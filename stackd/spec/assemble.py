@@ -89,7 +89,7 @@ class _File:
 
 
 class _Assembler:
-    """Assembles one stack, caching the files read and the services built."""
+    """Merges one stack from its override, included and extended files, caching the files read and the services built."""
 
     def __init__(self, parse: Parse, around: LoadContext, problems: Problems) -> None:
         self.sources = SourceMap()
@@ -146,7 +146,7 @@ class _Assembler:
         return own
 
     def _tree(self, path: str, display_path: str, located: Located[object]) -> Node | None:
-        """Return the YAML tree of a referenced file, or None after an error. Each file is parsed once."""
+        """Return the YAML tree of an included or extended file, or None after reporting an error. Each file is parsed once."""
         if path in self._trees:
             return self._trees[path]
         self._trees[path] = None
@@ -159,7 +159,9 @@ class _Assembler:
         return self._trees[path]
 
     def _read(self, path: str, located: Located[object]) -> bytes | None:
-        """Return a file's content, or None after an error. A missing path is recorded too, since it may be created later."""
+        """Read a file that a stack file references, or report an error and return None. A missing path is recorded for watching
+        too, since it may be created later.
+        """
         if path not in self._contents:
             self.read_paths.add(path)
             self._contents[path] = None

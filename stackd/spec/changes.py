@@ -39,7 +39,7 @@ _IMAGE_DIGEST_FIELD = "container.digest"
 
 MAX_SUMMARY_FIELDS = 4
 MAX_SUMMARY_VALUE_LENGTH = 160
-"""Maximum combined length of the old and new value in a summary. Longer values are omitted."""
+"""Maximum combined length of the old and new value in the summary of a service change. Longer values are omitted."""
 
 _LEAVES = {"nano_cpus": "cpus", "memory_bytes": "memory"}
 
@@ -59,7 +59,7 @@ def _leaf(name: str) -> str:
 
 
 def summarize_changes(changes: Sequence[tuple[str, str, str]]) -> str:
-    """Summarize the result of `changed_fields` in one short line.
+    """Summarize the changed fields of a service spec in one short line.
 
     List values are omitted, because the line is stored and lists such as the environment and command often contain secrets.
     """
@@ -135,7 +135,9 @@ def _format_value(field: str, text: str) -> str:
 
 
 def as_json(value: Any) -> Any:
-    """Convert records and their mappings to JSON objects. Both are stored as arrays, which are hard to read."""
+    """Convert msgspec records and their mapping fields to JSON objects for display. Both are stored as arrays, which are hard
+    to read.
+    """
     if isinstance(value, msgspec.Struct):
         mappings = _mappings(type(value))
         return {
@@ -150,7 +152,9 @@ def as_json(value: Any) -> Any:
 
 @functools.cache
 def _mappings(kind: type[msgspec.Struct]) -> frozenset[str]:
-    """Return the names of the record's mapping fields. This uses their types, so it also works for empty ones."""
+    """Return the names of a record's fields that hold key-value pairs. This uses their types, so it also works for empty
+    fields.
+    """
     return frozenset(field.name for field in msgspec.structs.fields(kind) if field.type == Pairs)
 
 

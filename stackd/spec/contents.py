@@ -45,7 +45,12 @@ class Contents:
             return b""
         limit = MAX_FILE_BYTES if self._note_encrypted(section, key, item, data) else _LIMITS[section]
         if not data and not self._may_be_empty:
-            self._problems.error("spec.file.empty", f"{path} is empty", path, "add at least one byte of content")
+            self._problems.error(
+                "spec.file.empty",
+                f"{path} is empty",
+                path,
+                "add content to the config or secret; it must have at least one byte",
+            )
         if len(data) > limit:
             message = f"{path} is {len(data)} bytes; the limit is {limit}"
             self._problems.error("spec.file.too_large", message, path, "use a volume for larger data")
@@ -90,9 +95,16 @@ class Contents:
         return value.encode(errors="surrogateescape")
 
     def _file(self, at: str, path: str) -> bytes | None:
-        """Return a file's content, or None after an error. A missing path is recorded too, since it may be created later."""
+        """Read the file of a config or secret, or report an error and return None. A missing path is recorded for watching too,
+        since it may be created later.
+        """
         if not path:
-            self._problems.key_error("spec.file.unnamed", f"{at} does not specify a file", at, "set it to the path of the file")
+            self._problems.key_error(
+                "spec.file.unnamed",
+                f"{at} does not specify a file",
+                at,
+                "set file: to the path of the file that holds the config or secret",
+            )
             return None
         if path not in self._known:
             self._known[path] = None
@@ -103,7 +115,9 @@ class Contents:
         return self._known[path]
 
     def _read(self, path: str) -> bytes:
-        """Read the file at `path`. For `FILE#KEY`, fall back to reading the encrypted FILE."""
+        """Read the file of a config or secret. If `path` is `FILE#KEY` and no such file exists, read the SOPS-encrypted
+        FILE.
+        """
         self.read_paths.add(path)
         file, value = split_key(path)
         try:

@@ -28,14 +28,14 @@ _FIELDS: tuple[tuple[str, int, int, tuple[str, ...]], ...] = (
     ("month", 1, 12, _MONTHS),
     ("weekday", 0, 7, _DAYS),
 )
-"""The name, bounds and value names of each cron field."""
+"""The label, range and named values (such as `mon`) of each cron field."""
 
 _SHORT = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 _PART = re.compile(r"(\*|\w+)(?:-(\w+))?(?:/(\d+))?")
 _FORM = 'five fields, such as "0 3 * * *" for daily at 03:00, or one of ' + ", ".join(_SHORT)
 
 YEARS = 8
-"""Number of years to search for the next run, enough to always include February 29."""
+"""Number of years to search for a cron schedule's next run, enough to always include February 29."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,7 +41,9 @@ JOB_MODES = (ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB)
 
 
 def enum_or_default(kind: type[E], text: str, default: E) -> E:
-    """Return the member of the enum `kind` named by `text`, or `default`. Invalid values were reported by the reader."""
+    """Return the member of the enum `kind` named by `text`, or `default`. Invalid values were already reported during
+    parsing.
+    """
     member = _members(kind).get(text, default)
     assert isinstance(member, kind)
     return member

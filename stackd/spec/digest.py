@@ -29,7 +29,9 @@ _encode = msgspec.json.Encoder().encode
 
 @cache
 def _fields(kind: type[Record]) -> tuple[tuple[str, Any], ...]:
-    """Return the names and defaults of a record's fields. A required field has a default that equals no value."""
+    """Return the names and defaults of a record's fields. A required field gets a sentinel default that equals no real
+    value.
+    """
     return tuple((field.name, field.default) for field in msgspec.structs.fields(kind))
 
 

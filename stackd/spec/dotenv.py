@@ -139,7 +139,7 @@ class _Reader:
         return end
 
     def _set(self, name: str, value: str, start: int, end: int) -> None:
-        """Interpolate `value`, which spans `start` to `end` in the file, and assign it to the variable."""
+        """Interpolate a `.env` value, which spans `start` to `end` in the file, and assign it to its variable."""
         column = start - self._line_start
         last = self._line + self._text.count("\n", start, end)
         scalar = Scalar(self._source, self._line, column, max(len(value), 1), value, value, plain=True, end_line=last)

@@ -51,8 +51,8 @@ def parse(text: FileText, environment: Mapping[str, str], problems: Problems) ->
 
 
 def literal_value_warning(value: str) -> tuple[str, str] | None:
-    """Return a warning and hint if a literal value looks unintended. The warning has a `{}` placeholder for the value's
-    name.
+    """Return a warning and hint if an env file value looks as if it expects unquoting or expansion. The warning has a `{}`
+    placeholder for the value's name.
     """
     return next(((message, hint) for pattern, message, hint in _LITERAL if pattern.fullmatch(value)), None)
 

@@ -20,11 +20,13 @@ MAX_SECRET_BYTES = 500 * 1024 - 1
 """Maximum size of a secret: under 500 KiB (semantics 26)."""
 
 MAX_FILE_BYTES = MAX_CONFIG_BYTES
-"""Maximum size of any referenced file. It equals the limit of the largest object that can be made from a file."""
+"""Maximum size of any file that a stack file references. It equals the limit for configs, the largest objects made from a
+file.
+"""
 
 
 class PackedFile(NamedTuple):
-    """One file in a packed mount.
+    """One file in the archive of a bind mount from git.
 
     `path` is relative to the mounted directory, or "" if the file itself is mounted. `link` is the target of a symlink.
     """
@@ -36,7 +38,7 @@ class PackedFile(NamedTuple):
 
 
 class Packed(NamedTuple):
-    """A file or directory packed into one archive, which nodes fetch by its SHA-256 digest."""
+    """A bind-mounted file or directory from git, packed into one archive that nodes fetch by its SHA-256 digest."""
 
     digest: str
     size_bytes: int

@@ -96,7 +96,7 @@ def escaped(value: Any) -> Any:
 
 
 class Interpolation:
-    """Interpolates the nodes of one file. A node shared by several aliases is visited once."""
+    """Interpolates variables in the YAML nodes of one stack file. A node shared by several aliases is visited once."""
 
     def __init__(self, environment: Environment[str, str], problems: Problems) -> None:
         self._environment = environment
@@ -120,7 +120,7 @@ class Interpolation:
                         self.visit(entry.value)
 
     def _is_new(self, node: Node) -> bool:
-        """Return True on the first visit to a node. Nodes are kept referenced so that their `id` cannot be reused."""
+        """Return True on the first visit to a YAML node. Nodes are kept referenced so that their `id` cannot be reused."""
         new = id(node) not in self._seen
         self._seen[id(node)] = node
         return new
@@ -227,7 +227,9 @@ def _braced(text: str, found: re.Match[str], depth: int) -> tuple[_Reference, in
 
 
 def _expression_position(scalar: Scalar, expression: str) -> Position:
-    """Return the position of `expression` in the scalar, or the scalar's position if escapes or line folding hide it."""
+    """Return the file position of a `${...}` expression in a YAML scalar, or the scalar's position if escapes or line folding
+    hide it.
+    """
     lines = scalar.source.lines
     for line in range(scalar.line, min(scalar.end_line + 1, len(lines))):
         column = lines[line].find(expression, scalar.column if line == scalar.line else 0)

@@ -47,8 +47,8 @@ MAX_BYTES = 2 * 1024 * 1024
 """Maximum size of a stack file. Larger files are not written by hand, and a directory source parses on every save."""
 
 MAX_PURE_CHARACTERS = 128 * 1024
-"""Maximum length for the pure Python YAML parser, which takes about a second for this much. Larger files must quote colons
-inside brackets.
+"""Maximum file length for the pure Python YAML parser, which takes about a second for this much. Larger files need the C
+parser, so they must quote colons inside brackets.
 """
 
 _UNPRINTABLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ufffe\uffff]")
@@ -57,8 +57,8 @@ _UNPRINTABLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ufffe\u
 
 @dataclass(frozen=True, slots=True)
 class LoadedDocument:
-    """A parsed stack that has not been checked semantically. `around` includes all variables, and `problems` holds the problems
-    so far.
+    """A parsed stack that has not been checked semantically. `around` is its load context with all variables, and `problems`
+    holds the errors and warnings so far.
     """
 
     document: StackDocument
@@ -200,7 +200,7 @@ def _span(event: Any) -> tuple[int, int, int, int]:
 
 
 def _tag(event: Any) -> str:
-    """Return the event's tag with the `!!` handle expanded, or "" if it has none."""
+    """Return a YAML event's tag with the `!!` handle expanded, or "" if it has none."""
     return str(event.tag) if event.tag else ""
 
 
@@ -297,7 +297,7 @@ def _tab_position(source: SourceText, line: int) -> Position | None:
 
 
 def _mark_position(source: SourceText, mark: Any) -> Position:
-    """Return the position of a scanner mark. A mark past the end of the text maps to the last line."""
+    """Convert a YAML scanner mark to a file position. A mark past the end of the text maps to the last line."""
     if mark is None or not source.lines:
         return source.position(0, 0)
     last = len(source.lines) - 1

@@ -19,7 +19,9 @@ class FileText:
 
 
 def layered(*environments: Mapping[str, str]) -> Mapping[str, str]:
-    """Chain several environments, with earlier ones taking precedence. Nothing is copied, so callers can observe lookups."""
+    """Chain several mappings of environment variables, with earlier ones taking precedence. Nothing is copied, so callers can
+    observe lookups.
+    """
     return ChainMap(*environments)  # type: ignore[arg-type]  # never written to
 
 

@@ -59,7 +59,9 @@ def find_in_value(text: str) -> int | None:
 
 
 def hint_for(text: str, at: int) -> str:
-    """Return a hint that names the character at index `at`, says where it is, and says what to type instead."""
+    """Return a hint that names the lookalike or invisible character at index `at`, says where it is, and says what to type
+    instead.
+    """
     character, before = text[at], text[:at].split()[-1:]
     name = unicodedata.name(character, "unnamed character").lower()
     location = f'after "{shortened(before[0], 30)}"' if before else "at the start"

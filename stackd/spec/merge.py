@@ -60,7 +60,9 @@ def with_defaults(stack: StackDocument) -> StackDocument:
 
 
 def merge_services(base: ServiceDocument, upper: ServiceDocument) -> ServiceDocument:
-    """Merge two definitions of a service. The result has the name and path of `upper`."""
+    """Merge the overriding service definition `upper` into a base definition. The result has the name and key path of
+    `upper`.
+    """
     merged: ServiceDocument = _records(base, upper, _SPECIAL)
     return replace(merged, name=upper.name, path=upper.path)
 
@@ -100,7 +102,9 @@ def _values(lower: Any, above: Any) -> Any:
 
 
 def _entry(lower: Any, above: Any) -> Any:
-    """Merge one mapping value. Network attachments are merged but their aliases are replaced. Ulimits are replaced."""
+    """Merge one mapping value from an override file into its base value. Network attachments are merged but their aliases are
+    replaced. Ulimits are replaced.
+    """
     if isinstance(above, AttachmentDocument) and isinstance(lower, AttachmentDocument):
         return replace(_records(lower, above, {}), aliases=above.aliases)
     return lower if isinstance(lower, AttachmentDocument) and above is None else above

@@ -22,7 +22,7 @@ from stackd.spec.read.value import EXTENSION
 T = TypeVar("T")
 
 _FOLDED = frozenset({"env_file"})
-"""Service keys that cannot be reset, because env files have already been merged into the environment."""
+"""Service keys that `!reset` cannot remove, because env files have already been merged into the environment."""
 
 
 def tagged_paths(node: Node) -> Iterator[tuple[tuple[str, ...], Scalar]]:
@@ -51,7 +51,7 @@ def remove_path(document: T, path: tuple[str, ...]) -> T:
 
 
 def _field(record: Any, name: str, rest: tuple[str, ...]) -> tuple[str, tuple[str, ...]]:
-    """Return the record field that stores the key `name`, and the remaining path."""
+    """Return the name of the document field that stores the stack file key `name`, and the rest of the key path."""
     if isinstance(record, Extension) and name == "update":
         return "progress_deadline", ()
     if name == EXTENSION:

@@ -67,7 +67,7 @@ def _parts(text: str) -> list[str]:
 
 
 def source_type(source: str) -> MountType:
-    """Return BIND if the source looks like a path, else VOLUME."""
+    """Return the mount type for a short-syntax volume: BIND if its source looks like a path, else VOLUME."""
     is_path = source.startswith((".", "/", "~", "\\\\")) or is_windows_path(source)
     return MountType.BIND if is_path else MountType.VOLUME
 
@@ -101,7 +101,7 @@ def is_node_local(driver: str, options: Mapping[str, str]) -> bool:
 
 
 def contents_of(spec: TaskSpec) -> Iterator[str]:
-    """Return the digests of the spec's packed mounts, which nodes fetch from the managers."""
+    """Return the archive digests of a task's bind mounts from git, which nodes fetch from the managers."""
     return (mount.content for mount in spec.container.mounts if mount.content)
 
 

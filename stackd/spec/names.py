@@ -9,7 +9,7 @@ PREDEFINED_NETWORKS = frozenset({"host", "none", "bridge", "default"})
 
 
 class Named(Protocol):
-    """A top-level object that may have an explicit name."""
+    """A top-level network, volume, config or secret, which may have an explicit `name`."""
 
     @property
     def name(self) -> str: ...

@@ -36,11 +36,11 @@ class SourceText:
 
     @cached_property
     def lines(self) -> list[str]:
-        """Return the file's lines, split in the same way as by the scanner."""
+        """Return the file's lines, split in the same way as by the YAML scanner."""
         return _LINE_END.split(self.text) if self._yaml_1_2 else self.text.splitlines()
 
     def position(self, line: int, column: int, length: int = 1) -> Position:
-        """Return the position at `line` and `column`, which are zero-based like the scanner's marks."""
+        """Return the file position for an error at `line` and `column`, which are zero-based as in the YAML scanner."""
         text = self.lines[line] if line < len(self.lines) and column < _SHOWN_CHARACTERS else ""
         return Position(self.file, line + 1, column + 1, max(length, 1), text[:_SHOWN_CHARACTERS])
 

@@ -34,7 +34,8 @@ _NUMBERED = re.compile(r"([0-9]{1,6})[:.|]?\s")
 
 
 def find_pasted_line(source: SourceText, line: int) -> tuple[int, str, str] | None:
-    """Find the nearest pasted line at or before `line`, and return its zero-based number, a description and a hint.
+    """Find the nearest accidentally pasted non-YAML line at or before `line`, and return its zero-based number, a description
+    and a hint.
 
     Earlier lines are considered only if they are not indented, because indented ones may be part of a block scalar.
     """

@@ -22,7 +22,9 @@ class PathProblems:
         self._problems.meaning_error(code, message, self._sources.position(path), hint)
 
     def key_error(self, code: str, message: str, path: str, hint: str | None = None) -> None:
-        """Report an error at the key, for a missing child or an unwanted key. Falls back to the start of the file."""
+        """Report an error at a YAML key, because the key is not allowed or lacks a required child. Falls back to the start of
+        the file.
+        """
         self._problems.meaning_error(code, message, self._sources.key(path) or self._sources.start(), hint)
 
     def error_at(self, code: str, message: str, said: Located[object], hint: str | None = None) -> None:
@@ -40,5 +42,5 @@ class PathProblems:
         return (position.file, position.line) if position else ("", 0)
 
     def line(self, said: Located[object]) -> int:
-        """Return the line number of a value, for use in another message."""
+        """Return the stack file line of a value, so that an error about another value can cite it."""
         return said.node.line + 1

@@ -19,7 +19,9 @@ MAX_KEPT = 2000
 
 
 _LOOKALIKE = "spec.text.lookalike"
-"""Code of the lookalike warning. It is dropped if an error at the same position already explains the character."""
+"""Code of the warning about a lookalike Unicode character. The warning is dropped if an error at the same position already
+explains the character.
+"""
 
 
 class Problems:
@@ -48,7 +50,7 @@ class Problems:
         self.error(error.code, error.message, error.position or position, error.hint)
 
     def _add(self, problem: Problem) -> object | None:
-        """Add a problem and return its deduplication key, or None if it is a duplicate or the limit is reached."""
+        """Record an error or warning and return its deduplication key, or None if it is a duplicate or too many are stored."""
         place = problem.position
         identity = (
             (problem.code, place.file, place.line, place.column) if place and place.line else (problem.code, problem.message)

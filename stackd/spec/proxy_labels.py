@@ -60,7 +60,9 @@ def routes_in(labels: Mapping[str, str]) -> LabelRoutes:
 
 
 def _with_port(routes: Iterable[Route], label: str, digits: str) -> LabelRoutes:
-    """Return `routes` with the port that `label` gives as `digits`, or report the label if there is no such port."""
+    """Return the HTTP `routes` with the backend port from a proxy label, or record the label as unsupported if the port is
+    invalid.
+    """
     port = whole_number(digits, most=LARGEST_PORT)
     if not port:  # 0 is a common placeholder for a service that takes no requests
         return LabelRoutes(unread=(label,), bad_ports=(label,) if port is None else ())

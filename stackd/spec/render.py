@@ -33,16 +33,16 @@ _DURATIONS = frozenset(
     {"interval", "timeout", "start_period", "start_interval", "delay", "monitor", "window", "stop_grace_period"}
 )
 _SIZES = frozenset({"memory"})
-"""Fields that are rendered as a string of bytes without a unit."""
+"""Size fields that `stackd config` prints as a string with the number of bytes and no unit."""
 
 _TRISTATE = frozenset({"init"})
-"""Fields where `false` differs from unset."""
+"""Boolean service fields for which an explicit `false` differs from unset."""
 
 _ALREADY_APPLIED = frozenset({"env_file", "profiles"})
-"""Service keys that have already been applied, to the environment or to the selection of services."""
+"""Service keys whose effect is already part of the rendered stack, in the environment or in the selection of services."""
 
 _HIDDEN = frozenset({"name", "path", "extension", "extras"})
-"""ServiceDocument fields that are not rendered under their own name."""
+"""Fields of a parsed service that `stackd config` does not print under their own name."""
 
 
 def render(document: StackDocument, directory: str | None, environment: Mapping[str, str]) -> dict[str, Any]:
@@ -79,7 +79,7 @@ def _without(values: Mapping[str, Any], names: frozenset[str]) -> dict[str, Any]
 
 
 class _Renderer:
-    """Renders the parts of a document that depend on the project directory."""
+    """Renders the parts of a stack file whose paths depend on the project directory."""
 
     def __init__(self, directory: str | None, environment: Mapping[str, str]) -> None:
         self._directory = directory
@@ -169,7 +169,9 @@ def _record(record: Any) -> dict[str, Any]:
 
 
 def _is_empty(value: Any) -> bool:
-    """Return True if a value is empty. Not used for optional sections, whose presence alone is meaningful."""
+    """Return True if a value is empty and can be left out of the rendered stack. Not used for optional sections, whose presence
+    alone is meaningful.
+    """
     return value in ("", 0, (), {}) or (isinstance(value, msgspec.Struct) and not _record(value))
 
 

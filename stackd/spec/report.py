@@ -18,7 +18,7 @@ _WINDOW = 120
 
 
 def format_problems(problems: Iterable[Problem]) -> str:
-    """Format all problems, without a trailing newline."""
+    """Format a stack file's errors and warnings as text, without a trailing newline."""
     return "\n".join(format_problem(problem) for problem in problems)
 
 
@@ -35,7 +35,7 @@ def format_problem(problem: Problem) -> str:
 
 
 def problem_record(problem: Problem) -> dict[str, str | int]:
-    """Convert a problem to a dict for JSON output. Missing fields are "" or 0."""
+    """Convert a stack file error or warning to a dict for JSON output. Missing fields are "" or 0."""
     position = problem.position or Position(file="")
     return {
         "file": position.file,

@@ -96,7 +96,9 @@ MAX_OBJECT_NAME = 128
 
 
 def parse_or_default(parse: Callable[[str], T], text: str, default: T) -> T:
-    """Return `parse(text)`, or `default` if the text is empty or invalid. The error was already reported."""
+    """Return `parse(text)`, or `default` if the text is empty or invalid. An invalid value was already reported when the stack
+    file was read.
+    """
     try:
         return parse(text) if text else default
     except StackdError:

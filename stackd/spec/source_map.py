@@ -16,7 +16,9 @@ _INDEX_DIGITS = 7
 
 @dataclass(frozen=True, slots=True)
 class _Match:
-    """The result of a path lookup: the node, its key (None at the root and in lists), and the length of the unmatched path."""
+    """The result of looking up a key path in a stack file: the YAML node, its key (None at the root and in lists), and the
+    length of the unmatched path.
+    """
 
     node: Node
     key: Scalar | None
@@ -39,7 +41,7 @@ class SourceMap:
         self._layers = [("", root) for root in roots]
 
     def add_root(self, root: Node) -> None:
-        """Add a file with higher precedence than the existing ones."""
+        """Add a stack file's YAML tree to the source map, with higher precedence than the files added before."""
         self._layers.append(("", root))
 
     def add_base(self, path: str, node: Node) -> None:
@@ -57,7 +59,7 @@ class SourceMap:
         return found.key.position() if found and found.key and not found.unused else self.position(path)
 
     def start(self) -> Position | None:
-        """Return the start of the first file, for errors about something that all files lack."""
+        """Return the position of the start of the first stack file, for errors about a key that is missing from all files."""
         roots = self._roots()
         return roots[0].position() if roots else None
 
@@ -65,7 +67,7 @@ class SourceMap:
         return [node for prefix, node in self._layers if not prefix]
 
     def _lookup(self, path: str) -> _Match | None:
-        """Look up `path` in every layer and return the longest match."""
+        """Look up a key path in each of the merged stack files and return the longest match."""
         best: _Match | None = None
         for prefix, node in self._layers:
             if path == prefix or path.startswith(f"{prefix}." if prefix else ""):

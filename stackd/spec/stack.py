@@ -20,7 +20,7 @@ REPLICAS_MAX = 100_000
 
 
 ROUTES_LEVEL = 5
-"""The feature level that introduced routes."""
+"""The cluster feature level (a version that gates new features) that introduced HTTP routes."""
 
 TLS_AUTO, TLS_OFF = "auto", "off"
 """Values of a route's `tls`: the cluster obtains the certificate automatically, or the route has no HTTPS."""

@@ -1,4 +1,6 @@
-"""Checks the time zones in resolved stacks. This reads the time zone database, so the pure admission cannot do it."""
+"""Checks the time zones of backup schedules. This reads the time zone database, so the cluster's I/O-free admission checks
+cannot do it.
+"""
 
 from __future__ import annotations
 

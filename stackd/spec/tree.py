@@ -23,7 +23,9 @@ MAX_VALUES = 300_000
 """Maximum number of values after expanding aliases. 2,000 services with 20 settings each use a third of it."""
 
 CHARACTERS_PER_VALUE = 32
-"""A string counts as one extra value per this many characters. Otherwise aliases of a long string could expand to gigabytes."""
+"""A string counts toward the stack file's limit on YAML values once more per this many characters. Otherwise aliases of a long
+string could expand to gigabytes.
+"""
 
 MAX_KEY_CHARACTERS = 1024
 """Maximum key length, which is YAML's limit for implicit keys (YAML 1.2 section 7.4)."""
@@ -107,7 +109,9 @@ class _Builder:
         self._open: list[_Open] = []
         self._anchors: dict[str, _Anchored | None] = {}
         self._marks: dict[int, tuple[Node, Event]] = {}
-        """Tagged nodes by `id`. The nodes are kept referenced so that their `id` cannot be reused."""
+        """YAML nodes tagged `!reset` or `!override`, by `id`. The nodes are kept referenced so that their `id` cannot be
+        reused.
+        """
         self._marked: set[int] = set()
         self._documents = 0
         self._values = 0
@@ -169,7 +173,7 @@ class _Builder:
         self._attach(anchored.node, "", anchored.values, anchored.height)
 
     def _attach(self, node: Node, anchor: str, values: int, height: int) -> None:
-        """Add a finished node to its parent mapping or list."""
+        """Add a finished YAML node to its parent mapping or list."""
         if anchor:
             self._anchors[anchor] = _Anchored(node, values, height)
         if not self._open:
@@ -320,5 +324,7 @@ class _Builder:
 
 
 def _length(event: Event) -> int:
-    """Return the event's length on its first line, or 1 if it spans several lines (a block starts at its indicator)."""
+    """Return how many characters of a YAML event to underline: its length, or 1 if it spans several lines (a block starts at
+    its indicator).
+    """
     return max(event.end_column - event.column, 1) if event.end_line == event.line else 1

@@ -54,7 +54,9 @@ _RANGES: Mapping[tuple[type, str], tuple[int, int]] = {
     (Ulimit, "soft"): (-1, INT64_MAX),
     (UpdateConfig, "max_failure_ratio"): (0, 1),
 }
-"""The ranges of numeric fields. Any other number is from 0 to INT64_MAX, so that a new field has a range too."""
+"""The allowed ranges of numeric spec fields. An unlisted field must be from 0 to INT64_MAX, so that new fields are checked
+too.
+"""
 
 
 class InvalidValue(NamedTuple):

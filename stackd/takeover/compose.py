@@ -18,7 +18,7 @@ _DEFAULT_SHM_BYTES = 64 << 20
 
 
 def import_project(engine: Engine, project: str) -> ImportedStack:
-    """Return the project's running services as a stack, with one replica per container."""
+    """Import a Compose project's running services as a stack, with one replica per container."""
     writer = _Writer(engine, project)
     services: dict[str, list[Container]] = {}
     for container in sorted(engine.containers, key=lambda one: one.name):
@@ -31,7 +31,7 @@ def import_project(engine: Engine, project: str) -> ImportedStack:
 
 
 class _Writer:
-    """Converts one project's services, and collects the networks and volumes that they use."""
+    """Converts one Compose project's containers to stack file services, and collects the networks and volumes that they use."""
 
     def __init__(self, engine: Engine, project: str) -> None:
         self.networks: Body = {}
@@ -70,7 +70,9 @@ class _Writer:
         )
 
     def _mount(self, mount: MountPoint) -> Body | str:
-        """Convert a mount. An anonymous volume gets a name, because its data would otherwise be lost."""
+        """Convert a container's mount to stack file syntax. An anonymous volume gets a name, because its data would otherwise
+        be lost.
+        """
         ending = "" if mount.rw else ":ro"
         if mount.type == "volume":
             key = self._volume_keys.key(mount.name)
@@ -185,7 +187,9 @@ def _resources(host: HostConfig) -> Body:
 
 
 def _restart(host: HostConfig) -> Body:
-    """Convert the restart policy. The default acts like `always`, and Compose's `no` is indistinguishable from unset."""
+    """Convert a container's restart policy to stack file syntax. A stack's default acts like `always`, and Compose's `no` is
+    indistinguishable from unset.
+    """
     policy = host.restart_policy
     if policy.name != "on-failure":
         return {}

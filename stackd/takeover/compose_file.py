@@ -59,7 +59,9 @@ def _source_position(mount: Located[MountDocument], loaded: LoadedDocument) -> P
 
 
 def _replace(lines: list[str], position: Position, old: str, new: str) -> None:
-    """Replace `old` with `new` at the given position, or just after it, such as after an opening quote."""
+    """Replace `old` with `new` in the Compose file's text at the given position, or just after it if the value starts with a
+    quote.
+    """
     line = lines[position.line - 1]
     start = line.find(old, position.column - 1)
     if start < 0 or not _PLAIN.fullmatch(new):

@@ -40,7 +40,9 @@ class KeyAllocator:
         raise StackdError("cli.import.names", f"too many objects have names similar to {name}")
 
     def explicit_name(self, name: str) -> str | None:
-        """Return the explicit `name:` that an object needs, or None if its key already produces that name."""
+        """Return the explicit `name:` that an imported object needs to keep its Docker name, or None if its stack file key
+        already produces that name.
+        """
         return None if scoped(self._folder, self.key(name)) == name else name
 
 

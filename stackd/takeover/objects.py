@@ -12,7 +12,7 @@ from stackd.takeover.result import Body, Note, non_empty
 from stackd.takeover.swarm_types import Cluster, ConfigUse, Labels, Mount, Network, Object, Pool, SecretUse, Swarm, TargetFile
 
 SECRETS = "secrets"
-"""The directory for secret values, which is ignored by git."""
+"""The git-ignored directory to which an import writes the values of Swarm secrets."""
 
 _VXLAN_ID_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 """A network option that Docker Engine sets automatically."""
@@ -41,7 +41,9 @@ class StackObjects:
         return {name: value for name, value in labels.items() if name not in (NAMESPACE_LABEL, IMAGE_LABEL)}
 
     def network(self, target: str) -> str | None:
-        """Add the network with this ID or name and return its key, or None if it no longer exists."""
+        """Add the network with this ID or name to the generated stack file and return its key, or None if it no longer
+        exists.
+        """
         found = self._networks.get(target)
         if found is None:
             return None
@@ -72,7 +74,7 @@ class StackObjects:
         )
 
     def volume(self, mount: Mount) -> str:
-        """Add a mount's volume and return its key."""
+        """Add a mount's volume to the generated stack file and return its key."""
         keys, section, options = self._keys["volumes"], self.sections["volumes"], mount.volume_options
         key = keys.key(mount.source)
         if self._is_own(options.labels):
@@ -87,7 +89,7 @@ class StackObjects:
         return key
 
     def config(self, use: ConfigUse) -> Body | str:
-        """Add a config and return the service's reference to it."""
+        """Add a Swarm config to the generated stack file and return the service's reference to it."""
         found = self._configs.get(use.config_id)
         key = self._keys["configs"].key(use.config_name)
         if found is not None and self._is_own(found.spec.labels):
@@ -108,8 +110,8 @@ class StackObjects:
         )
 
     def secret(self, use: SecretUse) -> Body | str:
-        """Add a secret and return the service's reference to it. It is external, because only running tasks can read its
-        value.
+        """Add a Swarm secret to the generated stack file and return the service's reference to it. It is external, because only
+        running tasks can read its value.
         """
         key = self._keys["secrets"].key(use.secret_name)
         self.sections["secrets"][key] = _external(key, use.secret_name)
@@ -145,7 +147,9 @@ class StackObjects:
                 self.notes.append(Note(f"config {name}", "skipped because no service uses it"))
 
     def document(self) -> Body:
-        """Return the non-empty sections. The default network is included only if it has settings."""
+        """Return the generated stack file's non-empty top-level sections. The default network is included only if it has
+        settings.
+        """
         networks = self.sections["networks"]
         if networks.get(DEFAULT_NETWORK) == {}:
             networks = {key: body for key, body in networks.items() if key != DEFAULT_NETWORK}

@@ -11,7 +11,9 @@ Body = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """A note about something that the stack file does not cover, with a hint. `subject` is, for example, "secret shop_pw"."""
+    """A note for the user about something that was not imported into the stack file, with a hint. `subject` is, for example,
+    "secret shop_pw".
+    """
 
     subject: str
     message: str

@@ -29,7 +29,9 @@ from stackd.takeover.swarm_types import (
 
 
 def service_body(key: str, spec: ServiceSpec, container: Container, objects: StackObjects) -> Body:
-    """Return the definition of the service `key`. Its networks, volumes, configs, secrets and notes are added to `objects`."""
+    """Convert a Swarm service to its stack file definition. Its networks, volumes, configs, secrets and import notes are added
+    to `objects`.
+    """
     task, dns = spec.task_template, container.dns
     return non_empty(
         image=_image(spec, container, objects),
@@ -70,7 +72,9 @@ def service_body(key: str, spec: ServiceSpec, container: Container, objects: Sta
 
 
 def environment_of(env: Sequence[str]) -> Body | list[str]:
-    """Return the environment as a mapping, or as a list if a variable has no value, which means something else in a mapping."""
+    """Convert environment variables to a stack file mapping, or to a list if one has no value, since an empty value means
+    something else in a mapping.
+    """
     if any("=" not in one for one in env):
         return list(env)
     return {name: value for name, _, value in (one.partition("=") for one in env)}

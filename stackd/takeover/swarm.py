@@ -43,7 +43,7 @@ def _stack(swarm: Swarm, stack: str, services: Iterable[Service]) -> ImportedSta
             message = (
                 f"skipped because it does not run a container ({service.spec.task_template.runtime or 'a network attachment'})"
             )
-            objects.notes.append(Note(f"service {service.spec.name}", message, "it remains in Swarm"))
+            objects.notes.append(Note(f"service {service.spec.name}", message, "the service remains in Swarm"))
             continue
         key = keys.key(service.spec.name)
         bodies[key] = service_body(key, service.spec, container, objects)
@@ -60,12 +60,12 @@ def _renamed(stack: str, folder: str) -> Note:
     return Note(
         f"stack {stack}",
         f"this is not a valid stack name in stackd; renamed to {folder}",
-        "its other objects keep their old names",
+        "the stack's networks, volumes, configs and secrets keep their old names",
     )
 
 
 def _local_data_notes(mounts: Iterable[Mount], hosts: Iterable[str]) -> Iterator[Note]:
-    """Yield notes about node-local data: bind mounts and local volumes."""
+    """Yield import notes that warn about data stored on one node: bind mounts and local volumes."""
     where = ", ".join(sorted(set(hosts)))
     for mount in mounts:
         if mount.type == "bind":

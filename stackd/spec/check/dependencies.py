@@ -52,7 +52,9 @@ def _find_cycles(services: Mapping[str, ServiceDocument]) -> Iterator[tuple[str,
 
 
 def _remove_acyclic(remaining: Mapping[str, list[str]]) -> dict[str, list[str]]:
-    """Repeatedly remove services without dependencies. Only cycles and the services that depend on them remain."""
+    """Repeatedly remove services without dependencies from the graph. Only cycles and the services that depend on them
+    remain.
+    """
     dependents: dict[str, list[str]] = {}
     counts = dict.fromkeys(remaining, 0)
     for name, others in remaining.items():

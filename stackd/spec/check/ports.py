@@ -42,7 +42,9 @@ class _Checker:
                 self._taken.setdefault((port.published, _protocol(port), address), _Listeners()).add(service, located)
 
     def _earlier(self, service: ServiceDocument, port: PortDocument) -> _Listener | None:
-        """Return an earlier listener that conflicts with `port`. A port on all addresses conflicts with every address."""
+        """Return a published port seen earlier in the stack that conflicts with `port`. A port on all addresses conflicts with
+        every address.
+        """
         wanted = _address(port)
         for address in (wanted, "") if wanted else (_ANY_ADDRESS,):
             listeners = self._taken.get((port.published, _protocol(port), address))
@@ -117,7 +119,9 @@ def _protocol(port: PortDocument) -> str:
 
 
 _ANY_ADDRESS = "*"
-"""Pseudo-address that collects all listeners on a port. A new listener on all addresses conflicts with any of them."""
+"""Pseudo-address under which all publishers of a port are recorded, since publishing it on all addresses conflicts with any of
+them.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +132,9 @@ class _Listener:
 
 @dataclass(slots=True)
 class _Listeners:
-    """The listeners on one port and address: the first overall, the first in ingress mode, and the first of each service."""
+    """The services that publish one port on one address: the first overall, the first in ingress mode, and the first entry of
+    each service.
+    """
 
     first: _Listener | None = None
     ingress: _Listener | None = None
@@ -142,7 +148,7 @@ class _Listeners:
         self.of_service.setdefault(service.name, listener)
 
     def find_conflict(self, service: ServiceDocument, port: PortDocument) -> _Listener | None:
-        """Return a listener that conflicts with `port` of `service`, if any."""
+        """Return an already published port that conflicts with `port` of `service`, if any."""
         if _is_ingress(port):
             return self.first
         return self.of_service.get(service.name) or self.ingress

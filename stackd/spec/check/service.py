@@ -107,7 +107,7 @@ class _Checker:
             self._problems.error("spec.resources.conflict", message, f"{self._path}.pids_limit", "remove one of them")
 
     def check_healthcheck(self, item: HealthcheckDocument) -> None:
-        """Check the health check. Docker Engine rejects durations below 1 ms, except 0 for the default (semantics 27)."""
+        """Validate `healthcheck`. Docker Engine rejects durations below 1 ms, except 0 for the default (semantics 27)."""
         path = f"{self._path}.healthcheck"
         if item.disable and item.test and item.test != ("NONE",):
             message = f"{path} sets both test and disable"
@@ -195,7 +195,7 @@ def _absolute_target(folder: str, target: str) -> str:
 
 
 def _normal(target: str) -> str:
-    """Return the normalized mount target, or "" if it is invalid, which the reader has already reported."""
+    """Return the normalized mount target, or "" if it is invalid, which was already reported during parsing."""
     try:
         return mounts.mount_target(target)
     except StackdError:

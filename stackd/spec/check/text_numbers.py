@@ -1,4 +1,5 @@
-"""Reports the numbers in labels and driver options that admission would reject, at their position in the file.
+"""Reports out-of-range numbers in labels and driver options, which the cluster would reject, at their position in the stack
+file.
 
 The loader cannot know whether an object already has the value, in which case it still deploys, so this is a warning. A number
 too long for 64 bits is an error, because no cluster can run with it.
@@ -34,4 +35,9 @@ def _report(path: str, values: Mapping[str, str], found: Iterable[InvalidValue],
         if any(whole_number(digits, most=UINT64_MAX) is None for digits in _DIGITS.findall(values[one.key])):
             problems.error(one.code, message, at)
         else:
-            problems.warning(one.code, message, at, "correct the value: only an object that already has it can be deployed")
+            problems.warning(
+                one.code,
+                message,
+                at,
+                "correct the number: it is accepted only if the deployed object already has the same value",
+            )

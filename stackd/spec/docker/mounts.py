@@ -32,7 +32,7 @@ class MountBodies:
         return common | self._own(said_mount)
 
     def _own(self, said_mount: Located[MountDocument]) -> Body:
-        """Return the fields specific to the mount's type, including its resolved source."""
+        """Return the Docker API fields that are specific to a mount's type, including its host path or volume name."""
         mount = said_mount.value
         match mount.type:
             case MountType.VOLUME if mount.source:
@@ -82,4 +82,6 @@ class MountBodies:
         for section in (MountType.BIND, MountType.VOLUME, MountType.TMPFS):
             if getattr(mount, section) is not None and section != own:
                 message = f"{said_mount.path}: {section} options are incompatible with type {mount.type}"
-                self._problems.error_at("spec.mount.options", message, said_mount, "remove them, or change the type")
+                self._problems.error_at(
+                    "spec.mount.options", message, said_mount, "remove these options, or change the mount type"
+                )

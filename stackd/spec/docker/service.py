@@ -194,7 +194,7 @@ class ServiceBodies:
         return [{"ConfigID": credentials.config, "ConfigName": credentials.config, "Runtime": {}}]
 
     def _privileges(self, service: ServiceDocument) -> Body:
-        """Return the Privileges object, which is always sent with all of its fields."""
+        """Return the Docker API `Privileges` object of a service, which the Docker CLI always sends with all of its fields."""
         credentials = None
         found = self._links.credentials(service) if service.credential_spec != CredentialDocument() else None
         if found is not None:

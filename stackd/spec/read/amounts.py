@@ -19,14 +19,14 @@ def duration(value: Value) -> Duration:
 
 
 def number_or_text(value: Value, parse: Callable[[str], int], default: int) -> int:
-    """Parse a string, or the source text of a number, with `parse`."""
+    """Parse a quantity with `parse`, whether the stack file gives it as a YAML string or as a number."""
     if (written := _number(value)) is not None:
         return value.checked(parse, written, default)
     return value.parsed(parse, default)
 
 
 def written(value: Value, parse: Callable[[str], int]) -> str:
-    """Return a string or number as written, and report any error from `parse` as a semantic error."""
+    """Return a quantity as written in the stack file, and report a semantic error if `parse` rejects it."""
     text = _number(value) or value.text()
     if text:
         value.check_meaning(parse, text)

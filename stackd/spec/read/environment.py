@@ -54,7 +54,7 @@ def _named(value: Value) -> list[tuple[str, Value]]:
 
 
 def _is_literal(item: Value) -> bool:
-    """Return True if the value is a literal string that was not interpolated."""
+    """Return True if an environment variable's value is a literal string that was not interpolated."""
     return isinstance(item.node, Scalar) and item.is_text() and item.node.written == item.node.value
 
 

@@ -24,7 +24,9 @@ def _keys(
 
 
 def _within(path: str, keys: Keys) -> dict[str, str]:
-    """Return a hint for each key of the mapping at `path`. These keys are often written one level too high."""
+    """Return a "move it to `path`" hint for each key that belongs in that section, since such keys are often written one level
+    too high.
+    """
     return {name: f"move it to {path}.{name}" for name in keys.known}
 
 

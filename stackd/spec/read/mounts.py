@@ -110,7 +110,7 @@ def _check_options(value: Value, mount: MountDocument) -> None:
     for section in (MountType.BIND, MountType.VOLUME, MountType.TMPFS):
         if getattr(mount, section) is not None and section != own and mount.type:
             message = f"{value.path}: {section} options are incompatible with type {mount.type}"
-            value.meaning_error("spec.mount.options", message, "remove them, or change the type")
+            value.meaning_error("spec.mount.options", message, "remove these options, or change the mount type")
 
 
 def read_references(value: Value) -> tuple[Located[ReferenceDocument], ...]:
@@ -119,7 +119,7 @@ def read_references(value: Value) -> tuple[Located[ReferenceDocument], ...]:
 
 
 def _reference(value: Value) -> ReferenceDocument:
-    """Read one config or secret reference. Its source is "" after an error."""
+    """Read a service's reference to one config or secret. The reference's `source` is "" if it is invalid."""
     if not value.is_mapping():
         return ReferenceDocument(source=value.filled_text())
     fields = value.fields(keys.FILE_REFERENCE)

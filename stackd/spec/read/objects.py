@@ -161,7 +161,9 @@ def _check_content(kind: str, value: Value, fields: Fields, found: FileObjectDoc
         present.remove("external")
     if not present:
         message = f"{value.path} does not specify the content of the {kind}"
-        value.key_meaning_error("spec.file.unnamed", message, "add file: with the path of its content")
+        value.key_meaning_error(
+            "spec.file.unnamed", message, "add file: with the path of the file that holds the config or secret"
+        )
     if found.external:
         _warn_beside_external(value, fields, present[1:])
     elif len(present) > 1:

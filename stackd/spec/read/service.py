@@ -46,7 +46,7 @@ _PROFILE = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """The target of `extends`. `file` is "" for a service in the same file."""
+    """The base service that `extends` refers to. `file` is "" for a service in the same file."""
 
     service: str
     file: str = ""

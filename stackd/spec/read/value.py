@@ -29,7 +29,7 @@ _MISSING_SPACE = re.compile(r"([A-Za-z_][\w.-]{0,60}):([^\s/]{1,60})")
 _BOOLEANS = {**dict.fromkeys(("y", "yes", "true", "on"), True), **dict.fromkeys(("n", "no", "false", "off"), False)}
 
 MAX_LISTED = 12
-"""Maximum number of valid keys to list in a hint. A service has about five times as many."""
+"""Maximum number of valid keys to list in the hint for an unknown key. A service has about five times as many."""
 
 EXTENSION = "x-stackd"
 """The only `x-` key that stackd interprets. It is allowed at the top level, in services and in other top-level objects."""
@@ -52,7 +52,7 @@ class Keys:
 
 
 class Fields:
-    """The known keys present in a mapping, and its extensions (`x-` keys)."""
+    """The known keys present in a YAML mapping, and its extensions (`x-` keys)."""
 
     def __init__(self, values: dict[str, Value], extensions: dict[str, Value] | None = None) -> None:
         self._values = values
@@ -89,22 +89,22 @@ class Value:
     # Error reporting
 
     def position(self) -> Position:
-        """Return the value's position, or its key's position if the value is empty."""
+        """Return a YAML value's position in the stack file, or its key's position if the value is empty."""
         if self.key is not None and isinstance(self.node, Scalar) and not self.node.written:
             return self.key.position()
         return self.node.position()
 
     def error(self, code: str, message: str, hint: str | None = None) -> None:
-        """Report a structural error at the value, unless an interpolation error was already reported for it."""
+        """Report that this YAML value is malformed, unless an interpolation error was already reported for it."""
         if not (isinstance(self.node, Scalar) and self.node.broken):
             self.problems.error(code, message, self.position(), hint)
 
     def key_error(self, code: str, message: str, hint: str | None = None) -> None:
-        """Report a structural error at the key, for a missing child or an unwanted key."""
+        """Report a structural error at this value's YAML key, because the key is not allowed or lacks a required child."""
         self.problems.error(code, message, (self.key or self.node).position(), hint)
 
     def meaning_error(self, code: str, message: str, hint: str | None = None) -> None:
-        """Report a semantic error for a well-formed value."""
+        """Report that this YAML value is well-formed but invalid."""
         if not (isinstance(self.node, Scalar) and self.node.broken):
             self.problems.meaning_error(code, message, self.position(), hint)
 
@@ -144,7 +144,7 @@ class Value:
         return ""
 
     def filled_text(self) -> str:
-        """Read a non-empty string. Return "" after an error."""
+        """Read a YAML value as a non-empty string. Report an error and return "" if it is anything else."""
         text = self.text()
         if not text and isinstance(self.node, Scalar) and self.node.value == "":
             self.error("spec.value.form", f"{self.name()} must not be empty")
@@ -213,28 +213,28 @@ class Value:
         return text
 
     def parsed(self, parse: Callable[[str], T], default: T) -> T:
-        """Read a string and parse it with `parse`. An error is reported at this value, and `default` is returned."""
+        """Parse this YAML string with `parse`. If that fails, report the error at this value and return `default`."""
         if not isinstance(self.node, Scalar) or not isinstance(self.node.value, str):
             self.text()
             return default
         return self.checked(parse, self.node.value, default)
 
     def sound_text(self, check: Callable[[str], object]) -> str:
-        """Read a string and report any error from `check` as a semantic error. An empty string is not checked."""
+        """Return this YAML string, and report a semantic error if `check` rejects it. An empty string is not checked."""
         text = self.text()
         if text:
             self.check_meaning(check, text)
         return text
 
     def check_meaning(self, check: Callable[[str], object], text: str) -> None:
-        """Validate `text`, a part of this value, with `check`, and report any error as a semantic error."""
+        """Validate `text`, a part of this YAML value, and report a semantic error if `check` rejects it."""
         try:
             check(text)
         except StackdError as error:
             self.meaning_error(error.code, f"{self.name()}: {error.message}", error.hint)
 
     def checked(self, parse: Callable[[str], T], text: str, default: T) -> T:
-        """Parse `text`, a part of this value, with `parse`. An error is reported, and `default` is returned."""
+        """Parse `text`, a part of this YAML value, with `parse`. If that fails, report the error and return `default`."""
         try:
             return parse(text)
         except StackdError as error:
@@ -345,7 +345,7 @@ class Value:
         return {name: value.kept_text() or "" for name, value in self.entries().items()}
 
     def kept_text(self) -> str | None:
-        """Read a scalar that is passed to a program as a string. Warns if a number or boolean changes its spelling."""
+        """Read a YAML scalar as a string for a program. Warns if YAML typing changes its text, as when `1.10` becomes "1.1"."""
         text = self.scalar_text()
         if isinstance(self.node, Scalar) and text is not None and text != self.node.written and not self.is_text():
             what = "boolean" if isinstance(self.node.value, bool) else "number"

@@ -51,7 +51,7 @@ class ReferenceResolver:
         problems: PathProblems,
         pack: Callable[[str], Packed] | None = None,
     ) -> None:
-        """Create the resolver. See `LoadContext` for `pack`."""
+        """Create a resolver for one stack's references. `pack` archives bind-mounted files from git for nodes to fetch."""
         self.used: set[tuple[str, str]] = set()
         self._document = document
         self._stack = stack
@@ -61,7 +61,9 @@ class ReferenceResolver:
         self._pack = pack
 
     def is_defined(self, kind: str, key: str, known: Iterable[str], said: Located[object]) -> bool:
-        """Return True if the object is defined at the top level. Otherwise report an error."""
+        """Return True if a referenced volume, config or secret is defined at the top level of the stack file. Otherwise report
+        an error.
+        """
         self.used.add((kind, key))
         names = list(known)
         if key in names:
@@ -116,7 +118,7 @@ class ReferenceResolver:
         return self._resolve_source(mount, said)
 
     def _resolve_source(self, mount: Mount, said: Located[MountDocument]) -> Mount:
-        """Resolve the mount's source to a host path, packed content or cluster-wide volume name."""
+        """Resolve a mount's source to a host path, an archive of files from git, or a cluster-wide volume name."""
         match mount.type:
             case MountType.BIND if self._pack is not None and is_relative(mount.source):
                 return self._packed(mount, said, self._pack)
@@ -130,7 +132,7 @@ class ReferenceResolver:
                 return mount
 
     def _packed(self, mount: Mount, said: Located[MountDocument], pack: Callable[[str], Packed]) -> Mount:
-        """Pack a relative bind mount from git, for nodes to fetch."""
+        """Pack the files of a relative bind mount from git into an archive that nodes fetch."""
         try:
             if not mount.read_only:
                 message = f'"{mount.source}" comes from git and can only be mounted read-only'
@@ -222,7 +224,9 @@ class ReferenceResolver:
 
 
 def with_packed_content(mount: Mount, path: str, packed: Packed) -> Mount:
-    """Return `mount` pointing to packed content. `path` is its source, relative to the stack file's directory."""
+    """Return a bind mount that points to an archive of files from git. `path` is its source, relative to the stack file's
+    directory.
+    """
     source = posixpath.normpath(path)
     display_path = source if source.startswith("..") else f"./{source}"
     return msgspec.structs.replace(mount, source=display_path, content=packed.digest, size_bytes=packed.size_bytes)
@@ -234,7 +238,7 @@ def networks_of(service: ServiceDocument) -> Mapping[str, AttachmentDocument | N
 
 
 def _target(text: str) -> str:
-    """Normalize a mount target. Invalid targets were already reported by the reader."""
+    """Normalize a mount target. Invalid targets were already reported during parsing."""
     return posixpath.normpath(text) if text else text
 
 

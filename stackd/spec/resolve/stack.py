@@ -44,7 +44,7 @@ from stackd.spec.stack import (
 )
 
 _GENERIC_NAMES = frozenset({"stack", "compose", "docker-compose"})
-"""Generic file names. A stack with such a file name is named after its directory instead."""
+"""Generic stack file names, such as `compose`. A stack with such a file name is named after its directory instead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +88,7 @@ def _name_from_path(around: LoadContext) -> str:
 
 
 class _Resolver:
-    """Resolves one stack document."""
+    """Converts one parsed stack file to a StackSpec, resolving its names and references."""
 
     def __init__(self, document: StackDocument, stack: str, around: LoadContext, problems: PathProblems) -> None:
         self.contents = Contents(around.files, around.environment, problems)

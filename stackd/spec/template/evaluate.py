@@ -21,7 +21,9 @@ def render(template: Template, context: Mapping[str, Value], functions: Mapping[
 
 
 class _Run:
-    """One rendering of a template. Variables are kept on a stack and go out of scope at the end of their block."""
+    """The state of one rendering of a Go template. Variables are kept on a stack and go out of scope at the end of their
+    block.
+    """
 
     def __init__(self, context: Mapping[str, Value], functions: Mapping[str, Function]) -> None:
         self.output: list[str] = []
@@ -80,7 +82,7 @@ class _Run:
             del self._variables[outside:]
 
     def _pipeline(self, pipeline: Pipeline, dot: Value) -> Value:
-        """Evaluate a pipeline, and declare or assign its variables."""
+        """Evaluate a Go template pipeline, and declare or assign its variables."""
         value = self._value(pipeline, dot)
         for name in pipeline.variables:
             if pipeline.assigns:

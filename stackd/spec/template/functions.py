@@ -207,4 +207,4 @@ FUNCTIONS: Mapping[str, Function] = {
     "urlquery": lambda *values: quote_plus(_print(*values)),
     "join": _join,
 }
-"""The functions available in every template. For `and` and `or`, only the names are used."""
+"""The functions available in every Go template. `and` and `or` are only placeholders, because the evaluator implements them."""

@@ -26,7 +26,9 @@ class Text:
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """One token of an action. `kind` is a group name of `_TOKEN`, and `glued` is True if no space precedes it."""
+    """One token of a Go template action (`{{...}}`). `kind` is a group name of `_TOKEN`, and `glued` is True if no space
+    precedes it.
+    """
 
     kind: str
     text: str
@@ -85,7 +87,9 @@ def pieces(template: str) -> Iterator[Text | Action]:
 
 
 def _inside(template: str, start: int) -> tuple[str, int]:
-    """Return the body of the action at `start` and the offset after it. Strings and comments may contain braces."""
+    """Return the text inside the `{{...}}` action at `start`, and the offset after it. Strings and comments may contain
+    braces.
+    """
     comment = re.compile(r"(?:-[ \t\r\n])?[ \t\r\n]*/\*").match(template, start)
     position = start
     if comment:

@@ -26,7 +26,9 @@ class Constant:
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """A reference to the dot (`variable` is "") or a variable (`$` is the root context), with optional field accesses."""
+    """A Go template reference to the dot (`variable` is "") or a variable (`$` is the root context), with optional field
+    accesses.
+    """
 
     variable: str
     fields: tuple[str, ...]
@@ -39,7 +41,7 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A parenthesized pipeline, with optional field accesses on its value."""
+    """A parenthesized Go template pipeline, with optional field accesses on its value."""
 
     pipeline: Pipeline
     fields: tuple[str, ...]
@@ -63,7 +65,7 @@ class Pipeline:
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """An action that outputs the value of a pipeline."""
+    """A Go template action that outputs the value of a pipeline."""
 
     pipeline: Pipeline
 
@@ -108,7 +110,9 @@ class _Parser:
         return nodes
 
     def _nodes(self, known: tuple[str, ...]) -> tuple[tuple[Node, ...], Action | None]:
-        """Parse nodes up to `end` or `else`. Also return that action, or None at the end of the template."""
+        """Parse template nodes up to the next `{{end}}` or `{{else}}`. Return them with that action, or with None at the end of
+        the template.
+        """
         nodes: list[Node] = []
         for piece in self._pieces:
             if isinstance(piece, Text):
@@ -153,11 +157,11 @@ class _Parser:
 
 
 _ENDED = Action("end", ())
-"""Placeholder for the `end` that a nested `else if` has consumed."""
+"""Stand-in for the `{{end}}` action of a block when a nested `{{else if}}` has already consumed it."""
 
 
 class _PipelineParser:
-    """Parses the tokens of one action into a pipeline."""
+    """Parses the tokens of one Go template action into a pipeline."""
 
     def __init__(self, action: Action, tokens: tuple[Token, ...], functions: Collection[str], known: tuple[str, ...]) -> None:
         self._text = action.text
@@ -168,7 +172,7 @@ class _PipelineParser:
         self._depth = 0
 
     def pipeline(self, *, pair: bool = False) -> Pipeline:
-        """Parse all tokens as a pipeline. `pair` allows `$key, $value :=`."""
+        """Parse a template action's tokens as a pipeline. `pair` allows `$key, $value :=`."""
         variables, assigns = self._declared(pair=pair)
         if assigns:
             self._check_known(variables)
@@ -251,7 +255,7 @@ class _PipelineParser:
         return Call(name)
 
     def _fields(self) -> tuple[str, ...]:
-        """Parse the field accesses that follow without a space."""
+        """Parse the field accesses, such as `.Service.Name`, that directly follow a template operand."""
         fields: list[str] = []
         while self._next_is("field") and self._tokens[self._position].glued:
             fields.append(self._tokens[self._position].text[1:])

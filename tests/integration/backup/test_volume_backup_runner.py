@@ -125,7 +125,7 @@ def test_backup_does_not_pause_tasks_if_the_repository_is_missing_or_the_pre_com
     run_scenario(tmp_path, scenario)
 
 
-def test_backup_resumes_paused_tasks_after_one_minute(tmp_path: Path) -> None:
+def test_backup_keeps_tasks_paused_for_at_most_one_minute(tmp_path: Path) -> None:
     class Slow(Restic):
         """Fake restic that always finds changes, and takes an hour while the service is paused."""
 
@@ -224,7 +224,7 @@ def test_backup_waits_for_a_locked_repository(tmp_path: Path) -> None:
     run_scenario(tmp_path, scenario)
 
 
-def test_restore_replaces_an_incomplete_one_and_keeps_old_data_if_interrupted_after_the_swap(tmp_path: Path) -> None:
+def test_volume_restore_cleans_up_a_partial_restore_and_keeps_old_data_if_interrupted_after_the_swap(tmp_path: Path) -> None:
     @asynccontextmanager
     async def interrupted(volume: str) -> AsyncGenerator[None]:
         yield

@@ -208,7 +208,7 @@ def test_directory_source_detects_a_swapped_root_symlink(tmp_path: Path) -> None
     run_scenario(root, scenario)
 
 
-def test_directory_source_detects_an_atomic_data_symlink_swap(tmp_path: Path) -> None:
+def test_directory_source_detects_a_kubernetes_style_swap_of_the_data_symlink(tmp_path: Path) -> None:
     root = tmp_path / "mounted"
     write(root, {"..one/shop.yaml": a_stack_file("app:1"), "..two/shop.yaml": a_stack_file("app:2")})
     (root / "..data").symlink_to("..one")

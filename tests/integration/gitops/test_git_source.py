@@ -51,7 +51,7 @@ def poll(source: GitSource) -> SourceSnapshot:
     return poll_after_steps(source)[0]
 
 
-def test_git_source_warns_about_each_daemon_variable_that_is_not_allowed(repository: Repository) -> None:
+def test_git_source_warns_when_a_stack_uses_a_daemon_environment_variable_that_is_not_allowed(repository: Repository) -> None:
     labels = a_stack_file(extra="    labels: ['${TOKEN} ${REGION} ${OWN} ${MORE:-}']\n")
     repository.commit({".env": "OWN=1\n", "shop.yaml": labels})
     environment = {"TOKEN": "t0k3n", "REGION": "eu", "UNUSED": "1"}

@@ -263,7 +263,9 @@ def test_unsupported_git_version_is_reported(tmp_path: Path, monkeypatch: pytest
     assert caught.value.code == "source.git.old"
 
 
-def test_worktree_packs_a_mount_identically_to_its_commit(repository: Repository, mirrors: Path) -> None:
+def test_bind_mount_archive_is_identical_from_the_working_tree_and_from_its_commit(
+    repository: Repository, mirrors: Path
+) -> None:
     """Cover symlinks, executables and hidden files too."""
     stack = a_stack_file(extra="    volumes: ['./html:/www:ro']\n")
     repository.commit(

@@ -168,7 +168,7 @@ def test_image_of_an_exited_task_survives_prune_but_can_be_removed(store: ImageS
     assert (top_layer_dir(store, image) / "a").read_bytes() == b"1", "its files go with the task"
 
 
-def test_prune_keeps_loaded_images_by_default(store: ImageStore) -> None:
+def test_image_prune_keeps_images_loaded_from_archives_by_default(store: ImageStore) -> None:
     image = load(store, an_archive(tar_of({"a": b"1"})))
     assert store.prune() == ((), 0)
     assert store.prune(loaded=True, unused_seconds=60) == ((), 0)
@@ -226,7 +226,7 @@ def test_absolute_symlink_in_a_layer_resolves_inside_the_image(store: ImageStore
     assert (top_layer_dir(store, image) / str(outside)[1:] / "file").read_bytes() == b"x"
 
 
-def test_load_rejects_a_huge_file_before_writing_it(store: ImageStore) -> None:
+def test_image_load_rejects_a_huge_file_in_a_layer_before_writing_it(store: ImageStore) -> None:
     huge, _ = entry("huge")
     huge.size = 1 << 50
     with pytest.raises(StackdError) as refused:

@@ -51,7 +51,7 @@ def disagreement(document: Any) -> str:
     return f"only the schema refuses: {seen}" if seen else ""
 
 
-def test_readers_and_schema_agree_on_every_value_type_at_every_location() -> None:
+def test_stack_parser_and_json_schema_agree_on_every_value_type_at_every_key() -> None:
     found = {}
     for location in DOCUMENTS.locations():
         for value in JUNK:
@@ -68,13 +68,13 @@ def allowed(draw: st.DrawFn) -> Any:
 
 @TIMES
 @given(allowed())
-def test_readers_accept_documents_that_the_schema_allows(document: Any) -> None:
+def test_stack_parser_accepts_documents_that_the_json_schema_allows(document: Any) -> None:
     assert not disagreement(document)
 
 
 @TIMES
 @given(allowed().flatmap(lambda document: corrupted(document, 2)))
-def test_readers_and_schema_agree_on_slightly_corrupted_documents(document: Any) -> None:
+def test_stack_parser_and_json_schema_agree_on_slightly_corrupted_documents(document: Any) -> None:
     assert not disagreement(document)
 
 
@@ -86,5 +86,5 @@ def damaged_files(draw: st.DrawFn) -> Any:
 
 @TIMES
 @given(damaged_files())
-def test_readers_and_schema_agree_on_corrupted_files_with_every_key(document: Any) -> None:
+def test_stack_parser_and_json_schema_agree_on_corruptions_of_a_file_that_uses_every_key(document: Any) -> None:
     assert not disagreement(document)

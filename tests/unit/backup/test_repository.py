@@ -12,7 +12,7 @@ from stackd.base.time import Instant
 KEYS = (("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b"))
 
 
-def test_live_snapshot_is_restorable_if_it_matches_a_consistent_snapshot() -> None:
+def test_snapshot_of_a_volume_in_use_is_restorable_if_it_matches_a_consistent_snapshot() -> None:
     def a_snapshot(name: str, at: int, tree: str, *tags: str) -> Snapshot:
         return Snapshot(id=name, at=Instant(at), tree=tree, tags=tags)
 

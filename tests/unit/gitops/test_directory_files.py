@@ -64,7 +64,7 @@ def test_symlinked_stack_directory_may_contain_its_referenced_files(root: Path) 
     assert code_of(files, "../outside.env") == "spec.file.escapes"
 
 
-def test_unconfined_directory_files_reads_any_path(root: Path) -> None:
+def test_directory_reader_reads_any_path_when_confinement_is_off(root: Path) -> None:
     files = DirectoryFiles(root, "shop", confined=False)
     assert files.read("../../outside.env") == b"SECRET=1"
     assert files.read(str(root.parent / "outside.env")) == b"SECRET=1"
@@ -88,7 +88,9 @@ def test_directory_files_stops_reading_at_the_size_limit(root: Path) -> None:
     assert len(DirectoryFiles(root).read("full")) == MAX_FILE_BYTES
 
 
-def test_recently_modified_file_has_no_fingerprint(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recently_modified_file_has_no_cache_fingerprint_so_it_is_read_again(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     files = DirectoryFiles(root)
     written = (root / "common.env").stat().st_ctime_ns
     monkeypatch.setattr(time, "time_ns", lambda: written + RECENT_CHANGE_NS - 1)

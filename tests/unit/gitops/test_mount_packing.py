@@ -75,18 +75,18 @@ class Repository:
 HTML = "stacks/shop/html"
 
 
-def test_packing_a_directory_includes_exactly_its_files() -> None:
+def test_bind_mount_archive_of_a_directory_includes_exactly_its_files() -> None:
     files = {f"{HTML}/index.html": "hello", f"{HTML}/.well-known/x": "y", f"{HTML}2/other": "no", "stacks/shop/stack.yaml": ""}
     assert Repository().packed(files) == {".well-known/x": "y", "index.html": "hello"}
 
 
-def test_packing_a_single_file_works_from_anywhere_in_the_commit() -> None:
+def test_bind_mount_archive_can_hold_a_single_file_from_anywhere_in_the_commit() -> None:
     files: dict[str, str | int] = {"common/nginx.conf": "user x;", "stacks/shop/here": "-> ../../common"}
     assert Repository().packed(files, "../../common/nginx.conf") == {"": "user x;"}
     assert Repository().packed(files, "here/nginx.conf") == {"": "user x;"}
 
 
-def test_packing_keeps_internal_and_absolute_symlinks_and_follows_others() -> None:
+def test_bind_mount_archive_keeps_internal_and_absolute_symlinks_and_follows_others() -> None:
     files: dict[str, str | int] = {
         f"{HTML}/v2/a": "2",
         f"{HTML}/current": "-> v2",
@@ -126,7 +126,7 @@ def test_packing_keeps_internal_and_absolute_symlinks_and_follows_others() -> No
         (dict.fromkeys((f"{HTML}/{n}" for n in range(MAX_MOUNT_FILES + 1)), ""), "spec.mount.too_large", "./html"),
     ],
 )
-def test_packing_error_names_the_offending_path(files: dict[str, str | int], code: str, named: str) -> None:
+def test_error_in_archiving_a_bind_mount_names_the_offending_path(files: dict[str, str | int], code: str, named: str) -> None:
     repository = Repository()
     with pytest.raises(StackdError) as caught:
         repository.pack(files)
@@ -135,7 +135,7 @@ def test_packing_error_names_the_offending_path(files: dict[str, str | int], cod
     assert not repository.shelf.kept
 
 
-def test_directory_is_repacked_only_if_changed_or_evicted() -> None:
+def test_bind_mounted_directory_is_archived_again_only_if_changed_or_evicted() -> None:
     repository, blobs = Repository(), Blobs({f"{HTML}/index.html": "hello"})
     first = repository.pack({f"{HTML}/index.html": "hello"})
     packer = GitTree(blobs.entries, blobs, "stacks", repository.packing).files("shop").packer

@@ -192,7 +192,7 @@ def test_included_compose_override_file_causes_no_warning(tmp_path: Path) -> Non
     assert read(tmp_path).warnings == ()
 
 
-def test_root_override_file_with_a_name_key_is_a_stack(tmp_path: Path) -> None:
+def test_compose_override_file_in_the_repository_root_is_a_stack_if_it_sets_a_name(tmp_path: Path) -> None:
     named = {"compose.yaml": a_stack_file(), "compose.override.yaml": "name: other\n" + a_stack_file()}
     write(tmp_path, named)
     assert {stack.spec.name for stack in read(tmp_path).stacks} == {"source", "other"}

@@ -85,7 +85,7 @@ def broken() -> SourceSnapshot:
     )
 
 
-def test_runner_deploys_a_source_and_reports_its_status() -> None:
+def test_sync_loop_deploys_a_gitops_source_and_reports_its_status() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         assert [snapshot.label for snapshot in cluster.deployed] == ["one"]
         report = cluster.reports[-1]
@@ -94,7 +94,7 @@ def test_runner_deploys_a_source_and_reports_its_status() -> None:
     run_scenario(a_snapshot("a"), scenario)
 
 
-def test_runner_reports_a_warning_and_still_deploys() -> None:
+def test_gitops_sync_reports_a_warning_and_still_deploys() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         assert len(cluster.deployed) == 1
         assert (cluster.reports[-1].error, cluster.reports[-1].warnings) == ("", ("no effect (join them)",))
@@ -105,7 +105,7 @@ def test_runner_reports_a_warning_and_still_deploys() -> None:
     run_scenario(dataclasses.replace(a_snapshot("a"), warnings=(warning,)), scenario)
 
 
-def test_runner_does_not_redeploy_or_report_an_unchanged_source() -> None:
+def test_gitops_sync_does_not_redeploy_or_report_if_nothing_changed() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await poll_again(provider)
         await poll_again(provider, a_snapshot("a"))
@@ -114,14 +114,14 @@ def test_runner_does_not_redeploy_or_report_an_unchanged_source() -> None:
     run_scenario(a_snapshot("a"), scenario)
 
 
-def test_runner_error_for_a_git_source_includes_the_commit_id() -> None:
+def test_git_sync_error_includes_the_commit_id() -> None:
     async def scenario(_origin: ScriptedProvider, cluster: MemoryCluster, _runner: SourceRunner) -> None:
         assert cluster.reports[0].error.endswith("(commit 1234567890ab)")
 
     run_scenario(dataclasses.replace(broken(), label="1234567890abcdef", author="Ann <ann@example.com>"), scenario)
 
 
-def test_runner_reports_a_long_outage_once_then_deploys_the_newest_commit() -> None:
+def test_git_sync_reports_a_long_outage_once_then_deploys_the_newest_commit() -> None:
     away = StackdError("source.git.failed", "git ls-remote: no route to host")
 
     class Looked(ScriptedProvider):
@@ -147,7 +147,7 @@ def test_runner_reports_a_long_outage_once_then_deploys_the_newest_commit() -> N
     run(main())
 
 
-def test_runner_reports_skipped_rejected_and_waiting_commits() -> None:
+def test_git_sync_reports_skipped_rejected_and_deferred_commits() -> None:
     between = (SkippedCommit(commit="two", author="Ann", subject="typo", newer="three"),)
     asked: list[str] = []
 
@@ -178,7 +178,7 @@ def test_runner_reports_skipped_rejected_and_waiting_commits() -> None:
     run_scenario(commit(a_snapshot("a"), "one"), scenario)
 
 
-def test_runner_updates_the_poll_time_even_if_nothing_changed() -> None:
+def test_gitops_sync_updates_the_poll_time_even_if_nothing_changed() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         first = runner.polled_at
         await poll_again(provider)
@@ -189,7 +189,7 @@ def test_runner_updates_the_poll_time_even_if_nothing_changed() -> None:
     run_scenario(a_snapshot("a"), scenario)
 
 
-def test_runner_deploys_nothing_on_error_and_reports_error_and_recovery_once() -> None:
+def test_gitops_sync_deploys_nothing_on_error_and_reports_error_and_recovery_once() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await poll_again(provider, broken())
         await poll_again(provider, broken())
@@ -204,7 +204,7 @@ def test_runner_deploys_nothing_on_error_and_reports_error_and_recovery_once() -
     run_scenario(a_snapshot("a"), scenario)
 
 
-def test_runner_prunes_nothing_when_the_source_is_unreadable() -> None:
+def test_gitops_sync_prunes_nothing_when_the_source_is_unreadable() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await poll_again(provider, StackdError("source.git.failed", "git fetch: no route to host"))
         assert cluster.stacks == {"a", "b"}
@@ -214,7 +214,7 @@ def test_runner_prunes_nothing_when_the_source_is_unreadable() -> None:
     run_scenario(a_snapshot("a", "b"), scenario)
 
 
-def test_runner_prunes_a_stack_removed_from_the_source() -> None:
+def test_gitops_sync_prunes_a_stack_removed_from_the_source() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await poll_again(provider, a_snapshot("a", label="two"))
         assert cluster.stacks == {"a"}
@@ -223,7 +223,7 @@ def test_runner_prunes_a_stack_removed_from_the_source() -> None:
     run_scenario(a_snapshot("a", "b"), scenario)
 
 
-def test_runner_reports_a_held_prune_and_applies_it_after_approval() -> None:
+def test_gitops_sync_reports_a_prune_that_needs_approval_and_applies_it_once_approved() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await poll_again(provider, a_snapshot(label="two"))
         assert cluster.stacks == {"a", "b"}
@@ -237,7 +237,7 @@ def test_runner_reports_a_held_prune_and_applies_it_after_approval() -> None:
     run_scenario(a_snapshot("a", "b"), scenario)
 
 
-def test_runner_redeploys_a_manually_removed_stack() -> None:
+def test_gitops_sync_redeploys_a_manually_removed_stack() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         cluster.stacks.discard("a")
         await poll_again(provider)
@@ -246,7 +246,7 @@ def test_runner_redeploys_a_manually_removed_stack() -> None:
     run_scenario(a_snapshot("a", "b"), scenario)
 
 
-def test_runner_reports_a_rejected_deploy_and_retries_it() -> None:
+def test_gitops_sync_reports_a_rejected_deploy_and_retries_it() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         cluster.refuse = Rejected(code="deploy.owner", message="somebody else owns it")
         await poll_again(provider, a_snapshot("a", "b", label="two"))
@@ -260,7 +260,7 @@ def test_runner_reports_a_rejected_deploy_and_retries_it() -> None:
     run_scenario(a_snapshot("a"), scenario)
 
 
-def test_runner_reports_a_policy_violation_with_its_file_position() -> None:
+def test_gitops_sync_reports_a_policy_violation_with_its_file_position() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         found = Violation(code="policy.path", message="a_web is too much", hint="ask", stack="a", key="services.web.image")
         cluster.refuse = Rejected(code=found.code, message=found.message, hint=found.hint, violations=(found, found))
@@ -273,7 +273,7 @@ def test_runner_reports_a_policy_violation_with_its_file_position() -> None:
     run_scenario(a_snapshot("a"), scenario)
 
 
-def test_sync_now_redeploys_an_unchanged_snapshot() -> None:
+def test_manual_sync_redeploys_even_if_the_stack_files_are_unchanged() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         await runner.sync_now()
         assert [snapshot.label for snapshot in cluster.deployed] == ["one", "one"]
@@ -281,7 +281,7 @@ def test_sync_now_redeploys_an_unchanged_snapshot() -> None:
     run_scenario(a_snapshot("a"), scenario)
 
 
-def test_runner_survives_an_unexpected_exception_while_reading() -> None:
+def test_gitops_sync_loop_survives_an_unexpected_exception_while_reading() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         assert cluster.reports[-1].error_code == "source.failed"
         await poll_again(provider, a_snapshot("a"))
@@ -290,7 +290,7 @@ def test_runner_survives_an_unexpected_exception_while_reading() -> None:
     run_scenario(ValueError("a bug"), scenario)
 
 
-def test_source_runners_sync_all_sources_until_stopped() -> None:
+def test_all_gitops_sources_are_synced_until_stopped() -> None:
     async def main() -> None:
         providers, cluster = [ScriptedProvider(a_snapshot("a")), ScriptedProvider(a_snapshot("b"))], MemoryCluster()
         sources = SourceRunners(
@@ -310,7 +310,7 @@ def test_source_runners_sync_all_sources_until_stopped() -> None:
     asyncio.run(main())
 
 
-def test_runner_polls_once_when_a_deploy_window_opens() -> None:
+def test_gitops_sync_polls_once_when_a_deploy_window_opens() -> None:
     async def scenario(provider: ScriptedProvider, cluster: MemoryCluster, runner: SourceRunner) -> None:
         opens = after(VirtualClock().now(), MINUTE)
         cluster.waits = (Wait(stack="a", reason=WaitReason.WINDOW, until=opens),)

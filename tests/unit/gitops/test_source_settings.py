@@ -36,7 +36,7 @@ def test_published_settings_schema_equals_the_bundled_one() -> None:
     Draft7Validator.check_schema(json.loads(schema_text("settings")))
 
 
-def test_most_specific_source_setting_wins() -> None:
+def test_stack_deploy_rule_overrides_directory_and_top_level_rules() -> None:
     settings = read_settings(SETTINGS.encode())
     shop = settings.rules_for("shop", "prod/shop/stack.yaml")
     assert (shop.needs_approval, shop.notify, len(shop.windows), shop.prunes) == (True, ("ops_chat", "on_call"), 1, True)
@@ -124,6 +124,6 @@ def test_settings_for_an_unknown_stack_or_folder_cause_a_warning(tmp_path: Path,
     assert [warning.hint for warning in found.warnings] == ([hint] if hint else [])
 
 
-def test_on_failure_setting_enables_reverting() -> None:
+def test_on_failure_setting_enables_rollback_of_a_failed_commit() -> None:
     assert read_settings(b"on_failure: revert").reverts
     assert not read_settings(b"on_failure: keep").reverts

@@ -26,13 +26,13 @@ def test_sync_neither_deploys_nor_prunes_while_a_file_has_an_error() -> None:
     assert decide(owned("a", "b"), broken, approve_prune=True) == SyncDecision(deploy=False)
 
 
-def test_sync_holds_pruning_when_the_source_becomes_empty() -> None:
+def test_sync_needs_approval_to_prune_when_the_repository_has_no_stacks_left() -> None:
     decision = decide(owned("a"), a_snapshot())
     assert (decision.deploy, decision.prune, decision.held) == (False, (), ("a",))
     assert decision.reason == "the source no longer contains any stacks"
 
 
-def test_sync_holds_pruning_more_than_half_the_stacks_but_deploys_the_rest() -> None:
+def test_sync_needs_approval_to_prune_more_than_half_the_stacks_but_deploys_the_rest() -> None:
     decision = decide(owned("a", "b", "c"), a_snapshot("a"))
     assert (decision.deploy, decision.prune, decision.held) == (True, (), ("b", "c"))
     assert decision.reason == "2 of 3 stacks were removed from the source at once"
@@ -46,7 +46,7 @@ def test_sync_replaces_a_renamed_single_stack() -> None:
     assert decide(owned("a"), a_snapshot("b")) == SyncDecision(deploy=True, prune=("a",))
 
 
-def test_approve_prune_removes_held_stacks() -> None:
+def test_approve_prune_removes_the_stacks_that_awaited_approval() -> None:
     assert decide(owned("a", "b", "c"), a_snapshot("a"), approve_prune=True) == SyncDecision(deploy=True, prune=("b", "c"))
     assert decide(owned("a"), a_snapshot(), approve_prune=True) == SyncDecision(deploy=True, prune=("a",))
 
@@ -55,7 +55,7 @@ def test_sync_does_nothing_for_an_empty_source_without_stacks() -> None:
     assert decide(owned(), a_snapshot()) == SyncDecision(deploy=False)
 
 
-def test_sync_holds_pruning_after_the_source_location_changed():
+def test_sync_needs_approval_to_prune_after_the_repository_location_changed():
     held = decide(owned("a", "b", "c"), a_snapshot("a", "b"), has_moved=True)
     assert (held.prune, held.held, held.reason) == ((), ("c",), "the source's location has changed")
     assert decide(owned("a", "b", "c"), a_snapshot("a", "b"), has_moved=True, approve_prune=True).prune == ("c",)
@@ -75,7 +75,7 @@ def test_prune_limit_caps_the_stacks_pruned_at_once() -> None:
     assert decide(four, with_settings("prune_limit: 9")).held == ("a", "b", "c", "d"), "an empty source is still a mistake"
 
 
-def test_prune_manual_holds_the_removal_of_an_individual_stack() -> None:
+def test_prune_manual_setting_makes_the_removal_of_a_stack_wait_for_approval() -> None:
     gone = decide(owned("a", "b", "c"), with_settings("stacks: {b: {prune: manual}}", "a"), approve_prune=True)
     assert gone.prune == ("b", "c")
     held = decide(owned("a", "b", "c", "d"), with_settings("stacks: {b: {prune: manual}}", "a", "d"))

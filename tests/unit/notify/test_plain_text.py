@@ -9,7 +9,7 @@ from stackd.notify.message import Notification, document
 
 
 @pytest.mark.parametrize("markup", ["<!channel>", "!here>", "@everyone", "[a](https://b.test)", "<b>", "&#64;all", "\x1b[2J"])
-def test_markup_is_inert_in_notification_text_and_commit_statuses_but_exact_in_data(markup: str) -> None:
+def test_chat_markup_is_disabled_in_notification_text_and_commit_statuses_but_kept_in_json_data(markup: str) -> None:
     one = Notification(event="problem", subject="a", what=markup, why=markup, evidence=(markup,), next=markup)
     sent = document("main", [one, one])
     assert markup not in sent["text"]

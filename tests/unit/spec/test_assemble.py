@@ -171,7 +171,7 @@ def test_extends_resolves_paths_relative_to_the_base_file() -> None:
     assert [mount.source for mount in web.task.container.mounts] == ["/abs", "/srv/shop/common/html", "/home/ann/x"]
 
 
-def test_side_files_include_extended_files_and_their_env_files() -> None:
+def test_watched_paths_of_a_stack_include_extended_files_and_their_env_files() -> None:
     files = {"base.yaml": "services: {app: {image: a, env_file: app.env}}", "app.env": "A=1"}
     loaded = load("services: {web: {extends: {file: base.yaml, service: app}}}", files=files)
     assert loaded.side_files == (".env", "app.env", "base.yaml")
@@ -262,7 +262,7 @@ def test_reset_and_override_tags_discard_base_values() -> None:
     assert web.settings.update == ServiceSettings().update
 
 
-def test_merge_tags_apply_to_extends_and_include() -> None:
+def test_reset_and_override_tags_apply_to_extends_and_include() -> None:
     files = {"a.yaml": "services: {db: {image: x, user: u}}", "b.yaml": "services: {db: {user: !reset null}}"}
     text = """
         include: [{path: [a.yaml, b.yaml]}]
@@ -280,7 +280,7 @@ def test_reset_tag_removes_a_value_merged_from_an_anchor() -> None:
     assert service("web", text).task.container.user == ""
 
 
-def test_merge_tags_are_allowed_without_a_base_value() -> None:
+def test_reset_and_override_tags_are_allowed_without_a_base_value() -> None:
     assert service("web", "services: {web: {image: a, ports: !override ['80:80'], user: !reset null}}").task.ports
 
 
@@ -297,7 +297,7 @@ def test_merge_tags_are_allowed_without_a_base_value() -> None:
         "services: {web: {!reset user: a}}",
     ],
 )
-def test_misplaced_merge_tags_are_rejected(upper: str) -> None:
+def test_misplaced_reset_and_override_tags_are_rejected(upper: str) -> None:
     assert "spec.yaml.tag" in {problem.code for problem in problems_of(TAGGED, upper, files={"more.env": "M=1"})}
 
 

@@ -107,7 +107,7 @@ def test_explicit_variable_files_replace_dotenv_and_later_ones_win() -> None:
     assert (container.image, container.env) == ("nginx:1.2", ("COLOUR=red", "SET=outside"))
 
 
-def test_dotenv_is_listed_in_side_files_even_if_missing() -> None:
+def test_dotenv_is_among_the_watched_paths_of_a_stack_even_if_missing() -> None:
     assert ".env" in load({}, environment={"COLOUR": "x"}).side_files
     assert ".env" in load({".env": "COLOUR=x"}).side_files
 

@@ -9,12 +9,12 @@ from stackd.spec.files import MAX_FILE_BYTES, DictFiles, path_inside
 
 
 @pytest.mark.parametrize("path", ["site.conf", "./site.conf", "a/../site.conf"])
-def test_dict_files_finds_a_file_by_any_equivalent_path(path: str) -> None:
+def test_in_memory_file_reader_finds_a_file_by_any_equivalent_path(path: str) -> None:
     assert DictFiles({"./site.conf": b"x"}).read(path) == b"x"
 
 
 @pytest.mark.parametrize("path", ["/etc/passwd", "../x", "a/../../x", "..", "a\0b"])
-def test_dict_files_rejects_a_path_outside_its_directory(path: str) -> None:
+def test_in_memory_file_reader_rejects_a_path_outside_its_directory(path: str) -> None:
     with pytest.raises(StackdError) as caught:
         DictFiles({}).read(path)
     assert caught.value.code == "spec.file.escapes"
@@ -25,7 +25,7 @@ def test_path_inside_normalizes_a_relative_path() -> None:
 
 
 @pytest.mark.parametrize(("size", "code"), [(None, "spec.file.missing"), (MAX_FILE_BYTES + 1, "spec.file.too_large")])
-def test_dict_files_rejects_a_missing_or_oversized_file(size: int | None, code: str) -> None:
+def test_in_memory_file_reader_rejects_a_missing_or_oversized_file(size: int | None, code: str) -> None:
     files = DictFiles({} if size is None else {"a": b"x" * size})
     with pytest.raises(StackdError) as caught:
         files.read("a")

@@ -36,7 +36,7 @@ def test_validate_output_matches_the_golden_file(name: str, suffix: str) -> None
     assert validate_output(name, FORMS[suffix]) == (MISTAKES / f"{name}{suffix}").read_text()
 
 
-def test_every_golden_file_has_a_mistake_fixture() -> None:
+def test_every_golden_error_output_has_a_matching_invalid_stack_file() -> None:
     known = {f"{name}{suffix}" for name, suffix in CASES}
     assert {path.name for path in MISTAKES.iterdir() if path.suffix in FORMS} == known
 

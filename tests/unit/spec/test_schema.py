@@ -105,7 +105,7 @@ def test_schema_rejects_unknown_keys_in_every_mapping() -> None:
         (keys.OBJECT_EXTENSION, DEFINITIONS["object_extension"]),
     ],
 )
-def test_schema_lists_exactly_the_keys_that_the_readers_accept(known: Keys, schema: dict[str, Any]) -> None:
+def test_json_schema_lists_exactly_the_keys_that_the_stack_parser_accepts(known: Keys, schema: dict[str, Any]) -> None:
     assert set(schema["properties"]) == known.known | set(known.ignored)
 
 

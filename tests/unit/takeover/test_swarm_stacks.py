@@ -48,7 +48,7 @@ def test_import_uses_the_running_image_if_it_differs_from_the_stack_label() -> N
     assert "its stack file specified nginx:1" in notes(stack)["service shop_web"]
 
 
-def test_services_without_a_stack_are_imported_into_the_loose_stack() -> None:
+def test_swarm_services_without_a_stack_are_imported_into_a_stack_named_loose() -> None:
     stack = found(a_service("shop_web"), a_service("cron", stack=""))["loose"]
     assert list(stack.document["services"]) == ["cron"]
     assert "stack loose" in notes(stack)
