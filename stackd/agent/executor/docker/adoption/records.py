@@ -15,7 +15,7 @@ from stackd.base.ids import TaskId
 from stackd.util.files import write_atomic
 
 OFFER_SECONDS = 600.0
-"""How long a container stays marked for adoption. The mark is for the current command's tasks, not for a later update."""
+"""Time for which a container stays marked for adoption. The mark applies to the current command, not to later updates."""
 
 DockerRestartPolicy = dict[str, str | int]
 """A Docker restart policy, as JSON."""

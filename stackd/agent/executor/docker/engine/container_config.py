@@ -33,7 +33,7 @@ otherwise Docker. Containers from older stackd versions don't have it.
 SHARED, ALONE = "shared", "alone"
 
 START_GATE_DIR = "/.stackd"
-"""Where a container mounts the entrypoint wrapper that delays its program (see `start_gate`). It is at the root, like Docker's
+"""Container path of the entrypoint wrapper that delays its program (see `start_gate`). It is at the root, like Docker's
 /.dockerenv, where it doesn't collide with a service's mounts.
 """
 START_GATE_PATH = f"{START_GATE_DIR}/enter"
